@@ -18,6 +18,7 @@ pub mod bench;
 pub mod binaries;
 pub mod client;
 pub mod cluster;
+pub mod compare;
 pub mod dataset;
 pub mod demo;
 pub mod deployment;

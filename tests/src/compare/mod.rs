@@ -1,0 +1,3 @@
+//! Sentinel mode against Cluster mode, on the same faults and the same load.
+
+pub mod results;
