@@ -13,6 +13,7 @@ use crate::error::{LabError, Result};
 use crate::failover::{self, Plan};
 use crate::load::Load;
 use crate::scratch::Scratch;
+use crate::standing::Standing;
 use crate::view::View;
 
 const REFRESH: Duration = Duration::from_millis(250);
@@ -129,13 +130,12 @@ async fn describe_role(addr: SocketAddr) -> String {
     }
 }
 
-/// Starts a deployment, says how to reach it, and leaves it running. Returns only by failing;
-/// the caller ends it by dropping the future.
+/// Starts a deployment, says how to reach it, and keeps it running until `down`, or until the future is dropped.
 pub async fn up(shape: &Shape, scratch: Scratch) -> Result<()> {
     println!("starting a master, {} replicas and {} Sentinels ...", shape.replicas, shape.sentinels);
     let deployment = Deployment::start(shape, scratch).await?;
     print!("{}", directions(&deployment));
-    std::future::pending().await
+    Standing::announce(deployment.scratch(), &deployment.nodes, &deployment.sentinels)?.hold(deployment).await
 }
 
 fn directions(deployment: &Deployment) -> String {
@@ -153,21 +153,15 @@ fn directions(deployment: &Deployment) -> String {
         "From Python (pip install redis):\n\
          \x20 from redis.sentinel import Sentinel\n\
          \x20 master = Sentinel([{}]).master_for(\"{MASTER_NAME}\")\n\
-         \x20 master.set(\"greeting\", \"hello\")\n\
-         Fail over by hand, and by force:\n",
+         \x20 master.set(\"greeting\", \"hello\")\n",
         sentinels.join(", ")
     );
-    if let (Some(sentinel), Some(node)) = (deployment.sentinels.first(), deployment.nodes.first()) {
+    if let ([sentinel, ..], [node, _replica, ..]) = (&deployment.sentinels[..], &deployment.nodes[..]) {
+        text += "Fail over by hand, and by force:\n";
         text += &format!("  redis-cli -p {} SENTINEL failover {MASTER_NAME}\n", sentinel.port());
         if let Ok(pid) = node.pid() {
             text += &format!("  kill -9 {pid}\n");
         }
     }
-    text + &whereabouts(deployment.scratch())
-}
-
-/// The last lines of `up`.
-pub(crate) fn whereabouts(scratch: &Scratch) -> String {
-    let fate = if scratch.is_kept() { "keeps" } else { "removes" };
-    format!("Files and logs: {}\nCtrl-C ends it and {fate} them.\n", scratch.path().display())
+    text
 }

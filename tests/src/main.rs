@@ -10,8 +10,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use redoubt_lab::bench::clients::redis_rs;
 use redoubt_lab::launcher::Launch;
-use redoubt_lab::{LabError, Result, pages};
+use redoubt_lab::{LabError, Result, pages, standing};
 use redoubt_vip_hook::cli::help;
 use redoubt_vip_hook::output;
 use tokio::signal::unix::{SignalKind, signal};
@@ -30,8 +31,18 @@ struct Cli {
 enum Verb {
     /// Show one failover: a master is killed under load, a replica takes over, the old master returns.
     Demo(cli::demo::DemoArgs),
-    /// Start a deployment, say how to reach it, and leave it running until Ctrl-C.
+    /// Start a deployment, say how to reach it, and keep it running until Ctrl-C or `down`.
+    ///
+    /// The servers end with this process, however it ends.
     Up(cli::up::UpArgs),
+    /// Watch the servers of `up`: roles, keys, load, and each change.
+    ///
+    /// The view is live on a terminal. In a pipe, the table is printed once.
+    Status(cli::up::StatusArgs),
+    /// End a deployment of `up`, and wait until its servers are gone.
+    ///
+    /// Also removes the files of an `up` that was killed, unless it had --keep.
+    Down(cli::up::DownArgs),
     /// Measure, side by side with other servers.
     #[command(subcommand)]
     Bench(BenchVerb),
@@ -43,6 +54,9 @@ enum Verb {
     /// Become a server that dies with the process that asked for it.
     #[command(name = redoubt_lab::launcher::VERB, hide = true)]
     RunChild(Launch),
+    /// Be the application that `bench clients` runs with the Rust crate.
+    #[command(name = redis_rs::VERB, hide = true)]
+    RunClient { args: Vec<String> },
     /// Write the manual pages and the shells' completion of all programs, for `make install`.
     #[command(hide = true)]
     WritePages {
@@ -55,6 +69,10 @@ enum Verb {
 enum BenchVerb {
     /// How long clients cannot write when the master fails, and what they lose.
     Failover(cli::bench_failover::FailoverArgs),
+    /// How much of an outage is the client library's, as installed and with the settings of docs/clients.md.
+    ///
+    /// All libraries write during the same failover. One that is not installed is named and left out.
+    Clients(cli::bench_clients::ClientsArgs),
     /// How long slots take to move between two masters of a cluster, and what clients notice.
     Reshard(cli::bench_reshard::ReshardArgs),
     /// How long a client that knows a virtual address cannot write when the master's host fails, and for how long two
@@ -139,6 +157,10 @@ async fn dispatch(verb: Verb) -> Result<()> {
     match verb {
         Verb::Demo(args) => cli::demo::run(args).await,
         Verb::Up(args) => cli::up::run(args).await,
+        Verb::Status(args) => standing::status::show(args.id, args.once).await,
+        Verb::Down(args) => standing::down(args.id, args.all).await,
+        Verb::RunClient { args } => redis_rs::run(&args).await.map_err(LabError::redis("cannot connect")),
+        Verb::Bench(BenchVerb::Clients(args)) => cli::bench_clients::run(args).await,
         Verb::Bench(BenchVerb::Failover(args)) => cli::bench_failover::run(args).await,
         Verb::Bench(BenchVerb::Vip(args)) => cli::bench_vip::run(args).await,
         Verb::Bench(BenchVerb::Watch(args)) => cli::bench_watch::run(args).await,

@@ -16,6 +16,22 @@ impl Table {
     pub fn row(&mut self, cells: Vec<String>) {
         self.rows.push(cells);
     }
+
+    /// The table in Markdown.
+    pub fn markdown(&self) -> String {
+        let line = |row: &Vec<String>| {
+            format!("| {} |\n", Vec::from_iter(row.iter().map(|cell| markdown_text(cell))).join(" | "))
+        };
+        let mut lines = Vec::from_iter(self.rows.iter().map(line));
+        lines.insert(1, format!("|---|{}\n", "--:|".repeat(self.rows[0].len().saturating_sub(1))));
+        lines.concat()
+    }
+}
+
+/// Puts text on one line and escapes what Markdown would take for markup.
+pub fn markdown_text(text: &str) -> String {
+    let escaped = |sign: char| "\\`*_[]<|&".contains(sign).then_some('\\').into_iter().chain([sign]);
+    text.trim().replace(char::is_control, " ").chars().flat_map(escaped).collect()
 }
 
 impl std::fmt::Display for Table {

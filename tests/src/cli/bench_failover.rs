@@ -42,7 +42,7 @@ pub struct FailoverArgs {
 }
 
 #[derive(ValueEnum, Debug, Clone, Copy)]
-enum FaultChoice {
+pub enum FaultChoice {
     /// The process dies
     Sigkill,
     /// The process hangs
@@ -51,13 +51,18 @@ enum FaultChoice {
     Both,
 }
 
+impl FaultChoice {
+    pub fn faults(self) -> Vec<Fault> {
+        match self {
+            FaultChoice::Sigkill => vec![Fault::Sigkill],
+            FaultChoice::Sigstop => vec![Fault::Sigstop],
+            FaultChoice::Both => vec![Fault::Sigkill, Fault::Sigstop],
+        }
+    }
+}
+
 pub async fn run(args: FailoverArgs) -> Result<()> {
-    let faults = match args.fault {
-        _ if args.coordinated => vec![Fault::Coordinated],
-        FaultChoice::Sigkill => vec![Fault::Sigkill],
-        FaultChoice::Sigstop => vec![Fault::Sigstop],
-        FaultChoice::Both => vec![Fault::Sigkill, Fault::Sigstop],
-    };
+    let faults = if args.coordinated { vec![Fault::Coordinated] } else { args.fault.faults() };
     match args.mode {
         Mode::Sentinel => under_sentinels(args, faults).await,
         Mode::Cluster => in_a_cluster(args, faults).await,

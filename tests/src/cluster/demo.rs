@@ -6,9 +6,10 @@ use tokio::task::JoinSet;
 
 use super::failover::{Plan, round};
 use super::{Cluster, Shape, slots_of};
-use crate::demo::{Counter, conclude, show_state, whereabouts};
+use crate::demo::{Counter, conclude, show_state};
 use crate::error::Result;
 use crate::scratch::Scratch;
+use crate::standing::Standing;
 use crate::traffic::Traffic;
 use crate::view::View;
 
@@ -36,7 +37,7 @@ pub async fn demo(shape: &Shape, plan: &Plan, scratch: Scratch) -> Result<()> {
     conclude(figures.outage_ms, figures.detection_ms, figures.acknowledged as u64, figures.lost)
 }
 
-/// Starts a cluster, says how to reach it, and leaves it running until the future is dropped.
+/// Starts a cluster, says how to reach it, and keeps it running until `down`, or until the future is dropped.
 pub async fn up(shape: &Shape, scratch: Scratch) -> Result<()> {
     println!("{}", starting(shape));
     let cluster = Cluster::start(shape, scratch).await?;
@@ -59,8 +60,7 @@ pub async fn up(shape: &Shape, scratch: Scratch) -> Result<()> {
             println!("Or by force:\n  kill -9 {}", first.pid()?);
         }
     }
-    print!("{}", whereabouts(&cluster.scratch));
-    std::future::pending().await
+    Standing::announce(cluster.scratch(), &cluster.nodes, &[])?.hold(cluster).await
 }
 
 fn starting(shape: &Shape) -> String {

@@ -9,7 +9,7 @@ use redoubt_lab::wait;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-fn lab(scratch: &Scratch, line: &str) -> Command {
+pub fn lab(scratch: &Scratch, line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_redoubt-lab"));
     // Under cargo the lab would build the servers first.
     command
@@ -21,7 +21,7 @@ fn lab(scratch: &Scratch, line: &str) -> Command {
 }
 
 /// What the command prints; it has to end with this status.
-fn ends(status: i32, command: &mut Command) -> String {
+pub fn ends(status: i32, command: &mut Command) -> String {
     let output = command.output().unwrap();
     let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert_eq!(output.status.code(), Some(status), "{said}");
@@ -51,6 +51,7 @@ fn a_finding_is_told_apart_from_a_mistake_in_the_call() {
     assert!(ends(3, lab(&scratch, "history check").arg(stored)).contains("acknowledged writes lost: 1"));
     for (line, complaint) in [
         ("history check absent", "cannot open absent"),
+        ("up --mode cluster --sentinels 3", "--sentinels needs --mode sentinel"),
         ("up --masters 4", "--masters needs --mode cluster"),
         ("bench failover --mode cluster --down-on-refused 5", "needs --mode sentinel"),
         ("demo --mode cluster --pace-ms 0", "fixed rate"),

@@ -11,6 +11,8 @@ mod failover;
 mod guides;
 mod harness;
 mod lab;
+mod lab_clients;
+mod lab_up;
 mod member;
 mod migration;
 mod mixed;

@@ -1,0 +1,83 @@
+//! What a driver printed, and the figures that follow from it.
+
+use std::collections::HashSet;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde::Serialize;
+
+/// So many acknowledged writes show that a client works. One would not: it may have been on its way at the fault.
+const STEADY: usize = 10;
+
+/// Unix time in seconds: the one clock that every language can read.
+pub fn now_s() -> f64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
+}
+
+/// What one client noticed of one failover.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct Noticed {
+    /// The longest time between two acknowledged writes; `None` if the client did not come back in time.
+    pub outage_ms: Option<f64>,
+    /// Errors that reached the application.
+    pub errors: usize,
+    /// Acknowledged writes that the new master does not have.
+    pub lost: usize,
+    /// Writes that the new master has more than once.
+    pub doubled: usize,
+}
+
+/// A driver's output so far.
+#[derive(Debug)]
+pub struct Account {
+    /// The number and the time of each acknowledged write.
+    acknowledged: Vec<(u64, f64)>,
+    errors: usize,
+}
+
+impl Account {
+    /// Skips what libraries print themselves, and a last line that is not whole yet.
+    pub fn read(output: &str) -> Account {
+        let lines = output.rsplit_once('\n').unwrap_or_default().0.lines();
+        let acknowledged = lines.clone().filter_map(|line| {
+            let (number, at_s) = line.strip_prefix("ok ")?.split_once(' ')?;
+            Some((number.parse().ok()?, at_s.parse().ok()?))
+        });
+        Account {
+            acknowledged: acknowledged.collect(),
+            errors: lines.filter(|line| line.starts_with("error ")).count(),
+        }
+    }
+
+    /// Whether the client has written steadily after that moment.
+    pub fn works_after(&self, moment_s: f64) -> bool {
+        self.acknowledged.iter().filter(|(_, at_s)| *at_s > moment_s).count() >= STEADY
+    }
+
+    /// The figures, given the list that the new master holds.
+    pub fn noticed(&self, fault_s: f64, stored: &[u64]) -> Noticed {
+        let pairs = self.acknowledged.windows(2).filter(|pair| pair[1].1 > fault_s);
+        let longest_s = pairs.map(|pair| pair[1].1 - pair[0].1).fold(0.0, f64::max);
+        let distinct: HashSet<_> = stored.iter().collect();
+        Noticed {
+            outage_ms: self.works_after(fault_s).then_some((longest_s * 1e3).round()),
+            errors: self.errors,
+            lost: self.acknowledged.iter().filter(|(number, _)| !distinct.contains(number)).count(),
+            doubled: stored.len() - distinct.len(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_answer_of_the_old_master_does_not_end_the_outage() {
+        let mut output = "ok 1 1.0\nok 2 9.0\nok 3 9.5\nerror refused\n  at line 7\n".to_string();
+        assert_eq!(Account::read(&output).noticed(9.2, &[]).outage_ms, None);
+        output.extend((5..15).map(|number| format!("ok {number} 11.0\n")));
+        let stored: Vec<u64> = [1, 2, 5].into_iter().chain(5..15).collect();
+        let noticed = Account::read(&(output + "ok 15 1")).noticed(9.2, &stored);
+        assert_eq!(noticed, Noticed { outage_ms: Some(1_500.0), errors: 1, lost: 1, doubled: 1 });
+    }
+}

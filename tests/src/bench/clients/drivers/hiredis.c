@@ -1,0 +1,59 @@
+/* The application of `bench clients` with hiredis. ../mod.rs says what a driver does.
+ * hiredis knows neither Sentinels nor clusters, so the application asks for the master after every error. */
+
+#include <hiredis/hiredis.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/time.h>
+#include <unistd.h>
+
+/* manual: begin */
+static redisContext *connect_quickly(const char *host, int port) {
+    struct timeval limit = {0, 500000};
+    redisContext *client = redisConnectWithTimeout(host, port, limit);
+    if (client && !client->err) redisSetTimeout(client, limit);
+    return client;
+}
+/* manual: end */
+
+static redisContext *(*dial)(const char *host, int port);
+
+static redisContext *master(char **ports) {
+    redisContext *client = NULL;
+    for (; *ports && !client; ports++) {
+        redisContext *sentinel = dial("127.0.0.1", atoi(*ports));
+        redisReply *reply = sentinel ? redisCommand(sentinel, "SENTINEL get-master-addr-by-name mymaster") : NULL;
+        if (reply && reply->elements == 2) client = dial(reply->element[0]->str, atoi(reply->element[1]->str));
+        freeReplyObject(reply);
+        redisFree(sentinel);
+    }
+    return client;
+}
+
+int main(int argc, char **argv) {
+    if (argc < 4) {
+        printf("%d.%d.%d\n", HIREDIS_MAJOR, HIREDIS_MINOR, HIREDIS_PATCH);
+        return 0;
+    }
+    setlinebuf(stdout);
+    signal(SIGPIPE, SIG_IGN);
+    dial = strcmp(argv[1], "sentinel-installed") == 0 ? redisConnect : connect_quickly;
+    redisContext *client = NULL;
+    for (int number = 1;; number++) {
+        if (!client) client = master(argv + 3);
+        redisReply *reply = client ? redisCommand(client, "RPUSH %s %d", argv[2], number) : NULL;
+        if (reply && reply->type == REDIS_REPLY_INTEGER) {
+            struct timeval now;
+            gettimeofday(&now, NULL);
+            printf("ok %d %f\n", number, now.tv_sec + now.tv_usec / 1e6);
+        } else {
+            printf("error %s\n", reply ? reply->str : client ? client->errstr : "no Sentinel names a master");
+            redisFree(client);
+            client = NULL;
+        }
+        freeReplyObject(reply);
+        usleep(10000);
+    }
+}

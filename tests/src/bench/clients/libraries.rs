@@ -1,0 +1,198 @@
+//! The client libraries that the lab has a driver for, and how each driver is made ready to run.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::redis_rs;
+use crate::binaries::find_in_path;
+use crate::error::{LabError, Result};
+use crate::process::Process;
+
+/// A client library.
+#[derive(Debug)]
+pub struct Library {
+    /// Its name on the command line and in tables.
+    pub name: &'static str,
+    /// Whether it has a client for clusters.
+    pub knows_clusters: bool,
+    /// The command that installs it.
+    pub install: &'static str,
+    language: Language,
+    source: &'static str,
+}
+
+#[derive(Debug)]
+enum Language {
+    Python,
+    NodeJs,
+    Rust,
+    C,
+    /// The interpreter's name.
+    Other(&'static str),
+}
+
+/// All of them, in the order of the tables.
+pub static LIBRARIES: [Library; 8] = [
+    Library {
+        name: "redis-py",
+        knows_clusters: true,
+        install: "pip install redis",
+        language: Language::Python,
+        source: include_str!("drivers/redis_py.py"),
+    },
+    Library {
+        name: "ioredis",
+        knows_clusters: true,
+        install: "npm install ioredis",
+        language: Language::NodeJs,
+        source: include_str!("drivers/ioredis.js"),
+    },
+    Library {
+        name: "node-redis",
+        knows_clusters: true,
+        install: "npm install redis",
+        language: Language::NodeJs,
+        source: include_str!("drivers/node_redis.js"),
+    },
+    Library {
+        name: "redis-rs",
+        knows_clusters: true,
+        install: "cargo build -p redoubt-lab",
+        language: Language::Rust,
+        source: include_str!("redis_rs.rs"),
+    },
+    Library {
+        name: "hiredis",
+        knows_clusters: false,
+        install: "apt-get install gcc libhiredis-dev",
+        language: Language::C,
+        source: include_str!("drivers/hiredis.c"),
+    },
+    Library {
+        name: "phpredis",
+        knows_clusters: true,
+        install: "apt-get install php-cli php-redis",
+        language: Language::Other("php"),
+        source: include_str!("drivers/phpredis.php"),
+    },
+    Library {
+        name: "redis-rb",
+        knows_clusters: true,
+        install: "apt-get install ruby ruby-redis",
+        language: Language::Other("ruby"),
+        source: include_str!("drivers/redis_rb.rb"),
+    },
+    Library {
+        name: "perl-redis",
+        knows_clusters: false,
+        install: "apt-get install libredis-perl",
+        language: Language::Other("perl"),
+        source: include_str!("drivers/redis_pm.pl"),
+    },
+];
+
+/// A driver that is ready to run.
+#[derive(Debug)]
+pub struct Driver {
+    /// The library that it uses.
+    pub library: &'static Library,
+    /// The library's version.
+    pub version: String,
+    /// The interpreter, or the driver itself.
+    pub program: PathBuf,
+    /// The arguments before the driver's own.
+    pub args: Vec<String>,
+}
+
+impl Library {
+    /// Writes the driver into an empty folder, and tries whether it finds its library.
+    pub fn prepare(&'static self, dir: &Path) -> Result<Driver> {
+        let write = |name: &str, text: &str| {
+            let file = dir.join(name);
+            std::fs::write(&file, text)
+                .map_err(LabError::file("write", &file))
+                .map(|()| file.display().to_string())
+        };
+        let script = write("driver", self.source)?;
+        let (program, args) = match self.language {
+            Language::Python => (
+                prepared("venv/bin/python", "REDOUBT_TEST_PYTHON").map_or_else(|| on_path("python3"), Ok)?,
+                vec![script],
+            ),
+            Language::NodeJs => {
+                write("application.js", include_str!("drivers/application.js"))?;
+                let here = std::fs::canonicalize("node_modules").ok();
+                if let Some(packages) =
+                    here.or_else(|| prepared("npm/node_modules", "REDOUBT_TEST_NODE_MODULES"))
+                {
+                    std::os::unix::fs::symlink(&packages, dir.join("node_modules"))
+                        .map_err(LabError::file("link to", &packages))?;
+                }
+                (on_path("node")?, vec![script])
+            }
+            Language::Rust => (
+                std::env::current_exe().map_err(LabError::io("cannot find the lab's own executable"))?,
+                vec![redis_rs::VERB.into()],
+            ),
+            Language::C => {
+                output_of(
+                    &on_path("cc")?,
+                    &["-xc", "driver", "-lhiredis", "-o", "built"].map(String::from),
+                    dir,
+                )?;
+                (dir.join("built"), Vec::new())
+            }
+            Language::Other(interpreter) => (on_path(interpreter)?, vec![script]),
+        };
+        let version = output_of(&program, &args, dir)?.lines().last().unwrap_or_default().into();
+        Ok(Driver { library: self, version, program, args })
+    }
+}
+
+/// What the variable names, or else what `tests/clients` has put under `target/`.
+fn prepared(name: &str, variable: &str) -> Option<PathBuf> {
+    match std::env::var_os(variable) {
+        Some(named) => std::path::absolute(named).ok(),
+        None => {
+            Some(std::env::current_exe().ok()?.ancestors().nth(2)?.join(name)).filter(|path| path.exists())
+        }
+    }
+}
+
+fn on_path(name: &str) -> Result<PathBuf> {
+    find_in_path(name).ok_or_else(|| LabError::Other(format!("there is no {name} on the search path")))
+}
+
+fn output_of(program: &Path, args: &[String], dir: &Path) -> Result<String> {
+    let ended = Process::run_to_end(program, args, dir, Duration::from_secs(60))?;
+    if ended.code == Some(0) { Ok(ended.output) } else { Err(LabError::Other(complaint(&ended.output))) }
+}
+
+/// The line of an interpreter's output that most likely says what is wrong.
+pub(super) fn complaint(output: &str) -> String {
+    let line = output.lines().find(|line| line.to_lowercase().contains("error")).or(output.lines().next());
+    line.unwrap_or("it says nothing").trim().chars().take(200).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The lines that are neither empty nor a comment, without their indentation.
+    fn code<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+        let is_code =
+            |line: &&str| !line.is_empty() && !["#", "//", "/*"].iter().any(|mark| line.starts_with(mark));
+        lines.map(str::trim).filter(is_code).collect()
+    }
+
+    #[test]
+    fn the_manual_shows_exactly_the_lines_that_the_drivers_run() {
+        let manual = include_str!("../../../../docs/clients.md");
+        for library in &LIBRARIES {
+            let (_, section) = manual.split_once(&format!("\n### {} ", library.name)).expect(library.name);
+            let shown = code(section.split("```").nth(1).unwrap().lines().skip(1));
+            let regions = library.source.split("manual: ").skip(1).step_by(2);
+            assert_eq!(shown, code(regions.flat_map(|region| region.lines().skip(1))), "{}", library.name);
+        }
+    }
+}

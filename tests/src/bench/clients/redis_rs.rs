@@ -1,0 +1,81 @@
+//! The driver for the Rust crate `redis`. The lab starts itself with a hidden verb to run it.
+
+use std::time::Duration;
+
+use redis::cluster::ClusterClient;
+use redis::sentinel::{SentinelClient, SentinelServerType};
+use redis::{AsyncCommands, AsyncConnectionConfig, RedisResult};
+
+use super::account::now_s;
+
+/// The hidden verb of the command line.
+pub const VERB: &str = "run-client";
+
+/// Runs the driver with these arguments.
+pub async fn run(args: &[String]) -> RedisResult<()> {
+    let [variant, key, ports @ ..] = args else {
+        println!("{}", version().unwrap_or("?"));
+        return Ok(());
+    };
+    let urls = ports.iter().map(|port| format!("redis://127.0.0.1:{port}/")).collect();
+    let recommended = variant.ends_with("recommended");
+    if variant.starts_with("sentinel") {
+        through_sentinels(urls, key, recommended).await
+    } else {
+        in_a_cluster(urls, key, recommended).await
+    }
+}
+
+/// The crate has no constant for its version.
+fn version() -> Option<&'static str> {
+    let (_, rest) = include_str!("../../../../Cargo.lock").split_once("name = \"redis\"\nversion = \"")?;
+    rest.split('"').next()
+}
+
+async fn through_sentinels(urls: Vec<String>, key: &str, recommended: bool) -> RedisResult<()> {
+    // manual: begin
+    let mut sentinels = SentinelClient::build(urls, "mymaster".into(), None, SentinelServerType::Master)?;
+    let config = AsyncConnectionConfig::new().set_connection_timeout(Some(Duration::from_millis(500)));
+    // manual: end
+    let config = if recommended { config } else { AsyncConnectionConfig::new() };
+    let mut working = None;
+    repeat(async |number| {
+        let mut connection = match working.take() {
+            Some(connection) => connection,
+            None => sentinels.get_async_connection_with_config(&config).await?,
+        };
+        let () = connection.rpush(key, number).await?;
+        working = Some(connection);
+        Ok(())
+    })
+    .await
+}
+
+async fn in_a_cluster(urls: Vec<String>, key: &str, recommended: bool) -> RedisResult<()> {
+    let client = if recommended {
+        // manual: begin
+        ClusterClient::builder(urls)
+            .connection_timeout(Duration::from_millis(500))
+            .response_timeout(Duration::from_millis(500))
+            .overall_response_timeout(Some(Duration::from_secs(5)))
+            .min_retry_wait(10)
+            .max_retry_wait(100)
+            .build()?
+        // manual: end
+    } else {
+        ClusterClient::new(urls)?
+    };
+    let mut connection = client.get_async_connection().await?;
+    repeat(async |number| connection.rpush(key, number).await).await
+}
+
+async fn repeat(mut write: impl AsyncFnMut(u64) -> RedisResult<()>) -> RedisResult<()> {
+    for number in 1..u64::MAX {
+        match write(number).await {
+            Ok(()) => println!("ok {number} {}", now_s()),
+            Err(error) => println!("error {error}"),
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,164 @@
+//! One failover of a fresh deployment, with all drivers writing to the master that fails.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::account::{Account, Noticed, now_s};
+use super::libraries::{Driver, complaint};
+use super::{Options, Settings, Setup};
+use crate::client::Role;
+use crate::cluster::{Cluster, LIMIT, key_in};
+use crate::deployment::Deployment;
+use crate::error::{LabError, Result};
+use crate::failover::Fault;
+use crate::process::Process;
+use crate::scratch::Scratch;
+use crate::server::Server;
+use crate::wait;
+
+/// The pause between two readings of the drivers' output. Drivers take their own times, so it is in no figure.
+const READ_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A driver that runs.
+struct Application {
+    driver: usize,
+    settings: Settings,
+    key: String,
+    log: PathBuf,
+    process: Process,
+}
+
+impl Application {
+    fn output(&self) -> String {
+        String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
+    }
+
+    fn account(&self) -> Account {
+        Account::read(&self.output())
+    }
+}
+
+/// The driver's index, its settings, and what it noticed.
+pub(super) type Outcome = (usize, Settings, Noticed);
+
+pub(super) async fn run(
+    options: &Options,
+    drivers: &[Driver],
+    setup: &Setup,
+    fault: Fault,
+) -> Result<Vec<Outcome>> {
+    let scratch = Scratch::new(options.keep)?;
+    if options.keep {
+        eprintln!(
+            "{} mode, {}: files and logs are in {}",
+            setup.mode(),
+            fault.name(),
+            scratch.path().display()
+        );
+    }
+    match setup {
+        Setup::Sentinel(shape) => {
+            let mut deployment = Deployment::start(shape, scratch).await?;
+            let applications = start(drivers, setup, &deployment.sentinels, deployment.scratch()).await?;
+            let replicas: Vec<usize> = (1..deployment.nodes.len()).collect();
+            fail_over(applications, &mut deployment.nodes, &replicas, fault, options.patience).await
+        }
+        Setup::Cluster(shape) => {
+            let mut cluster = Cluster::start(shape, scratch).await?;
+            let applications = start(drivers, setup, &cluster.nodes, cluster.scratch()).await?;
+            let replicas = cluster.synced_replicas(0).await?;
+            fail_over(applications, &mut cluster.nodes, &replicas, fault, options.patience).await
+        }
+    }
+}
+
+/// Starts the drivers, and returns those that write.
+async fn start(
+    drivers: &[Driver],
+    setup: &Setup,
+    seeds: &[Server],
+    scratch: &Scratch,
+) -> Result<Vec<Application>> {
+    let (dir, tag) = (scratch.subdir("clients")?, key_in(0));
+    let mut applications = Vec::new();
+    for (index, driver) in drivers.iter().enumerate().filter(|(_, driver)| setup.suits(driver.library)) {
+        for settings in Settings::BOTH {
+            let name = format!("{}-{}", driver.library.name, settings.name());
+            let (key, log) = (format!("{{{tag}}}{name}"), dir.join(name + ".log"));
+            let mut args = driver.args.clone();
+            args.extend([format!("{}-{}", setup.mode(), settings.name()), key.clone()]);
+            args.extend(seeds.iter().map(|seed| seed.port().to_string()));
+            let process = Process::spawn(&driver.program, &args, None, &dir, &log)?;
+            applications.push(Application { driver: index, settings, key, log, process });
+        }
+    }
+    until_all_work(&mut applications, 0.0, LIMIT).await;
+    applications.retain(|application| {
+        let works = application.account().works_after(0.0);
+        if !works {
+            let (name, why) = (drivers[application.driver].library.name, complaint(&application.output()));
+            eprintln!(
+                "leaving out {name} in {} mode, which does not write even before the fault: {why}",
+                setup.mode()
+            );
+        }
+        works
+    });
+    Ok(applications)
+}
+
+/// Waits, for `limit` at most, until each application has either written after that moment or ended.
+async fn until_all_work(applications: &mut [Application], moment_s: f64, limit: Duration) {
+    let deadline = tokio::time::Instant::now() + limit;
+    for application in applications {
+        while !application.account().works_after(moment_s)
+            && matches!(application.process.exit_status(), Ok(None))
+            && tokio::time::Instant::now() < deadline
+        {
+            tokio::time::sleep(READ_INTERVAL).await;
+        }
+    }
+}
+
+/// Fails the first node.
+async fn fail_over(
+    mut applications: Vec<Application>,
+    nodes: &mut [Server],
+    replicas: &[usize],
+    fault: Fault,
+    patience: Duration,
+) -> Result<Vec<Outcome>> {
+    // The fault falls anywhere between two pings.
+    tokio::time::sleep(Duration::from_millis(rand::random_range(0..1_000))).await;
+    if !matches!(nodes[0].role().await?, Role::Master { .. }) {
+        return Err(LabError::Other(
+            "the master was replaced before the fault: the machine is too busy for this --down-after-ms"
+                .into(),
+        ));
+    }
+    if fault == Fault::Sigstop { nodes[0].freeze() } else { nodes[0].kill() }?;
+    let fault_s = now_s();
+    until_all_work(&mut applications, fault_s, patience).await;
+    applications.iter_mut().try_for_each(|application| application.process.kill())?;
+
+    let successor = wait::until("a replica has become the master", LIMIT, async || {
+        for &replica in replicas {
+            if let Ok(Role::Master { .. }) = nodes[replica].role().await {
+                return Ok(replica);
+            }
+        }
+        Err("none has")
+    })
+    .await?;
+    let mut outcomes = Vec::new();
+    for application in &applications {
+        let read = async || nodes[successor].ask::<Vec<u64>>(&["LRANGE", &application.key, "0", "-1"]).await;
+        let stored = wait::until("the new master serves", LIMIT, read).await?;
+        outcomes.push((
+            application.driver,
+            application.settings,
+            application.account().noticed(fault_s, &stored),
+        ));
+    }
+    Ok(outcomes)
+}

@@ -1,0 +1,71 @@
+//! The command line of `redoubt-lab bench clients`.
+
+use std::time::Duration;
+
+use clap::Args;
+use clap::builder::PossibleValuesParser;
+use redoubt_lab::Result;
+use redoubt_lab::bench::clients::libraries::LIBRARIES;
+use redoubt_lab::bench::clients::{self, Options, Setup};
+use redoubt_lab::cluster::Shape;
+
+use super::bench_failover::FaultChoice;
+use super::common::{DeploymentArgs, Mode, RepeatArgs, count, save};
+
+#[derive(Args, Debug)]
+pub struct ClientsArgs {
+    /// Only these libraries, separated by commas [default: all that are installed]
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = PossibleValuesParser::new(LIBRARIES.iter().map(|library| library.name)))]
+    library: Vec<String>,
+    /// Only this way of staying up [default: both]
+    #[arg(long, value_enum)]
+    mode: Option<Mode>,
+    /// What happens to the master
+    #[arg(long, value_enum, default_value_t = FaultChoice::Both)]
+    fault: FaultChoice,
+    /// Give up on a client so many seconds after the fault
+    #[arg(long, value_name = "S", default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..=3_600))]
+    patience_s: u64,
+    /// Rounds that run side by side
+    #[arg(long, value_name = "N", default_value_t = 2, value_parser = count(1..=64))]
+    jobs: usize,
+    /// Print the tables as Markdown
+    #[arg(long)]
+    markdown: bool,
+    #[command(flatten)]
+    repeat: RepeatArgs,
+    #[command(flatten)]
+    deployment: DeploymentArgs,
+}
+
+pub async fn run(args: ClientsArgs) -> Result<()> {
+    let down_after_ms = args.deployment.down_after_ms;
+    let setups = match args.mode {
+        Some(Mode::Sentinel) => vec![Setup::Sentinel(args.deployment.shape()?)],
+        Some(Mode::Cluster) => vec![Setup::Cluster(args.deployment.cluster_shape(3, 1)?)],
+        None => {
+            let shape = args.deployment.shape()?;
+            let cluster = Shape { node_timeout_ms: down_after_ms, ..Shape::of(&shape.binaries.node, 3, 1) };
+            vec![Setup::Sentinel(shape), Setup::Cluster(cluster)]
+        }
+    };
+    let is_chosen = |name| args.library.is_empty() || args.library.iter().any(|chosen| chosen == name);
+    let options = Options {
+        libraries: LIBRARIES.iter().filter(|library| is_chosen(library.name)).collect(),
+        setups,
+        faults: args.fault.faults(),
+        rounds: args.repeat.rounds,
+        jobs: args.jobs,
+        patience: Duration::from_secs(args.patience_s),
+        keep: args.deployment.keep,
+    };
+    let results = clients::run(&options).await?;
+    println!(
+        "Seconds without a write: median and range (rounds: {}). A master counts as down after {down_after_ms} ms.",
+        options.rounds
+    );
+    for table in clients::tables(&options, &results) {
+        print!("\n{}", if args.markdown { table.markdown() } else { table.to_string() });
+    }
+    save(args.repeat.json, &results)
+}

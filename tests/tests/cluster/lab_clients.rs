@@ -1,0 +1,29 @@
+//! `redoubt-lab bench clients`, with the libraries that tests/run installs.
+
+use serde_json::Value;
+
+use crate::lab::{ends, lab};
+
+#[test]
+fn with_python_and_with_node_js_the_recommended_settings_follow_a_failover_in_both_modes() {
+    let scratch = crate::scratch();
+    let line = "bench clients --library redis-py,ioredis,node-redis,redis-rs --fault sigkill --rounds 1 --patience-s 40 --json figures";
+    let said = ends(0, &mut lab(&scratch, line));
+    let all: Vec<Value> =
+        serde_json::from_slice(&std::fs::read(scratch.path().join("figures")).unwrap()).unwrap();
+    assert_eq!(all.len(), 4 * 2 * 2, "{said}");
+    for series in all.iter().filter(|series| series["settings"] == "recommended") {
+        // Ten times a driver's pause: the gap is the failover's.
+        assert!(series["rounds"][0]["outage_ms"].as_f64() > Some(100.0), "{series}\n{said}");
+    }
+}
+
+#[test]
+fn a_missing_library_is_named_with_its_installation_and_the_others_run() {
+    let scratch = crate::scratch();
+    let line = "bench clients --mode sentinel --fault sigstop --rounds 1 --markdown --library";
+    let said = ends(0, lab(&scratch, line).arg("redis-rb,redis-rs").env("PATH", scratch.path()));
+    assert!(said.contains("apt-get install ruby ruby-redis") && said.contains("| redis-rs 1."), "{said}");
+    let said = ends(1, lab(&scratch, line).arg("redis-rb").env("PATH", scratch.path()));
+    assert!(said.contains("none of these libraries"), "{said}");
+}
