@@ -7,7 +7,7 @@
 //! which [`demo`] shows, [`mod@bench`] repeats, and the end-to-end tests assert upon.
 //! [`cluster`] is a whole cluster with the same round; [`traffic`] is its load, which leaves a [`history`] to check.
 //! [`netns`] makes a network of hosts; [`vip`] is a deployment there whose clients know a virtual address.
-//! [`standing`] finds the deployments of `up` again.
+//! [`standing`] finds the deployments of `up` again. [`report`] shows what a comparison measured.
 //! [`pages`] writes the manual pages of all programs.
 //! [`sim`] stands apart: it runs Sentinels without processes, on virtual time.
 
@@ -34,6 +34,7 @@ pub mod pages;
 pub mod played;
 pub mod ports;
 pub mod process;
+pub mod report;
 pub mod scratch;
 pub mod server;
 pub mod sim;

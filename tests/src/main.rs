@@ -12,7 +12,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use redoubt_lab::bench::clients::redis_rs;
 use redoubt_lab::launcher::Launch;
-use redoubt_lab::{LabError, Result, pages, standing};
+use redoubt_lab::{LabError, Result, pages, report, standing};
 use redoubt_vip_hook::cli::help;
 use redoubt_vip_hook::output;
 use tokio::signal::unix::{SignalKind, signal};
@@ -43,6 +43,13 @@ enum Verb {
     ///
     /// Also removes the files of an `up` that was killed, unless it had --keep.
     Down(cli::up::DownArgs),
+    /// Write the reports of `compare` again, from the results in its folder.
+    ///
+    /// Put the folders of several runs into one, and its comparison.md has them side by side.
+    Report {
+        /// A folder with a results.json, or with subfolders that have one
+        folder: PathBuf,
+    },
     /// Measure, side by side with other servers.
     #[command(subcommand)]
     Bench(BenchVerb),
@@ -169,6 +176,7 @@ async fn dispatch(verb: Verb) -> Result<()> {
         Verb::Bench(BenchVerb::Pauses(args)) => cli::bench_pauses::run(args).await,
         Verb::Bench(BenchVerb::Saves(args)) => cli::bench_saves::run(args).await,
         Verb::Bench(BenchVerb::Reshard(args)) => cli::bench_reshard::run(args).await,
+        Verb::Report { folder } => report::write_again(&folder).map(|summary| print!("{summary}")),
         Verb::History(verb) => cli::history::run(verb),
         Verb::RunChild(launch) => Err(launch.run()),
         Verb::WritePages { share } => pages::write(command(), &share),

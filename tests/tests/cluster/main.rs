@@ -12,6 +12,7 @@ mod guides;
 mod harness;
 mod lab;
 mod lab_clients;
+mod lab_report;
 mod lab_up;
 mod member;
 mod migration;

@@ -1,0 +1,284 @@
+//! Every number of a report, computed from the rounds and rounded as it is shown. `report.json` is a [`Report`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::metrics::{self, Metric, OUTAGE, PHASES};
+use super::verdict;
+use crate::bench::median;
+use crate::compare::results::{Comparison, Mode, Round, ScenarioText, Series};
+
+const PERCENTILES: [f64; 12] = [50.0, 70.0, 80.0, 90.0, 95.0, 98.0, 99.0, 99.5, 99.8, 99.9, 99.97, 99.99];
+/// Servers that log the same words within this time tell of one event.
+const SAME_EVENT_MS: f64 = 500.0;
+
+#[derive(Serialize)]
+pub struct Report<'a> {
+    pub verdict: String,
+    /// What the tables do not say about the systems.
+    pub findings: Vec<String>,
+    /// Rounds that the lab could not measure.
+    pub lab_failures: Vec<String>,
+    pub scenario: &'a ScenarioText,
+    pub command: &'a str,
+    pub seed: u64,
+    pub started: String,
+    pub lab_version: &'a str,
+    pub machine: String,
+    pub network: &'static str,
+    pub jobs: usize,
+    pub series: Vec<Column<'a>>,
+}
+
+/// One system in one mode.
+#[derive(Serialize)]
+pub struct Column<'a> {
+    pub system: &'a str,
+    pub version: &'a str,
+    pub mode: Mode,
+    pub deployment: &'a str,
+    pub rounds: usize,
+    pub rounds_not_recovered: usize,
+    pub writes_lost_in_all_rounds: usize,
+    figures: BTreeMap<&'static str, Spread>,
+    pub outage_ms_by_client: BTreeMap<&'a str, Spread>,
+    /// Each percentile that the rounds have enough requests for.
+    pub latency_ms_by_percentile: Vec<(f64, Spread)>,
+    pub shown_round: Option<Shown<'a>>,
+}
+
+/// A figure over the rounds that measured it.
+#[derive(Serialize)]
+pub struct Spread {
+    pub median: f64,
+    pub min: f64,
+    pub max: f64,
+    pub rounds: usize,
+    pub values: Vec<f64>,
+}
+
+/// The round that is drawn: the one with the median outage.
+#[derive(Serialize)]
+pub struct Shown<'a> {
+    #[serde(skip)]
+    pub round: &'a Round,
+    /// The start of the first fault, from which the report counts time.
+    #[serde(skip)]
+    pub zero_ms: f64,
+    pub number: usize,
+    pub folder: &'a str,
+    pub outage_ms: f64,
+    /// Empty if no failover ended the outage.
+    pub phases_ms: Vec<f64>,
+    /// The names of its faults, each once.
+    pub faults: Vec<&'a str>,
+    pub events: Vec<Line<'a>>,
+}
+
+/// A fault, or what one or more servers logged.
+#[derive(Serialize)]
+pub struct Line<'a> {
+    pub at_ms: f64,
+    pub is_fault: bool,
+    pub text: &'a str,
+    pub servers: BTreeSet<&'a str>,
+}
+
+impl Report<'_> {
+    pub fn of(comparison: &Comparison) -> Report<'_> {
+        let series = Vec::from_iter(comparison.series.iter().map(Column::of));
+        let (mut findings, mut lab_failures) = (Vec::new(), Vec::new());
+        for (measured, column) in comparison.series.iter().zip(&series) {
+            let name = column.name();
+            lab_failures.extend(measured.lab_failures.iter().map(|why| format!("{name}: {why}")));
+            if let Some(why) = measured.rounds.iter().find_map(|round| round.not_recovered.as_ref()) {
+                findings.push(format!("{name} {}: {why}", verdict::not_recovered(column)));
+            }
+            if measured.rounds.iter().any(|round| {
+                round.outage.to_ms >= round.duration_ms && round.outage.length_ms() >= verdict::NOTICEABLE_MS
+            }) {
+                findings.push(format!(
+                    "{name}: an outage lasted until the load ended, so its figure is a lower bound."
+                ));
+            }
+        }
+        let machine = &comparison.machine;
+        let started =
+            chrono::DateTime::from_timestamp(comparison.started_unix_s as i64, 0).unwrap_or_default();
+        Report {
+            verdict: verdict::of(&series),
+            findings,
+            lab_failures,
+            scenario: &comparison.scenario,
+            command: &comparison.command,
+            seed: comparison.seed,
+            started: started.format("%Y-%m-%d %H:%M UTC").to_string(),
+            lab_version: &comparison.lab_version,
+            machine: format!(
+                "{}, {}, {:.0} GiB, {}",
+                machine.cpu,
+                counted(machine.cores, "core"),
+                machine.memory_bytes as f64 / f64::from(1 << 30),
+                machine.kernel
+            ),
+            network: if comparison.netns { "a network namespace for each host" } else { "loopback" },
+            jobs: comparison.jobs,
+            series,
+        }
+    }
+}
+
+impl Column<'_> {
+    pub fn of(series: &Series) -> Column<'_> {
+        let rounds = || series.rounds.iter();
+        let clients = || rounds().flat_map(|round| &round.clients);
+        let of_kind =
+            |kind: &str| Spread::of(clients().filter(|own| own.kind == kind).map(|own| own.outage_ms));
+        let latencies = Vec::from_iter(rounds().map(metrics::latencies));
+        let at_percentile = |percent: f64| {
+            let enough = latencies.iter().filter(|all| all.len() as f64 * (100.0 - percent) >= 100.0);
+            Some((percent, Spread::of(enough.filter_map(|all| metrics::percentile(all, percent)))?))
+        };
+        let mut by_outage = Vec::from_iter(rounds());
+        by_outage.sort_by(|a, b| a.outage.length_ms().total_cmp(&b.outage.length_ms()));
+        Column {
+            system: &series.system,
+            version: &series.version,
+            mode: series.mode,
+            deployment: &series.deployment,
+            rounds: series.rounds.len(),
+            rounds_not_recovered: rounds().filter(|round| round.not_recovered.is_some()).count(),
+            writes_lost_in_all_rounds: rounds().map(|round| round.findings.lost).sum(),
+            figures: metrics::all()
+                .filter_map(|metric| Some((metric.key, Spread::of(rounds().filter_map(metric.read))?)))
+                .collect(),
+            outage_ms_by_client: clients()
+                .filter_map(|own| Some((own.kind.as_str(), of_kind(&own.kind)?)))
+                .collect(),
+            latency_ms_by_percentile: PERCENTILES.into_iter().filter_map(at_percentile).collect(),
+            shown_round: by_outage.get(by_outage.len() / 2).copied().map(Shown::of),
+        }
+    }
+
+    pub fn figure(&self, metric: &Metric) -> Option<&Spread> {
+        self.figures.get(metric.key)
+    }
+
+    pub fn mode_name(&self) -> &'static str {
+        match self.mode {
+            Mode::Sentinel => "Sentinel",
+            Mode::Cluster => "Cluster",
+        }
+    }
+
+    /// As `redoubt Sentinel`.
+    pub fn name(&self) -> String {
+        format!("{} {}", self.system, self.mode_name())
+    }
+}
+
+impl Spread {
+    fn of(values: impl Iterator<Item = f64>) -> Option<Spread> {
+        let values = Vec::from_iter(values.map(rounded));
+        let all = || values.iter().copied();
+        Some(Spread {
+            median: rounded(median(all())?),
+            min: all().reduce(f64::min)?,
+            max: all().reduce(f64::max)?,
+            rounds: values.len(),
+            values,
+        })
+    }
+
+    /// As `990–1,020`; `None` if all rounds agree.
+    pub fn range(&self) -> Option<String> {
+        (self.min != self.max).then(|| format!("{}–{}", number(self.min), number(self.max)))
+    }
+}
+
+impl Shown<'_> {
+    fn of(round: &Round) -> Shown<'_> {
+        let zero_ms = round.faults.first().map_or(0.0, |fault| fault.from_ms);
+        // Adding zero turns -0 into 0.
+        let since = |at_ms: f64| (at_ms - zero_ms).round() + 0.0;
+        let mut logged: Vec<Line<'_>> = Vec::new();
+        for event in &round.events {
+            let at_ms = since(event.at_ms);
+            let mut recent = logged.iter_mut().rev().take_while(|line| at_ms - line.at_ms <= SAME_EVENT_MS);
+            match recent.find(|line| line.text == event.text) {
+                Some(line) => line.servers.extend([event.source.as_str()]),
+                None => logged.push(Line {
+                    at_ms,
+                    is_fault: false,
+                    text: &event.text,
+                    servers: [event.source.as_str()].into(),
+                }),
+            }
+        }
+        let done = round.faults.iter().map(|fault| Line {
+            at_ms: since(fault.from_ms),
+            is_fault: true,
+            text: &fault.name,
+            servers: fault.victims.iter().map(String::as_str).collect(),
+        });
+        let mut events = Vec::from_iter(done.chain(logged));
+        events.sort_by(|a, b| a.at_ms.total_cmp(&b.at_ms));
+        let mut named = BTreeSet::new();
+        Shown {
+            round,
+            zero_ms,
+            number: round.number,
+            folder: &round.folder,
+            outage_ms: (OUTAGE.read)(round).map_or(0.0, rounded),
+            phases_ms: PHASES.iter().filter_map(|phase| (phase.read)(round)).map(rounded).collect(),
+            faults: round
+                .faults
+                .iter()
+                .map(|fault| fault.name.as_str())
+                .filter(|name| named.insert(*name))
+                .collect(),
+            events,
+        }
+    }
+}
+
+/// Whole from ten on, and two significant digits below. So nothing above zero becomes zero.
+fn rounded(value: f64) -> f64 {
+    if value == 0.0 {
+        return 0.0;
+    }
+    let scale = 10f64.powi((1 - value.abs().log10().floor() as i32).max(0));
+    (value * scale).round() / scale
+}
+
+/// With commas between the thousands.
+pub fn number(value: f64) -> String {
+    let mut text = value.abs().to_string();
+    for at in (1..text.find('.').unwrap_or(text.len())).rev().skip(2).step_by(3) {
+        text.insert(at, ',');
+    }
+    if value < 0.0 { format!("−{text}") } else { text }
+}
+
+/// As `1 round` or `5 rounds`.
+pub fn counted(count: usize, noun: &str) -> String {
+    format!("{} {noun}{}", number(count as f64), if count == 1 { "" } else { "s" })
+}
+
+/// Cuts a text of any length to so many characters.
+pub fn clipped(text: &str, limit: usize) -> String {
+    text.char_indices().nth(limit).map_or_else(|| text.into(), |(at, _)| format!("{}…", &text[..at]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_short_and_a_small_one_is_not_zero() {
+        let shown =
+            [-0.0, 0.004_44, 0.5, 9.96, 123.4, -1_234.5, 1_234_567.0].map(|value| number(rounded(value)));
+        assert_eq!(shown, ["0", "0.0044", "0.5", "10", "123", "−1,235", "1,234,567"]);
+    }
+}

@@ -1,0 +1,106 @@
+//! What is reported: each figure's name, its unit, and how it is read from one round.
+
+use crate::compare::results::{Outcome, Round};
+
+/// One kind of figure.
+pub struct Metric {
+    /// Its name in `report.json`.
+    pub key: &'static str,
+    pub label: &'static str,
+    pub unit: &'static str,
+    /// Whether anything above zero means that clients got wrong answers.
+    pub is_harm: bool,
+    /// `None` if the round did not measure it.
+    pub read: fn(&Round) -> Option<f64>,
+}
+
+const fn metric(
+    key: &'static str,
+    label: &'static str,
+    unit: &'static str,
+    read: fn(&Round) -> Option<f64>,
+) -> Metric {
+    Metric { key, label, unit, is_harm: false, read }
+}
+
+const fn harm(
+    key: &'static str,
+    label: &'static str,
+    unit: &'static str,
+    read: fn(&Round) -> Option<f64>,
+) -> Metric {
+    Metric { key, label, unit, is_harm: true, read }
+}
+
+pub const OUTAGE: Metric =
+    metric("outage_ms", "Longest outage", "ms", |round| Some(round.outage.length_ms()));
+pub const TWO_MASTERS: Metric =
+    harm("two_masters_ms", "Time with two masters", "ms", |round| Some(round.findings.two_masters_ms));
+
+/// The table that stands first.
+pub const HEADLINE: [Metric; 6] = [
+    OUTAGE,
+    metric("unsuccessful_percent", "Requests failed or unanswered", "%", |round| {
+        percent(round.findings.failed + round.findings.unknown, round.findings.requests)
+    }),
+    harm("writes_lost", "Acknowledged writes lost", "", |round| Some(round.findings.lost as f64)),
+    harm("stale_reads", "Stale reads", "", |round| Some(round.findings.stale_reads as f64)),
+    TWO_MASTERS,
+    metric("latency_p99_ms", "Latency, 99th percentile", "ms", |round| percentile(&latencies(round), 99.0)),
+];
+
+/// The parts of an outage, in their order.
+pub const PHASES: [Metric; 4] = [
+    metric("detection_ms", "Detection", "ms", |round| Some(round.phases?.detection_ms)),
+    metric("election_ms", "Election", "ms", |round| Some(round.phases?.election_ms)),
+    metric("promotion_ms", "Promotion", "ms", |round| Some(round.phases?.promotion_ms)),
+    metric("discovery_ms", "Client discovery", "ms", |round| Some(round.phases?.discovery_ms)),
+];
+
+pub const EXTENT: [Metric; 1] =
+    [metric("mean_unavailable_ms", "All outages, per key range", "ms", |round| {
+        let total_ms: f64 = round.outages.iter().map(|outage| outage.length_ms()).sum();
+        Some(total_ms / round.ranges.max(1) as f64)
+    })];
+
+pub const HISTORY: [Metric; 6] = [
+    metric("writes_acknowledged", "Writes acknowledged", "", |round| {
+        Some(round.findings.acknowledged as f64)
+    }),
+    metric("requests_unknown", "Requests unanswered", "", |round| Some(round.findings.unknown as f64)),
+    harm("writes_came_back", "Writes gone and back", "", |round| Some(round.findings.came_back as f64)),
+    harm("backward_reads", "Reads back in time", "", |round| Some(round.findings.backward_reads as f64)),
+    harm("reads_of_lost", "Reads of a lost write", "", |round| Some(round.findings.reads_of_lost as f64)),
+    harm("keys_not_linearizable", "Keys not linearizable", "", |round| {
+        Some(round.findings.keys_not_linearizable as f64)
+    }),
+];
+
+pub const COST: [Metric; 5] = [
+    metric("processes", "Processes", "", |round| Some(round.cost?.processes as f64)),
+    metric("memory_mib", "Memory", "MiB", |round| Some(round.cost?.memory_bytes as f64 / f64::from(1 << 20))),
+    metric("connections", "Connections", "", |round| Some(round.cost?.connections as f64)),
+    metric("messages_per_s", "Messages a second", "", |round| Some(round.cost?.messages_per_s)),
+    metric("cpu_percent", "CPU, of one core", "%", |round| Some(round.cost?.cpu_percent)),
+];
+
+pub fn all() -> impl Iterator<Item = Metric> {
+    HEADLINE.into_iter().chain(PHASES).chain(EXTENT).chain(HISTORY).chain(COST)
+}
+
+fn percent(part: usize, whole: usize) -> Option<f64> {
+    (whole > 0).then(|| 100.0 * part as f64 / whole as f64)
+}
+
+/// The latencies of the requests that succeeded, in rising order.
+pub fn latencies(round: &Round) -> Vec<f64> {
+    let succeeded = round.requests.iter().filter(|point| point.outcome == Outcome::Ok);
+    let mut all = Vec::from_iter(succeeded.map(|point| point.latency_ms));
+    all.sort_by(f64::total_cmp);
+    all
+}
+
+/// By nearest rank.
+pub fn percentile(sorted: &[f64], percent: f64) -> Option<f64> {
+    sorted.get(((sorted.len() as f64 * percent / 100.0).ceil() as usize).checked_sub(1)?).copied()
+}

@@ -1,0 +1,211 @@
+//! `report.html`: one file without scripts that loads nothing.
+//!
+//! Texts of users and servers are escaped by the templates, and cut to a length. `report.json` has them whole.
+
+use std::collections::BTreeSet;
+
+use maud::{DOCTYPE, Markup, PreEscaped, html};
+
+use super::figures::{Column, Line, Report, Spread, clipped, counted, number};
+use super::metrics::{COST, EXTENT, HEADLINE, HISTORY, Metric, PHASES};
+use super::{percentiles, timeline};
+
+/// The events of one deployment that are shown without a click, and printed.
+const FIRST_EVENTS: usize = 10;
+/// The events of all deployments together.
+const EVENTS: usize = 400;
+const REMARKS: usize = 4;
+
+pub fn render(report: &Report<'_>) -> String {
+    let (series, scenario) = (&report.series[..], report.scenario);
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'";
+                title { (scenario.name) " · Redoubt lab" }
+                style { (PreEscaped(include_str!("page.css"))) }
+            }
+            body.many[series.len() > 2] style={ "--columns:" (series.len()) } {
+                header {
+                    p.kicker { "Redoubt lab · scenario " b { (scenario.name) } }
+                    h1 { (report.verdict.replace(" ms", "\u{a0}ms")) }
+                    p.lead { (clipped(&scenario.description, 400)) }
+                }
+                main {
+                    section.headline {
+                        (table(series, &rows(series, &HEADLINE)))
+                        p.note {
+                            "Medians, with the range where rounds differ. Lower is better. "
+                            "An outage is a time in which a key range took no write; a cluster has one key range for each master."
+                            @if series.iter().any(|column| column.system != series[0].system) {
+                                " The verdict is about " (series[0].system) "."
+                            }
+                        }
+                        (remarks("finding", "Findings", &report.findings))
+                        (remarks("lab", "Failures of the lab, which say nothing about the systems", &report.lab_failures))
+                    }
+                    @if series.iter().any(|column| column.rounds > 0) { (measurements(series)) }
+                    (provenance(report))
+                }
+            }
+        }
+    };
+    page.into_string()
+}
+
+fn measurements(series: &[Column<'_>]) -> Markup {
+    let outage = html! { (rows(series, &PHASES)) (rows(series, &EXTENT)) (client_rows(series)) };
+    html! {
+        (section(
+            "What clients saw",
+            "The round with the median outage, with time counted from the first fault. \
+             A dot is a request that succeeded, at the height of its latency. Faults are shaded.",
+            &timeline::render(series),
+        ))
+        .pairs {
+            (section("Where the outage goes", "The parts of the longest outage, if a failover ended it.", &table(series, &outage)))
+            (section(
+                "Latency by percentile",
+                "Requests that succeeded, from when they were due. Median and range.",
+                &percentiles::render(series),
+            ))
+            (section(
+                "What the checker found",
+                "An unanswered request counts as unknown, not as lost.",
+                &table(series, &rows(series, &HISTORY)),
+            ))
+            (section("Cost at idle", "The whole deployment, before the load.", &table(series, &rows(series, &COST))))
+        }
+        (section("Events", "From the logs of the rounds drawn above, in milliseconds since the first fault.", &events(series)))
+    }
+}
+
+fn section(title: &str, note: &str, content: &Markup) -> Markup {
+    html! { section { h2 { (title) } p.note { (note) } (content) } }
+}
+
+fn table(series: &[Column<'_>], rows: &Markup) -> Markup {
+    html! {
+        table {
+            thead { tr {
+                td {}
+                @for column in series {
+                    th.(column.mode.name()) scope="col" {
+                        (column.mode_name()) small { (column.system) } small.rounds { (counted(column.rounds, "round")) }
+                    }
+                }
+            } }
+            tbody { (rows) }
+        }
+    }
+}
+
+fn rows(series: &[Column<'_>], metrics: &[Metric]) -> Markup {
+    html! {
+        @for metric in metrics {
+            tr data-figure=(metric.key) {
+                th scope="row" { (metric.label) }
+                @for column in series { (cell(column, column.figure(metric), metric.unit, metric.is_harm)) }
+            }
+        }
+    }
+}
+
+/// With one kind of client, these rows would repeat the longest outage.
+fn client_rows(series: &[Column<'_>]) -> Markup {
+    html! {
+        @if series.iter().any(|column| column.outage_ms_by_client.len() > 1) {
+            @for kind in BTreeSet::from_iter(series.iter().flat_map(|column| column.outage_ms_by_client.keys())) {
+                tr {
+                    th scope="row" { "Outage of " (kind) " clients" }
+                    @for column in series { (cell(column, column.outage_ms_by_client.get(kind), "ms", false)) }
+                }
+            }
+        }
+    }
+}
+
+fn cell(column: &Column<'_>, figure: Option<&Spread>, unit: &str, is_harm: bool) -> Markup {
+    let Some(figure) = figure else { return html! { td.absent title="not measured" { "–" } } };
+    let each = Vec::from_iter(figure.values.iter().copied().map(number)).join(" · ");
+    html! {
+        td.harm[is_harm && figure.max > 0.0] title={ "Round by round: " (clipped(&each, 160)) } {
+            b { (number(figure.median)) }
+            @if !unit.is_empty() { " " span.unit { (unit) } }
+            @if let Some(range) = figure.range() { small { (range) } }
+            @if figure.rounds != column.rounds { small { (counted(figure.rounds, "round")) } }
+        }
+    }
+}
+
+fn remarks(class: &str, title: &str, texts: &[String]) -> Markup {
+    html! {
+        @if !texts.is_empty() {
+            aside.(class) {
+                b { (title) }
+                @for text in texts.iter().take(REMARKS) { p { (clipped(text, 200)) } }
+                @if texts.len() > REMARKS { p { "More are in report.json." } }
+            }
+        }
+    }
+}
+
+fn events(series: &[Column<'_>]) -> Markup {
+    let limit = (EVENTS / series.len()).max(FIRST_EVENTS);
+    html! {
+        .events {
+            @for column in series {
+                @let all = column.shown_round.as_ref().map_or(&[][..], |shown| &shown.events);
+                div.(column.mode.name()) {
+                    h3 { (column.mode_name()) " " small { (column.system) } }
+                    ol { @for line in all.iter().take(FIRST_EVENTS) { (event(line)) } }
+                    @if all.is_empty() { p.note { "None." } }
+                    @if all.len() > FIRST_EVENTS {
+                        details {
+                            summary { "Later events" }
+                            ol { @for line in all.iter().take(limit).skip(FIRST_EVENTS) { (event(line)) } }
+                            @if all.len() > limit { p.note { "More are in report.json." } }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn event(line: &Line<'_>) -> Markup {
+    let servers = match Vec::from_iter(line.servers.iter().copied())[..] {
+        [first, _, _, ..] => format!("{first} and others"),
+        ref few => few.join(", "),
+    };
+    html! { li.fault[line.is_fault] { span { (number(line.at_ms)) } p { (clipped(line.text, 120)) " " small { (servers) } } } }
+}
+
+fn provenance(report: &Report<'_>) -> Markup {
+    html! {
+        section {
+            h2 { "Run it again" }
+            pre { (clipped(report.command, 1_000)) }
+            dl {
+                dt { "Load" }
+                dd { (clipped(&report.scenario.load, 400)) }
+                dt { "Setting" }
+                dd {
+                    "down after " (number(report.scenario.down_after_ms as f64)) " ms · " (report.network)
+                    " · seed " (report.seed) " · " (counted(report.jobs, "round")) " at a time"
+                }
+                dt { "Versions" }
+                dd {
+                    @for own in report.series.chunk_by(|a, b| a.system == b.system) { (own[0].system) " " (own[0].version) " · " }
+                    "lab " (report.lab_version)
+                }
+                dt { "Machine" }
+                dd { (report.machine) " · " (report.started) }
+            }
+            details { summary { "The scenario's file" } pre { (clipped(&report.scenario.yaml, 16_000)) } }
+        }
+    }
+}

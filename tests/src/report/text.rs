@@ -1,0 +1,125 @@
+//! The report as text: the summary for the terminal, and the Markdown tables of `docs/comparison.md`.
+
+use std::collections::BTreeSet;
+
+use super::figures::{Column, Report, clipped, number};
+use super::metrics::{COST, HEADLINE, Metric};
+use crate::bench::table::{Table, markdown_text};
+
+const WIDTH: usize = 80;
+
+/// Each system has a table of its own, so that the lines fit a terminal.
+pub fn summary(report: &Report<'_>) -> String {
+    let mut parts = vec![
+        wrapped(&format!("Scenario {}. {}", report.scenario.name, report.scenario.description)),
+        wrapped(&report.verdict),
+    ];
+    for columns in report.series.chunk_by(|a, b| a.system == b.system) {
+        let corner = format!("{}: median (range)", columns[0].system);
+        let mut table = table(&corner, columns.iter().map(|column| column.mode_name().into()));
+        for metric in &HEADLINE {
+            table.row(row(&title(metric), columns.iter().map(|column| cell(column, metric))));
+        }
+        table.row(row("Rounds", columns.iter().map(|column| column.rounds.to_string())));
+        parts.push(table.to_string());
+    }
+    parts.extend(remarks(report).map(|remark| wrapped(&remark)));
+    parts.join("\n")
+}
+
+/// A table for each headline figure with a row for each scenario, then the cost, and how it was measured.
+pub fn markdown(reports: &[Report<'_>]) -> String {
+    let columns = || reports.iter().flat_map(|report| &report.series);
+    let names = distinct(columns().map(Column::name));
+    let across = |report: &Report<'_>, label: &str, metric: &Metric| {
+        let named = |name: &String| report.series.iter().find(|column| column.name() == *name);
+        row(label, names.iter().map(|name| named(name).map_or("-".into(), |column| cell(column, metric))))
+    };
+    let mut text = String::new();
+    for metric in &HEADLINE {
+        let mut table = table("scenario", names.iter().cloned());
+        let is_zero = |report: &&Report<'_>| {
+            metric.is_harm
+                && report
+                    .series
+                    .iter()
+                    .all(|column| column.figure(metric).is_some_and(|figure| figure.max == 0.0))
+        };
+        let (zero, others): (Vec<_>, Vec<_>) = reports.iter().partition(is_zero);
+        others.iter().for_each(|report| table.row(across(report, &report.scenario.name, metric)));
+        let body = match (others.is_empty(), zero.is_empty()) {
+            (true, _) => "None in any round.\n".into(),
+            (false, true) => table.markdown(),
+            (false, false) => table.markdown() + "\nNone in any round of the other scenarios.\n",
+        };
+        text += &format!("### {}\n\n{body}\n", title(metric));
+    }
+    if let Some(report) = reports.iter().rev().max_by_key(|report| report.series.len()) {
+        let mut table = table(&format!("scenario {}", report.scenario.name), names.iter().cloned());
+        COST.iter().for_each(|metric| table.row(across(report, &title(metric), metric)));
+        text += &format!("### Cost at idle\n\n{}\n", table.markdown());
+    }
+    let each = |what: fn(&Report<'_>) -> String| distinct(reports.iter().map(what));
+    let mut facts = vec![
+        format!(
+            "Medians, with the range where rounds differ. Rounds: {}, of which {} ran at a time.",
+            distinct(columns().map(|column| column.rounds.to_string())).join(" or "),
+            each(|report| report.jobs.to_string()).join(" or ")
+        ),
+        format!("Machine: {}.", each(|report| report.machine.clone()).join("; ")),
+        format!(
+            "Versions: {}.",
+            distinct(columns().map(|column| format!("{} {}", column.system, column.version))).join(", ")
+        ),
+    ];
+    facts.extend(reports.iter().flat_map(|report| {
+        remarks(report).map(|remark| format!("Scenario {}. {remark}", report.scenario.name))
+    }));
+    text += "### How it was measured\n\n";
+    text.extend(
+        each(|report| report.command.replace('\n', " ")).iter().map(|command| format!("    {command}\n")),
+    );
+    text += "\n";
+    text.extend(facts.iter().map(|fact| format!("- {}\n", markdown_text(fact))));
+    text
+}
+
+fn remarks(report: &Report<'_>) -> impl Iterator<Item = String> {
+    let findings = report.findings.iter().map(|what| format!("Finding: {what}"));
+    findings
+        .chain(report.lab_failures.iter().map(|why| format!("Failure of the lab: {why}")))
+        .map(|remark| clipped(&remark, 300))
+}
+
+fn table(corner: &str, heads: impl Iterator<Item = String>) -> Table {
+    Table::new(&Vec::from_iter(row(corner, heads).iter().map(String::as_str)))
+}
+
+fn row(label: &str, cells: impl Iterator<Item = String>) -> Vec<String> {
+    std::iter::once(label.into()).chain(cells).collect()
+}
+
+fn title(metric: &Metric) -> String {
+    if metric.unit.is_empty() { metric.label.into() } else { format!("{} ({})", metric.label, metric.unit) }
+}
+
+fn cell(column: &Column<'_>, metric: &Metric) -> String {
+    let Some(figure) = column.figure(metric) else { return "-".into() };
+    number(figure.median) + &figure.range().map_or(String::new(), |range| format!(" ({range})"))
+}
+
+fn distinct(texts: impl Iterator<Item = String>) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    texts.filter(|text| seen.insert(text.clone())).collect()
+}
+
+fn wrapped(text: &str) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.replace(char::is_control, " ").split_whitespace() {
+        match lines.last_mut() {
+            Some(line) if line.chars().count() + word.chars().count() < WIDTH => line.extend([" ", word]),
+            _ => lines.push(word.into()),
+        }
+    }
+    lines.join("\n") + "\n"
+}

@@ -1,0 +1,174 @@
+//! One round of each deployment, one above the other, on the same axes, with time counted from the first fault.
+//!
+//! Requests that fall on the same spot are drawn once. If that leaves too many, the spots grow. So the file's size has a
+//! bound, and a lone slow request is never thinned away.
+
+use std::collections::BTreeSet;
+
+use maud::{Markup, html};
+
+use super::figures::{Column, Shown, clipped, number};
+use super::metrics::PHASES;
+use super::scale::{CANVAS, LatencyScale, axis, canvas, percent};
+use crate::compare::results::Outcome;
+
+/// The dots of all timelines together; each takes 12 bytes.
+const DOTS: usize = 40_000;
+/// The share of a phone's plot that a letter takes.
+const LETTER: f64 = 0.03;
+
+struct Axes {
+    from_ms: f64,
+    to_ms: f64,
+    latency: LatencyScale,
+}
+
+pub fn render(series: &[Column<'_>]) -> Markup {
+    let drawn =
+        Vec::from_iter(series.iter().filter_map(|column| Some((column, column.shown_round.as_ref()?))));
+    let rounds = || drawn.iter().map(|(_, shown)| shown);
+    let succeeded =
+        rounds().flat_map(|shown| &shown.round.requests).filter(|point| point.outcome == Outcome::Ok);
+    let axes = Axes {
+        from_ms: rounds().map(|shown| -shown.zero_ms).fold(0.0, f64::min),
+        to_ms: rounds().map(|shown| shown.round.duration_ms - shown.zero_ms).fold(1.0, f64::max),
+        latency: LatencyScale::around(succeeded.map(|point| point.latency_ms)),
+    };
+    html! {
+        @for (column, shown) in &drawn {
+            figure.(column.mode.name()) {
+                h3 { (column.mode_name()) " " small { (column.system) " · " (column.deployment) " · round " (shown.number) } }
+                (Timeline { axes: &axes, shown }.plot(DOTS / drawn.len()))
+                (legend(shown))
+            }
+        }
+    }
+}
+
+impl Axes {
+    fn place(&self, ms: f64) -> f64 {
+        ((ms - self.from_ms) / (self.to_ms - self.from_ms)).clamp(0.0, 1.0)
+    }
+
+    /// At most eight, at round times.
+    fn ticks(&self) -> Vec<(f64, String)> {
+        let least = (self.to_ms - self.from_ms) / 7.5;
+        let power = 10f64.powf(least.log10().floor());
+        let step = [1.0, 2.0, 5.0].into_iter().find(|factor| factor * power >= least).unwrap_or(10.0) * power;
+        let times = ((self.from_ms / step).ceil() as i32..=(self.to_ms / step) as i32)
+            .map(|index| f64::from(index) * step);
+        times.map(|ms| (self.place(ms), format!("{} s", number(ms.round() / 1e3)))).collect()
+    }
+}
+
+struct Timeline<'a> {
+    axes: &'a Axes,
+    shown: &'a Shown<'a>,
+}
+
+impl Timeline<'_> {
+    fn plot(&self, dots: usize) -> Markup {
+        let round = self.shown.round;
+        let faults = self.bars(round.faults.iter().map(|fault| (fault.from_ms, fault.to_ms)));
+        let starts = self.bars(round.faults.iter().map(|fault| (fault.from_ms, fault.from_ms)));
+        let marks = |outcome| {
+            let points = round.requests.iter().filter(move |point| point.outcome == outcome);
+            self.bars(points.map(|point| (point.due_ms, point.due_ms)))
+        };
+        html! {
+            .plot {
+                svg.names { (self.fault_names()) }
+                svg.requests role="img" aria-label="The latency of each request over time" {
+                    (self.axes.latency.grid())
+                    (canvas(&html! { path.region d=(faults) {} path.start d=(starts) {} path.dots d=(self.dots(dots)) {} }))
+                }
+                (band("failed", &html! { path.failed d=(marks(Outcome::Failed)) {} }))
+                (band("no reply", &html! { path.failed d=(marks(Outcome::Unknown)) {} }))
+                (band("outage", &self.outages()))
+                (axis(&self.axes.ticks()))
+            }
+        }
+    }
+
+    /// The share of the width at which a time of the round lies.
+    fn place(&self, ms: f64) -> f64 {
+        self.axes.place(ms - self.shown.zero_ms)
+    }
+
+    fn dots(&self, limit: usize) -> String {
+        let succeeded = self.shown.round.requests.iter().filter(|point| point.outcome == Outcome::Ok);
+        let places =
+            succeeded.map(|point| [self.place(point.due_ms), self.axes.latency.place(point.latency_ms)]);
+        let mut dots = Vec::from_iter(places.map(|dot| dot.map(|share| (share * CANVAS) as u32)));
+        for size in 1..CANVAS as u32 {
+            let mut taken = BTreeSet::new();
+            // A plot is about five times as wide as it is high.
+            dots.retain(|[x, y]| taken.insert((x / size, y / (5 * size))));
+            if dots.len() <= limit {
+                break;
+            }
+        }
+        dots.iter().map(|[x, y]| format!("M{x} {y}h.01")).collect()
+    }
+
+    /// A path of bars over these times. Bars that touch become one, and none is too thin to see.
+    fn bars(&self, times_ms: impl Iterator<Item = (f64, f64)>) -> String {
+        let unit = |ms| ((self.place(ms) * CANVAS) as u32).min(CANVAS as u32 - 2);
+        let covered =
+            Vec::from_iter(BTreeSet::from_iter(times_ms.flat_map(|(from, to)| unit(from)..=unit(to) + 1)));
+        covered
+            .chunk_by(|a, b| a + 1 == *b)
+            .map(|run| format!("M{} 0v{CANVAS}h{}V0z", run[0], run.len()))
+            .collect()
+    }
+
+    fn outages(&self) -> Markup {
+        let round = self.shown.round;
+        let phases = self.shown.phases_ms.iter().scan(round.outage.from_ms, |end, length| {
+            *end += length;
+            Some((*end - length, *end))
+        });
+        html! {
+            path.outage d=(self.bars(round.outages.iter().map(|outage| (outage.from_ms, outage.to_ms)))) {}
+            @for (phase, times) in PHASES.iter().zip(phases) {
+                path.phase.(phase.key) d=(self.bars(std::iter::once(times))) {}
+            }
+        }
+    }
+
+    /// A single fault has its name above it. Several have letters, as far as there is room, which the legend explains.
+    fn fault_names(&self) -> Markup {
+        let faults = &self.shown.round.faults;
+        if let [fault] = &faults[..] {
+            let place = self.place(fault.from_ms);
+            return html! { text.left[place > 0.5] x=(percent(place)) y="50%" { (clipped(&fault.name, 28)) } };
+        }
+        let mut free = 0.0;
+        let letters = faults.iter().filter_map(|fault| {
+            let (letter, _) = ('A'..='Z').zip(&self.shown.faults).find(|(_, name)| **name == fault.name)?;
+            let wanted = self.place(fault.from_ms);
+            let place = Some(wanted.max(free)).filter(|place| *place <= (wanted + 2.0 * LETTER).min(1.0))?;
+            free = place + LETTER;
+            Some((letter, place))
+        });
+        html! { @for (letter, place) in letters { text x=(percent(place)) y="50%" { (letter) } } }
+    }
+}
+
+fn band(name: &str, content: &Markup) -> Markup {
+    html! { svg.band { text.left x="-8" y="50%" { (name) } (canvas(content)) } }
+}
+
+fn legend(shown: &Shown<'_>) -> Markup {
+    html! {
+        figcaption.legend {
+            b { "Longest outage " (number(shown.outage_ms)) " ms" }
+            @for (phase, ms) in PHASES.iter().zip(&shown.phases_ms) {
+                span { i.(phase.key) {} (phase.label) " " (number(*ms)) " ms" }
+            }
+            @if shown.round.faults.len() > 1 {
+                @for (letter, name) in ('A'..='Z').zip(&shown.faults) { span { b { (letter) } " " (clipped(name, 60)) } }
+            }
+        }
+    }
+}
