@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::figures::{Column, Line, Report, Spread, clipped, counted, number};
-use super::metrics::{COST, EXTENT, HEADLINE, HISTORY, Metric, PHASES};
+use super::metrics::{COST, EXTENT, HEADLINE, HISTORY, Metric, OUTAGE, PHASES};
 use super::{percentiles, timeline};
 
 /// The events of one deployment that are shown without a click, and printed.
@@ -36,7 +36,7 @@ pub fn render(report: &Report<'_>) -> String {
                 }
                 main {
                     section.headline {
-                        (table(series, &rows(series, &HEADLINE)))
+                        (table(series, &HEADLINE, None))
                         p.note {
                             "Medians, with the range where rounds differ. Lower is better. "
                             "An outage is a time in which a key range took no write; a cluster has one key range for each master."
@@ -57,7 +57,7 @@ pub fn render(report: &Report<'_>) -> String {
 }
 
 fn measurements(series: &[Column<'_>]) -> Markup {
-    let outage = html! { (rows(series, &PHASES)) (rows(series, &EXTENT)) (client_rows(series)) };
+    let outage = table(series, PHASES.iter().chain(&EXTENT), client_rows(series));
     html! {
         (section(
             "What clients saw",
@@ -66,7 +66,7 @@ fn measurements(series: &[Column<'_>]) -> Markup {
             &timeline::render(series),
         ))
         .pairs {
-            (section("Where the outage goes", "The parts of the longest outage, if a failover ended it.", &table(series, &outage)))
+            (section("Where the outage goes", "The parts of the longest outage, if a failover ended it.", &outage))
             (section(
                 "Latency by percentile",
                 "Requests that succeeded, from when they were due. Median and range.",
@@ -75,9 +75,9 @@ fn measurements(series: &[Column<'_>]) -> Markup {
             (section(
                 "What the checker found",
                 "An unanswered request counts as unknown, not as lost.",
-                &table(series, &rows(series, &HISTORY)),
+                &table(series, &HISTORY, None),
             ))
-            (section("Cost at idle", "The whole deployment, before the load.", &table(series, &rows(series, &COST))))
+            (section("Cost at idle", "The whole deployment, before the load.", &table(series, &COST, None)))
         }
         (section("Events", "From the logs of the rounds drawn above, in milliseconds since the first fault.", &events(series)))
     }
@@ -87,48 +87,54 @@ fn section(title: &str, note: &str, content: &Markup) -> Markup {
     html! { section { h2 { (title) } p.note { (note) } (content) } }
 }
 
-fn table(series: &[Column<'_>], rows: &Markup) -> Markup {
+/// The head names each column's rounds. A cell names its own only if they are fewer.
+fn table<'a>(
+    series: &[Column<'_>],
+    metrics: impl IntoIterator<Item = &'a Metric>,
+    more_rows: Option<Markup>,
+) -> Markup {
+    let metrics = Vec::from_iter(metrics);
+    let rounds = |column: &Column<'_>| {
+        metrics.iter().filter_map(|metric| Some(column.figure(metric)?.rounds)).max().unwrap_or(0)
+    };
     html! {
         table {
             thead { tr {
                 td {}
                 @for column in series {
                     th.(column.mode.name()) scope="col" {
-                        (column.mode_name()) small { (column.system) } small.rounds { (counted(column.rounds, "round")) }
+                        (column.mode_name()) small { (column.system) } small { (counted(rounds(column), "round")) }
                     }
                 }
             } }
-            tbody { (rows) }
-        }
-    }
-}
-
-fn rows(series: &[Column<'_>], metrics: &[Metric]) -> Markup {
-    html! {
-        @for metric in metrics {
-            tr data-figure=(metric.key) {
-                th scope="row" { (metric.label) }
-                @for column in series { (cell(column, column.figure(metric), metric.unit, metric.is_harm)) }
+            tbody {
+                @for metric in &metrics {
+                    tr data-figure=(metric.key) {
+                        th scope="row" { (metric.label) }
+                        @for column in series { (cell(column.figure(metric), metric, rounds(column))) }
+                    }
+                }
+                (more_rows.unwrap_or_default())
             }
         }
     }
 }
 
 /// With one kind of client, these rows would repeat the longest outage.
-fn client_rows(series: &[Column<'_>]) -> Markup {
-    html! {
-        @if series.iter().any(|column| column.outage_ms_by_client.len() > 1) {
-            @for kind in BTreeSet::from_iter(series.iter().flat_map(|column| column.outage_ms_by_client.keys())) {
-                tr {
-                    th scope="row" { "Outage of " (kind) " clients" }
-                    @for column in series { (cell(column, column.outage_ms_by_client.get(kind), "ms", false)) }
-                }
+fn client_rows(series: &[Column<'_>]) -> Option<Markup> {
+    let kinds = BTreeSet::from_iter(series.iter().flat_map(|column| column.outage_ms_by_client.keys()));
+    let rows = html! {
+        @for kind in kinds {
+            tr {
+                th scope="row" { "Outage of " (kind) " clients" }
+                @for column in series { (cell(column.outage_ms_by_client.get(kind), &OUTAGE, column.rounds)) }
             }
         }
-    }
+    };
+    series.iter().any(|column| column.outage_ms_by_client.len() > 1).then_some(rows)
 }
 
-fn cell(column: &Column<'_>, figure: Option<&Spread>, unit: &str, is_harm: bool) -> Markup {
+fn cell(figure: Option<&Spread>, &Metric { unit, is_harm, .. }: &Metric, rounds: usize) -> Markup {
     let Some(figure) = figure else { return html! { td.absent title="not measured" { "–" } } };
     let each = Vec::from_iter(figure.values.iter().copied().map(number)).join(" · ");
     html! {
@@ -136,7 +142,7 @@ fn cell(column: &Column<'_>, figure: Option<&Spread>, unit: &str, is_harm: bool)
             b { (number(figure.median)) }
             @if !unit.is_empty() { " " span.unit { (unit) } }
             @if let Some(range) = figure.range() { small { (range) } }
-            @if figure.rounds != column.rounds { small { (counted(figure.rounds, "round")) } }
+            @if figure.rounds != rounds { small { (counted(figure.rounds, "round")) } }
         }
     }
 }

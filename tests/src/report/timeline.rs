@@ -35,11 +35,13 @@ pub fn render(series: &[Column<'_>]) -> Markup {
         latency: LatencyScale::around(succeeded.map(|point| point.latency_ms)),
     };
     html! {
-        @for (column, shown) in &drawn {
-            figure.(column.mode.name()) {
-                h3 { (column.mode_name()) " " small { (column.system) " · " (column.deployment) " · round " (shown.number) } }
-                (Timeline { axes: &axes, shown }.plot(DOTS / drawn.len()))
-                (legend(shown))
+        .timelines {
+            @for (column, shown) in &drawn {
+                figure.(column.mode.name()) {
+                    h3 { (column.mode_name()) " " small { (column.system) " · " (column.deployment) " · round " (shown.number) } }
+                    (Timeline { axes: &axes, shown }.plot(DOTS / drawn.len()))
+                    (legend(shown))
+                }
             }
         }
     }
@@ -128,8 +130,9 @@ impl Timeline<'_> {
             *end += length;
             Some((*end - length, *end))
         });
+        let whole = round.outages.iter().filter(|outage| round.phases.is_none() || **outage != round.outage);
         html! {
-            path.outage d=(self.bars(round.outages.iter().map(|outage| (outage.from_ms, outage.to_ms)))) {}
+            path.outage d=(self.bars(whole.map(|outage| (outage.from_ms, outage.to_ms)))) {}
             @for (phase, times) in PHASES.iter().zip(phases) {
                 path.phase.(phase.key) d=(self.bars(std::iter::once(times))) {}
             }
@@ -166,6 +169,7 @@ fn legend(shown: &Shown<'_>) -> Markup {
             @for (phase, ms) in PHASES.iter().zip(&shown.phases_ms) {
                 span { i.(phase.key) {} (phase.label) " " (number(*ms)) " ms" }
             }
+            @if shown.round.phases.is_some() && shown.round.outages.len() > 1 { span { i.outage {} "Other outages" } }
             @if shown.round.faults.len() > 1 {
                 @for (letter, name) in ('A'..='Z').zip(&shown.faults) { span { b { (letter) } " " (clipped(name, 60)) } }
             }

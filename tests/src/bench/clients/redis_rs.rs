@@ -38,35 +38,42 @@ async fn through_sentinels(urls: Vec<String>, key: &str, recommended: bool) -> R
     let config = AsyncConnectionConfig::new().set_connection_timeout(Some(Duration::from_millis(500)));
     // manual: end
     let config = if recommended { config } else { AsyncConnectionConfig::new() };
+    reconnecting(key, async || sentinels.get_async_connection_with_config(&config).await).await
+}
+
+async fn in_a_cluster(urls: Vec<String>, key: &str, recommended: bool) -> RedisResult<()> {
+    if !recommended {
+        let mut connection = ClusterClient::new(urls)?.get_async_connection().await?;
+        return repeat(async |number| connection.rpush(key, number).await).await;
+    }
+    // manual: begin
+    let limit = Duration::from_millis(500);
+    let cluster = ClusterClient::builder(urls)
+        .connection_timeout(limit)
+        .response_timeout(limit)
+        .min_retry_wait(10)
+        .max_retry_wait(100)
+        .build()?;
+    // manual: end
+    reconnecting(key, async || cluster.get_async_connection().await).await
+}
+
+/// Writes, and takes a new connection after each error.
+async fn reconnecting<C: AsyncCommands>(
+    key: &str,
+    mut connect: impl AsyncFnMut() -> RedisResult<C>,
+) -> RedisResult<()> {
     let mut working = None;
     repeat(async |number| {
         let mut connection = match working.take() {
             Some(connection) => connection,
-            None => sentinels.get_async_connection_with_config(&config).await?,
+            None => connect().await?,
         };
         let () = connection.rpush(key, number).await?;
         working = Some(connection);
         Ok(())
     })
     .await
-}
-
-async fn in_a_cluster(urls: Vec<String>, key: &str, recommended: bool) -> RedisResult<()> {
-    let client = if recommended {
-        // manual: begin
-        ClusterClient::builder(urls)
-            .connection_timeout(Duration::from_millis(500))
-            .response_timeout(Duration::from_millis(500))
-            .overall_response_timeout(Some(Duration::from_secs(5)))
-            .min_retry_wait(10)
-            .max_retry_wait(100)
-            .build()?
-        // manual: end
-    } else {
-        ClusterClient::new(urls)?
-    };
-    let mut connection = client.get_async_connection().await?;
-    repeat(async |number| connection.rpush(key, number).await).await
 }
 
 async fn repeat(mut write: impl AsyncFnMut(u64) -> RedisResult<()>) -> RedisResult<()> {

@@ -12,7 +12,12 @@ require("./application.js")("redis", {
   "cluster-installed": (addresses) => writer(createCluster({ rootNodes: addresses.map((socket) => ({ socket })) })),
   "sentinel-recommended": (addresses) => {
     // manual: begin
-    const client = createSentinel({ name: "mymaster", sentinelRootNodes: addresses, scanInterval: 1000 });
+    const client = createSentinel({
+      name: "mymaster",
+      sentinelRootNodes: addresses,
+      sentinelClientOptions: { socket: { connectTimeout: 500 } },
+      nodeClientOptions: { socket: { connectTimeout: 500 } },
+    });
     // manual: end
     return writer(client);
   },
