@@ -15,7 +15,8 @@ use super::keyspace::object::Object;
 use super::request::Output;
 use super::session::Session;
 use super::transaction::Queued;
-use crate::persist::rdb::{RdbKey, ValueLimits};
+use crate::memory::LOOK_AHEAD;
+use crate::persist::rdb::{Item, RdbKey, ValueLimits};
 
 /// Whether a dataset is being read, and what that means for clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -75,6 +76,19 @@ impl Engine {
         if let Some(incoming) = self.incoming.take() {
             self.keyspace.discard_all(incoming);
             self.resharding.incoming.clear();
+        }
+    }
+
+    /// These items come next: the buckets of the first few are fetched from memory together.
+    pub fn expect_items(&self, items: &[Item]) {
+        let keyspace = self.incoming.as_ref().unwrap_or(&self.keyspace);
+        let keys = items.iter().take(LOOK_AHEAD).filter_map(|item| match item {
+            Item::Key(key) => Some(key),
+            _ => None,
+        });
+        let db = keys.clone().next().map(|key| key.db as usize);
+        if let Some(db) = db.filter(|db| *db < keyspace.databases()) {
+            keyspace.prefetch(db, keys.map(|key| &key.key[..]));
         }
     }
 

@@ -23,6 +23,7 @@ use crate::engine::facts::LoadProgress;
 use crate::engine::load::Loaded;
 use crate::engine::replication::Restored;
 use crate::engine::resharding::RECORDS;
+use crate::memory::LOOK_AHEAD;
 use crate::persist::aof::{Folder, FolderError};
 use crate::persist::rdb::{Checksum, Item, RdbError, RdbLoader, ReadOptions};
 use crate::replication::lineage::ReplId;
@@ -203,9 +204,15 @@ impl Shared {
         let mut figures = LoadFigures::default();
         let mut delay = Delay::default();
         let mut report = Report::default();
+        let mut name = Vec::new();
         while let Some(batch) = loader.next() {
+            let mut items = batch?.into_iter();
             let mut core = self.lock();
-            for item in batch? {
+            let now_ms = clock::unix_ms();
+            while let Some(item) = items.next() {
+                if items.len().is_multiple_of(LOOK_AHEAD) {
+                    core.engine.expect_items(items.as_slice());
+                }
                 // All notes stand before the keys; what happens to keys belongs to the history.
                 if restore && !matches!(item, Item::Aux { .. }) {
                     restore = false;
@@ -213,10 +220,10 @@ impl Shared {
                 }
                 match item {
                     Item::Key(key) => {
-                        let name = key.key.clone();
+                        name.clone_from(&key.key);
                         let loaded = match put.keys {
-                            Keys::Alive => core.engine.load_key(key, clock::unix_ms()),
-                            Keys::Base => core.engine.load_base_key(key, clock::unix_ms()),
+                            Keys::Alive => core.engine.load_key(key, now_ms),
+                            Keys::Base => core.engine.load_base_key(key, now_ms),
                         };
                         match loaded {
                             Loaded::Kept => figures.kept += 1,
