@@ -7,7 +7,7 @@
 //!
 //! A link that was up is made anew at once, so that as little as possible of the master's backlog is
 //! lost. Only a link that is lost again and again, shortly after it came up, has to wait as well: as long as above if it
-//! took a snapshot each time, and never more than a second if it only went on where it was, which costs the master nothing.
+//! took a snapshot each time, and a hundredth of that if it only went on where it was, which costs the master nothing.
 //!
 //! Attempts that get nowhere, since the master is gone or refuses, cost it next to nothing. They come each second, and after
 //! a while without a master less often: a twentieth of that time apart, 5 s at most.
@@ -28,6 +28,8 @@ const LONGEST_MS: u64 = 60_000;
 const LONGEST_ATTEMPT_MS: u64 = 5_000;
 /// A link that was up for this long, in milliseconds, has proved itself.
 const STEADY_MS: u64 = 10_000;
+/// All times are so many times shorter for a link that took no snapshot.
+const CHEAPER: u64 = 100;
 
 /// The pause after so many failures in a row, in milliseconds; none without a failure.
 pub fn pause_ms(failures: u32) -> u64 {
@@ -42,8 +44,10 @@ pub fn pause_ms(failures: u32) -> u64 {
 pub(super) struct Retry {
     /// Full synchronisations that failed since the link was last up.
     failed_syncs: u32,
-    /// Links in a row that were lost before they had proved themselves.
+    /// Links that took a snapshot and were lost, since one proved itself.
     short_links: u32,
+    /// Likewise those that took none.
+    short_continuations: u32,
     up_since: u64,
     /// The link came up with a snapshot.
     took_snapshot: bool,
@@ -65,9 +69,16 @@ impl Retry {
         if now_ms >= self.up_since + STEADY_MS {
             self.short_links = 0;
         }
-        let pause = pause_ms(self.short_links);
-        self.short_links = self.short_links.saturating_add(1);
-        if self.took_snapshot { pause } else { pause.min(FIRST_MS) }
+        if now_ms >= self.up_since + STEADY_MS / CHEAPER {
+            self.short_continuations = 0;
+        }
+        let (lost, divisor) = match self.took_snapshot {
+            true => (&mut self.short_links, 1),
+            false => (&mut self.short_continuations, CHEAPER),
+        };
+        let pause = pause_ms(*lost) / divisor;
+        *lost = lost.saturating_add(1);
+        pause
     }
 
     /// The master is gone or refuses: returns the pause, likewise.
@@ -171,7 +182,11 @@ mod tests {
         let mut retry = Retry::default();
         for second in (0..100).step_by(5) {
             retry.link_up(second * 1_000, false);
-            assert!(retry.link_lost(second * 1_000 + 3_000) <= 1_000);
+            assert_eq!(retry.link_lost(second * 1_000 + 3_000), 0);
+        }
+        for pause_ms in [10, 20, 40, 80, 160, 320, 600, 600] {
+            retry.link_up(100_000, false);
+            assert_eq!(retry.link_lost(100_001), pause_ms, "a link that does not hold at all");
         }
     }
 
