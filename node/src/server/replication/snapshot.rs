@@ -162,11 +162,12 @@ impl Job {
         let head = [b"$EOF:", mark, b"\r\n"].concat();
         let cut = self.take_cut();
         let (takers, cancel) = (&mut self.takers, &self.cancel);
-        let mut send = |chunk: &[u8]| broadcast(shared, takers, cancel, chunk);
+        let mut send = |chunk: &[u8]| broadcast(shared, takers, cancel, |to| to.push_chunk(chunk, PATIENCE));
         let begun = send(&head);
         cut.walk(shared, cancel, begun, &mut send)?;
         send(mark)?;
-        Ok(())
+        // Who wants no stream is closed next, and what is still queued then is lost.
+        broadcast(shared, takers, cancel, |to| to.wait_written(PATIENCE))
     }
 
     fn write_to_file(&mut self, shared: &Shared) -> Result<File, Failed> {
@@ -231,8 +232,8 @@ impl Cut {
     }
 }
 
-/// Hands a chunk to everybody who still takes part.
-fn broadcast(shared: &Shared, takers: &mut Vec<Taker>, cancel: &Cancel, chunk: &[u8]) -> Result<(), Failed> {
+/// Repeats `step` with everybody who still takes part, until it has succeeded.
+fn broadcast(shared: &Shared, takers: &mut Vec<Taker>, cancel: &Cancel, step: impl Fn(&ReplicaWriter) -> Pushed) -> Result<(), Failed> {
     let tell = |replica, stuck| {
         let mut core = shared.lock();
         let now_ms = core.engine.monotonic_ms();
@@ -240,7 +241,7 @@ fn broadcast(shared: &Shared, takers: &mut Vec<Taker>, cancel: &Cancel, chunk: &
     };
     takers.retain_mut(|taker| {
         loop {
-            match taker.writer.push_chunk(chunk, PATIENCE) {
+            match step(&taker.writer) {
                 Pushed::Taken => {
                     if std::mem::take(&mut taker.stuck) {
                         tell(taker.replica, false);
@@ -261,8 +262,8 @@ fn broadcast(shared: &Shared, takers: &mut Vec<Taker>, cancel: &Cancel, chunk: &
 }
 
 /// Sends a finished file to a replica. Blocks.
-pub(super) fn send_file(shared: &Shared, replica: ReplicaId, writer: &ReplicaWriter, file: &File) {
-    match copy(writer, file) {
+pub(super) fn send_file(shared: &Shared, replica: ReplicaId, writer: &Arc<ReplicaWriter>, file: &File) {
+    match copy(shared, Taker { replica, writer: writer.clone(), stuck: false }, file) {
         Ok(true) => {
             let mut core = shared.lock();
             let now_ms = core.engine.monotonic_ms();
@@ -281,22 +282,19 @@ pub(super) fn send_file(shared: &Shared, replica: ReplicaId, writer: &ReplicaWri
 }
 
 /// Whether all of it was written.
-fn copy(writer: &ReplicaWriter, file: &File) -> io::Result<bool> {
+fn copy(shared: &Shared, taker: Taker, file: &File) -> io::Result<bool> {
     let length = file.metadata()?.len();
-    writer.push(format!("${length}\r\n").into_bytes());
+    taker.writer.push(format!("${length}\r\n").into_bytes());
+    let (takers, cancel) = (&mut vec![taker], &Cancel::default());
     let mut chunk = vec![0; CHUNK_BYTES];
     let mut offset = 0;
     while offset < length {
         let n = chunk.len().min((length - offset) as usize);
         file.read_exact_at(&mut chunk[..n], offset)?;
         offset += n as u64;
-        loop {
-            match writer.push_chunk(&chunk[..n], PATIENCE) {
-                Pushed::Taken => break,
-                Pushed::Full => {}
-                Pushed::Gone => return Ok(false),
-            }
+        if broadcast(shared, takers, cancel, |to| to.push_chunk(&chunk[..n], PATIENCE)).is_err() {
+            return Ok(false);
         }
     }
-    Ok(writer.wait_written().is_ok())
+    Ok(broadcast(shared, takers, cancel, |to| to.wait_written(PATIENCE)).is_ok())
 }

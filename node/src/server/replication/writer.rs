@@ -76,10 +76,6 @@ impl Deref for Piece {
     }
 }
 
-/// The replica is gone.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Gone;
-
 /// What [`ReplicaWriter::push_chunk`] found.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Pushed {
@@ -199,13 +195,16 @@ impl ReplicaWriter {
         Pushed::Taken
     }
 
-    /// Waits until all that was queued is written. Blocks.
-    pub fn wait_written(&self) -> Result<(), Gone> {
+    /// Waits until all that was queued is written, at most `patience`. Blocks.
+    pub fn wait_written(&self, patience: Duration) -> Pushed {
+        let deadline = Instant::now() + patience;
         let mut state = self.state.lock();
         while !state.closed && (!state.queue.is_empty() || state.current.is_some()) {
-            self.room.wait(&mut state);
+            if self.room.wait_until(&mut state, deadline).timed_out() {
+                return Pushed::Full;
+            }
         }
-        if state.closed { Err(Gone) } else { Ok(()) }
+        if state.closed { Pushed::Gone } else { Pushed::Taken }
     }
 
     /// From now on the stream follows what is queued.
@@ -310,7 +309,7 @@ mod tests {
         writer.start_stream(reader);
         backlog.append(b" goes on");
         writer.flush();
-        assert_eq!(writer.wait_written(), Ok(()));
+        assert_eq!(writer.wait_written(Duration::ZERO), Pushed::Taken);
         writer.close();
         let mut seen = String::new();
         theirs.read_to_string(&mut seen).expect("closed, so that it ends");
@@ -398,7 +397,7 @@ mod tests {
             if writer.written() == taken as u64 { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
-        assert_eq!(writer.wait_written(), Ok(()));
+        assert_eq!(writer.wait_written(Duration::ZERO), Pushed::Taken);
         writer.close();
         drop(socket);
         assert_eq!(reader.join().expect("the reader ends").expect("it reads"), taken);
