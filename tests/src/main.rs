@@ -100,6 +100,8 @@ enum BenchVerb {
     Pauses(cli::bench_pauses::PausesArgs),
     /// What one client notices while the server saves its dataset, and what memory the save takes.
     Saves(cli::bench_saves::SavesArgs),
+    /// How long an empty replica takes to copy two million small keys.
+    Sync(cli::bench_sync::SyncArgs),
 }
 
 fn command() -> clap::Command {
@@ -175,6 +177,7 @@ async fn dispatch(verb: Verb) -> Result<()> {
         Verb::Bench(BenchVerb::Memory(args)) => cli::bench_memory::run(args).await,
         Verb::Bench(BenchVerb::Pauses(args)) => cli::bench_pauses::run(args).await,
         Verb::Bench(BenchVerb::Saves(args)) => cli::bench_saves::run(args).await,
+        Verb::Bench(BenchVerb::Sync(args)) => cli::bench_sync::run(args).await,
         Verb::Bench(BenchVerb::Reshard(args)) => cli::bench_reshard::run(args).await,
         Verb::Report { folder } => report::write_again(&folder).map(|summary| print!("{summary}")),
         Verb::History(verb) => cli::history::run(verb),

@@ -13,6 +13,7 @@ pub mod requests;
 pub mod reshard;
 pub mod saves;
 pub mod speed;
+pub mod sync;
 pub mod table;
 pub mod vip;
 pub mod watch;

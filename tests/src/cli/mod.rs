@@ -7,6 +7,7 @@ pub mod bench_pauses;
 pub mod bench_reshard;
 pub mod bench_saves;
 pub mod bench_speed;
+pub mod bench_sync;
 pub mod bench_vip;
 pub mod bench_watch;
 mod common;

@@ -1,0 +1,92 @@
+//! `bench sync`: how long an empty replica takes to copy a master of its own kind.
+//!
+//! The time runs from REPLICAOF until the replica says that its link is up. The servers keep their defaults, except that they
+//! have no save points and the master does not wait for more replicas. They take turns, round by round.
+
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+
+use super::loadgen::{self, Request};
+use super::speed::aside;
+use super::table::{Table, figure};
+use super::{Contestant, median};
+use crate::error::{LabError, Result};
+use crate::scratch::Scratch;
+use crate::server::{Server, ServerSpec};
+
+const SMALL: Request<'_> = Request { line: "SET key:# $", value_size: 16 };
+const SYNC_LIMIT: Duration = Duration::from_secs(600);
+
+/// What to measure.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// The servers.
+    pub contestants: Vec<Contestant>,
+    /// Keys in each master.
+    pub keys: u64,
+    /// Replicas that copy each master, one after the other.
+    pub rounds: usize,
+    /// Keep the servers' directories.
+    pub keep: bool,
+}
+
+/// The full synchronisations of one server.
+#[derive(Debug, Clone, Serialize)]
+pub struct Syncs {
+    /// The server.
+    pub server: String,
+    /// The time of each round, in milliseconds.
+    pub times_ms: Vec<f64>,
+}
+
+/// Measures, with a line on stderr for each round.
+pub async fn run(options: &Options) -> Result<Vec<Syncs>> {
+    let scratch = Scratch::new(options.keep)?;
+    let settings = ["--save", "", "--repl-diskless-sync-delay", "0"];
+    let mut masters = Vec::new();
+    for Contestant { name, program } in &options.contestants {
+        let master = ServerSpec::with_options(name, program, &settings).start(&scratch).await?;
+        let (addr, keys) = (master.addr(), options.keys);
+        aside(move || loadgen::fill(addr, SMALL, keys)).await?;
+        masters.push((master, Syncs { server: name.clone(), times_ms: Vec::new() }));
+    }
+    for round in 1..=options.rounds {
+        eprintln!("round {round} of {} ...", options.rounds);
+        for (master, syncs) in &mut masters {
+            let name = format!("{}-replica-{round}", master.name());
+            let replica =
+                ServerSpec::with_options(&name, master.program(), &settings).start(&scratch).await?;
+            syncs.times_ms.push(copy(master, &replica, options.keys).await?.as_secs_f64() * 1_000.0);
+        }
+    }
+    Ok(masters.into_iter().map(|(_, syncs)| syncs).collect())
+}
+
+async fn copy(master: &Server, replica: &Server, keys: u64) -> Result<Duration> {
+    let started = Instant::now();
+    replica.ask::<()>(&["REPLICAOF", "127.0.0.1", &master.port().to_string()]).await?;
+    replica.follows(master, SYNC_LIMIT).await?;
+    let time = started.elapsed();
+    match replica.ask::<u64>(&["DBSIZE"]).await? {
+        copied if copied == keys => Ok(time),
+        copied => Err(LabError::Other(format!("{} has {copied} of {keys} keys", replica.name()))),
+    }
+}
+
+/// A row for each server.
+pub fn table(all: &[Syncs]) -> Table {
+    let mut table = Table::new(&["server", "median ms", "best ms", "worst ms", "times the first"]);
+    let first = all.first().and_then(|syncs| median(syncs.times_ms.clone()));
+    for Syncs { server, times_ms } in all {
+        let times = || times_ms.iter().copied();
+        table.row(vec![
+            server.clone(),
+            figure(median(times()), 0),
+            figure(times().reduce(f64::min), 0),
+            figure(times().reduce(f64::max), 0),
+            figure(median(times()).zip(first).map(|(own, first)| own / first), 2),
+        ]);
+    }
+    table
+}
