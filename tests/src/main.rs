@@ -105,7 +105,7 @@ enum BenchVerb {
 }
 
 fn command() -> clap::Command {
-    help::usual(Cli::command())
+    help::usual(cli::examples::add(Cli::command()))
 }
 
 fn main() -> ExitCode {

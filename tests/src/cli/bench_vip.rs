@@ -22,7 +22,7 @@ pub struct VipArgs {
     repeat: RepeatArgs,
     /// Measure the recipe that is known from the field as well, a shell script with ip and arping: with these programs,
     /// and with the installed redis-server and redis-sentinel
-    #[arg(long)]
+    #[arg(long = "peers", visible_alias = "peer-real")]
     peer_real: bool,
 }
 

@@ -15,7 +15,7 @@ pub struct WatchArgs {
     #[arg(long, value_name = "PROGRAM")]
     sentinel_bin: Option<PathBuf>,
     /// Measure the installed redis-sentinel as well
-    #[arg(long)]
+    #[arg(long = "peers", visible_alias = "peer-real")]
     peer_real: bool,
     /// How many masters, each with a replica; one alone is measured before
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..=5_000))]

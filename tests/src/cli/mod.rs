@@ -12,6 +12,7 @@ pub mod bench_vip;
 pub mod bench_watch;
 mod common;
 pub mod demo;
+pub mod examples;
 pub mod history;
 pub mod sim;
 pub mod up;

@@ -1,0 +1,78 @@
+//! The examples at the end of each verb's help. A test parses every one of them.
+
+use clap::Command;
+
+/// The verb whose help shows the example (none: the program's), what the example does, and the words after that verb.
+const EXAMPLES: &[(&str, &str, &str)] = &[
+    ("", "See one failover from start to end", "demo"),
+    ("", "Get servers to try your application on", "up"),
+    ("", "Find out how long your client library takes to follow", "bench clients"),
+    ("", "Read more about a command, with examples", "help bench failover"),
+    ("demo", "Hang a master of a cluster", "--mode cluster --fault sigstop"),
+    ("demo", "See how Redis does it", "--node-bin redis-server --sentinel-bin redis-sentinel"),
+    ("up", "Start a master, four replicas and five Sentinels", "--replicas 4 --sentinels 5"),
+    ("up", "Start a cluster of fifteen nodes", "--mode cluster --masters 5 --replicas 2"),
+    ("status", "Look once at the deployment with the id 4711", "4711 --once"),
+    ("down", "End everything that `up` has started", "--all"),
+    ("report", "Join runs/kill and runs/hang into runs/comparison.md", "runs"),
+    ("bench", "Measure the outage beside the installed Redis", "failover --peers"),
+    ("bench failover", "Kill ten masters, keep the figures", "--fault sigkill --rounds 10 --json out.json"),
+    ("bench failover", "Measure a planned handover in a cluster", "--mode cluster --coordinated"),
+    ("bench clients", "Take a quick look at two libraries", "--library redis-py,ioredis --rounds 1"),
+    ("bench reshard", "Move a small dataset between masters with replicas", "--keys 100000 --replicas 1"),
+    ("bench vip", "Measure the agent beside the usual script", "--peers --rounds 3"),
+    ("bench watch", "Watch 500 masters, beside redis-sentinel", "--masters 500 --peers"),
+    ("bench speed", "Measure with and without pipelining, beside the peers", "--pipeline 1,16 --peers"),
+    ("bench memory", "Compare with the installed Redis and Valkey", "--peers"),
+    ("bench pauses", "Grow a table to a million keys", "--keys 1000000"),
+    ("bench saves", "Compare with the installed Redis and Valkey", "--peers --rounds 3"),
+    ("bench sync", "Compare with the installed Redis and Valkey", "--peers"),
+    ("history check", "List every wrong answer of a round", "--all history-1.jsonl"),
+    ("sim", "Search on two cores for a seed that breaks a rule", "--failovers 100000 --jobs 2"),
+    ("sim", "Replay one seed, event by event", "--seed 17 --trace"),
+];
+
+const EXIT_STATUS: &str = "Exit status:
+    0  done
+    1  the lab could not do its work, or `demo` or `sim` found a fault
+    2  a mistake in the command line
+    3  a check found wrong answers of the servers
+  130  interrupted";
+
+/// Adds the examples to the help of the program and of all its verbs.
+pub fn add(program: Command) -> Command {
+    add_below(program, "")
+}
+
+fn add_below(command: Command, verb: &str) -> Command {
+    let own = EXAMPLES.iter().filter(|(shown_by, ..)| *shown_by == verb);
+    let mut parts =
+        Vec::from_iter(own.map(|(_, purpose, words)| format!("{purpose}:\n  {}", line(verb, words))));
+    parts.extend(command.get_after_help().map(ToString::to_string));
+    parts.extend(verb.is_empty().then(|| EXIT_STATUS.into()));
+    let command = if parts.is_empty() { command } else { command.after_help(parts.join("\n\n")) };
+    command.mut_subcommands(|below| {
+        let path = format!("{verb} {}", below.get_name());
+        add_below(below, path.trim_start())
+    })
+}
+
+fn line(verb: &str, words: &str) -> String {
+    format!("redoubt-lab {}", format!("{verb} {words}").trim())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_example_parses_and_stands_unbroken_in_its_help() {
+        let answer = |line: &str| crate::command().try_get_matches_from(line.split(' ')).err();
+        for (verb, _, words) in EXAMPLES {
+            let example = line(verb, words);
+            assert!(answer(&example).is_none_or(|said| said.exit_code() == 0), "{example}");
+            let help = answer(&line(verb, "--help")).unwrap().to_string();
+            assert!(help.contains(&example), "{help}");
+        }
+    }
+}
