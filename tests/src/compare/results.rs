@@ -121,7 +121,9 @@ pub struct Round {
     pub clients: Vec<ClientFigures>,
     /// What was still wrong when the lab gave up waiting after the last fault. A finding about the system.
     pub not_recovered: Option<String>,
-    /// Measured before the load, in the first rounds.
+    /// The keys could not be read in the end, so losses and stale reads are unknown, and stand as 0 in `findings`.
+    pub unchecked: bool,
+    /// Measured before the load, unless the scenario leaves it out.
     pub cost: Option<Cost>,
     /// In the order of their times.
     pub events: Vec<Event>,
@@ -203,7 +205,7 @@ pub struct Phases {
 /// What the clients of one kind saw.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ClientFigures {
-    /// `sentinel`, `cluster`, `virtual-address` or `plain`.
+    /// `sentinel`, `cluster`, `virtual-address` or `plain`; with `, cut off` for those behind a partition.
     pub kind: String,
     /// Their requests.
     pub requests: usize,

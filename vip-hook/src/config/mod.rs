@@ -20,6 +20,7 @@ use redoubt_wire::log;
 
 use crate::core::types::{OnConflict, OnQuorumLoss, Settings, VirtualAddress};
 pub use scalar::{Endpoint, WithoutAgent};
+pub use text::decode;
 
 /// Where the configuration is if nobody says otherwise.
 pub const DEFAULT_FILE: &str = "/etc/redoubt/vip-hook.yaml";
@@ -150,11 +151,7 @@ impl Config {
     /// # Errors
     /// What is wrong, where, and what is allowed.
     pub fn parse(text: &str) -> Result<Config, String> {
-        let file: file::File = serde_yaml::from_str(text).map_err(|error| {
-            let error = located(&error, text);
-            text::invisible(text).map_or(error.clone(), |cause| format!("{error}; {cause}"))
-        })?;
-        let config = file.into_config()?;
+        let config = from_yaml::<file::File>(text)?.into_config()?;
         config.check_between()?;
         Ok(config)
     }
@@ -240,6 +237,17 @@ impl Config {
         }
         Ok(())
     }
+}
+
+/// Reads YAML that a person wrote.
+///
+/// # Errors
+/// What is wrong and where, with the cause if it is invisible.
+pub fn from_yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
+    serde_yaml::from_str(text).map_err(|error| {
+        let error = located(&error, text);
+        text::invisible(text).map_or(error.clone(), |cause| format!("{error}; {cause}"))
+    })
 }
 
 /// What is wrong with a text, and where. The parser leaves the place out where that is the very first character, and

@@ -6,7 +6,7 @@ use redoubt_wire::directives::{decoded, odd_character};
 ///
 /// # Errors
 /// Where it is no text, and what to do.
-pub(super) fn decode(bytes: &[u8]) -> Result<String, String> {
+pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let text = decoded(bytes);
     if let Some(at) = text.iter().position(|byte| *byte == 0) {
         return Err(format!(
