@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Client, Cmd, FromRedisValue, RedisResult};
+use redis::io::tcp::TcpSettings;
+use redis::{AsyncConnectionConfig, Client, Cmd, FromRedisValue, IntoConnectionInfo, RedisResult};
 
 use crate::error::{LabError, Result};
 
@@ -16,7 +17,10 @@ pub const PATIENT: Duration = Duration::from_secs(10);
 pub async fn connect(addr: SocketAddr, limit: Duration) -> RedisResult<MultiplexedConnection> {
     let config =
         AsyncConnectionConfig::new().set_connection_timeout(Some(limit)).set_response_timeout(Some(limit));
-    Client::open(format!("redis://{addr}/"))?.get_multiplexed_async_connection_with_config(&config).await
+    // Otherwise a request would wait for the kernel's acknowledgement of the one before.
+    let at_once = TcpSettings::default().set_nodelay(true);
+    let server = format!("redis://{addr}/").into_connection_info()?.set_tcp_settings(at_once);
+    Client::open(server)?.get_multiplexed_async_connection_with_config(&config).await
 }
 
 /// Builds a command from words.

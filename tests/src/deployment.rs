@@ -72,24 +72,48 @@ pub struct Deployment {
 impl Deployment {
     /// Starts the servers and waits until all of them know each other.
     pub async fn start(shape: &Shape, scratch: Scratch) -> Result<Deployment> {
+        Deployment::start_adapted(shape, scratch, |_, node| node, |_, sentinel| sentinel).await
+    }
+
+    /// The same, with the last word on each node and each Sentinel, by its index.
+    pub async fn start_adapted(
+        shape: &Shape,
+        scratch: Scratch,
+        adapt_node: impl Fn(usize, ServerSpec) -> ServerSpec,
+        adapt_sentinel: impl Fn(usize, ServerSpec) -> ServerSpec,
+    ) -> Result<Deployment> {
         // Diskless synchronisation would otherwise wait five seconds for more replicas.
         let node = ["save \"\"", "appendonly no", "repl-diskless-sync-delay 0"];
         let program = &shape.binaries.node;
-        let master = ServerSpec::with_file("node-1", program, &node).start(&scratch).await?;
+        let master = adapt_node(0, ServerSpec::with_file("node-1", program, &node)).start(&scratch).await?;
         let mut nodes = vec![master];
         for number in 2..shape.replicas + 2 {
-            let replica = ServerSpec::with_file(&format!("node-{number}"), program, &node)
-                .line(format!("replicaof 127.0.0.1 {}", nodes[0].port()));
-            nodes.push(replica.start(&scratch).await?);
+            let replica = ServerSpec::with_file(&format!("node-{number}"), program, &node).line(format!(
+                "replicaof {} {}",
+                nodes[0].host(),
+                nodes[0].port()
+            ));
+            nodes.push(adapt_node(number - 1, replica).start(&scratch).await?);
         }
         let mut deployment = Deployment { nodes, sentinels: Vec::new(), scratch };
         let (master, replicas) = deployment.nodes.split_first().ok_or_else(no_nodes)?;
+        // A master with an in-sync set serves no replica before the Sentinels have spoken. They are told the replicas then.
+        let (needs_sentinels, mut known) = (has_set(&master.info("replication").await?), Vec::new());
         for replica in replicas {
-            replica.follows(master, Duration::from_secs(15)).await?;
+            if needs_sentinels {
+                known.push(format!(
+                    "sentinel known-replica {MASTER_NAME} {} {}",
+                    replica.host(),
+                    replica.port()
+                ));
+            } else {
+                replica.follows(master, Duration::from_secs(15)).await?;
+            }
         }
         let programs = std::iter::repeat_n(&shape.binaries.sentinel, shape.sentinels);
         for (index, program) in programs.chain(&shape.other_sentinels).enumerate() {
-            let spec = sentinel_spec(index + 1, program, shape, master.port());
+            let spec = sentinel_spec(index + 1, program, shape, master);
+            let spec = adapt_sentinel(index, known.iter().fold(spec, ServerSpec::line));
             deployment.sentinels.push(spec.start(&deployment.scratch).await?);
         }
         deployment.settled(Duration::from_secs(20)).await?;
@@ -117,13 +141,14 @@ impl Deployment {
     /// Waits until the deployment is whole: one master, the others following it with their links
     /// up, every Sentinel naming it and seeing nothing wrong. Returns the master's index.
     pub async fn settled(&self, limit: Duration) -> Result<usize> {
-        let master = wait::until("the deployment has settled", limit, async || {
+        let master = wait::calmly_until("the deployment has settled", limit, async || {
             let master = self.only_master().await?;
             for sentinel in &self.sentinels {
                 self.sentinel_content(sentinel, &self.nodes[master])
                     .await
                     .map_err(|what| format!("{}: {what}", sentinel.name()))?;
             }
+            self.set_is_full(&self.nodes[master]).await.map_err(|error| error.to_string())?;
             Ok::<_, String>(master)
         })
         .await?;
@@ -134,13 +159,29 @@ impl Deployment {
         Ok(master)
     }
 
+    /// Fails while a master's in-sync set is smaller than it could be.
+    async fn set_is_full(&self, master: &Server) -> Result<()> {
+        let fields = master.info("replication").await?;
+        if !has_set(&fields) {
+            return Ok(());
+        }
+        let (_, target): (String, usize) = master.ask(&["CONFIG", "GET", "target-sync-replicas"]).await?;
+        let members = fields.get("insync_replicas").and_then(|count| count.parse().ok()).unwrap_or(0);
+        match fields["insync_state"].as_str() {
+            "serving" if members >= target.min(self.nodes.len() - 1) => Ok(()),
+            state => {
+                Err(LabError::Other(format!("{} is {state}, with {members} replicas in sync", master.name())))
+            }
+        }
+    }
+
     /// Waits until every replica has acknowledged a message. After a diskless synchronisation Redis 7.0
     /// sends a replica nothing before its first acknowledgement, which may come a second after the link
     /// is up; a master killed before then takes all writes since with it.
     async fn streaming(&self, master: &Server, limit: Duration) -> Result<()> {
         let () = master.ask(&["PUBLISH", "lab:settled", master.name()]).await?;
         let written = replication_offset(&master.info("replication").await?)?;
-        wait::until("every replica acknowledges what its master sent", limit, async || {
+        wait::calmly_until("every replica acknowledges what its master sent", limit, async || {
             let fields = master.info("replication").await.map_err(|error| error.to_string())?;
             let acknowledged =
                 fields.iter().filter(|(name, _)| is_replica_field(name)).filter(|(_, value)| {
@@ -168,7 +209,10 @@ impl Deployment {
         let mut followed = Vec::new();
         for (index, node) in self.nodes.iter().enumerate() {
             match node.role().await.map_err(|error| error.to_string())? {
-                Role::Master { .. } => masters.push(index),
+                // On hosts of their own all nodes have the same port, so the master's count has to tell.
+                Role::Master { online_replicas, .. } if online_replicas + 1 >= self.nodes.len() => {
+                    masters.push(index)
+                }
                 Role::Replica { link_up: true, master_port, .. } => followed.push(master_port),
                 role => return Err(format!("{}: {role:?}", node.name())),
             }
@@ -184,8 +228,9 @@ impl Deployment {
         let text = |error: LabError| error.to_string();
         let seen: Fields = sentinel.ask(&["SENTINEL", "MASTER", MASTER_NAME]).await.map_err(text)?;
         let field = |fields: &Fields, name: &str| fields.get(name).cloned().unwrap_or_default();
-        if field(&seen, "port") != master.port().to_string() || field(&seen, "flags") != "master" {
-            return Err(format!("master on port {}, flags {}", field(&seen, "port"), field(&seen, "flags")));
+        let [host, port, flags] = ["ip", "port", "flags"].map(|name| field(&seen, name));
+        if host != master.host() || port != master.port().to_string() || flags != "master" {
+            return Err(format!("master at {host}:{port}, flags {flags}"));
         }
         let replicas: Vec<Fields> =
             sentinel.ask(&["SENTINEL", "REPLICAS", MASTER_NAME]).await.map_err(text)?;
@@ -203,11 +248,11 @@ impl Deployment {
     }
 }
 
-fn sentinel_spec(number: usize, program: &Path, shape: &Shape, master_port: u16) -> ServerSpec {
+fn sentinel_spec(number: usize, program: &Path, shape: &Shape, master: &Server) -> ServerSpec {
     let quorum = (shape.sentinels + shape.other_sentinels.len()) / 2 + 1;
     let refused = shape.down_on_refused_ms.filter(|_| is_ours(program));
     let spec = ServerSpec::with_file(&format!("sentinel-{number}"), program, &[])
-        .line(format!("sentinel monitor {MASTER_NAME} 127.0.0.1 {master_port} {quorum}"))
+        .line(format!("sentinel monitor {MASTER_NAME} {} {} {quorum}", master.host(), master.port()))
         .line(format!("sentinel down-after-milliseconds {MASTER_NAME} {}", shape.down_after_ms))
         // The next round must not wait out the default of three minutes after a split vote.
         .line(format!("sentinel failover-timeout {MASTER_NAME} 10000"))
@@ -216,6 +261,11 @@ fn sentinel_spec(number: usize, program: &Path, shape: &Shape, master_port: u16)
         Some(ms) => spec.line(format!("sentinel down-on-refused {MASTER_NAME} {ms}")),
         None => spec,
     }
+}
+
+/// Whether INFO replication tells of an in-sync set.
+fn has_set(fields: &HashMap<String, String>) -> bool {
+    fields.get("insync_state").is_some_and(|state| state != "off")
 }
 
 /// `slave0`, `slave1`, …, but not `slave_repl_offset`.

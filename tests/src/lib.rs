@@ -39,6 +39,7 @@ pub mod scratch;
 pub mod server;
 pub mod sim;
 pub mod standing;
+pub mod tool;
 pub mod traffic;
 pub mod view;
 pub mod vip;

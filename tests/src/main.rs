@@ -50,6 +50,10 @@ enum Verb {
         /// A folder with a results.json, or with subfolders that have one
         folder: PathBuf,
     },
+    /// Put Sentinel mode and Cluster mode through the same faults under the same load, and write a report.
+    ///
+    /// Exit status: 0 if every round was measured, whatever it found; 1 if the lab failed.
+    Compare(cli::compare::CompareArgs),
     /// Measure, side by side with other servers.
     #[command(subcommand)]
     Bench(BenchVerb),
@@ -61,6 +65,9 @@ enum Verb {
     /// Become a server that dies with the process that asked for it.
     #[command(name = redoubt_lab::launcher::VERB, hide = true)]
     RunChild(Launch),
+    /// Run the round of a comparison whose folder is the working directory.
+    #[command(name = redoubt_lab::compare::round::VERB, hide = true)]
+    RunRound,
     /// Be the application that `bench clients` runs with the Rust crate.
     #[command(name = redis_rs::VERB, hide = true)]
     RunClient { args: Vec<String> },
@@ -80,6 +87,17 @@ enum BenchVerb {
     ///
     /// All libraries write during the same failover. One that is not installed is named and left out.
     Clients(cli::bench_clients::ClientsArgs),
+    /// Which acknowledged writes are lost in partitions, kills and hangs, with an in-sync set and without.
+    ///
+    /// All experiments take hours one by one; the rounds mostly wait, so give --jobs 8 for each core. Exit status 3: a
+    /// round with an in-sync set was not linearizable, or did not recover.
+    Loss(cli::bench_loss::LossArgs),
+    /// What clients notice of planned restarts of their master.
+    ///
+    /// Exit status 3: Redoubt lost a write, or a client saw more than a reconnect.
+    Restarts(cli::bench_restarts::RestartsArgs),
+    /// What waiting for the in-sync set costs in throughput and latency.
+    Insync(cli::bench_insync::InsyncArgs),
     /// How long slots take to move between two masters of a cluster, and what clients notice.
     Reshard(cli::bench_reshard::ReshardArgs),
     /// How long a client that knows a virtual address cannot write when the master's host fails, and for how long two
@@ -180,6 +198,11 @@ async fn dispatch(verb: Verb) -> Result<()> {
         Verb::Bench(BenchVerb::Sync(args)) => cli::bench_sync::run(args).await,
         Verb::Bench(BenchVerb::Reshard(args)) => cli::bench_reshard::run(args).await,
         Verb::Report { folder } => report::write_again(&folder).map(|summary| print!("{summary}")),
+        Verb::Bench(BenchVerb::Loss(args)) => cli::bench_loss::run(args).await,
+        Verb::Bench(BenchVerb::Restarts(args)) => cli::bench_restarts::run(args).await,
+        Verb::Bench(BenchVerb::Insync(args)) => cli::bench_insync::run(args).await,
+        Verb::Compare(args) => cli::compare::run(args).await,
+        Verb::RunRound => redoubt_lab::compare::round::run().await,
         Verb::History(verb) => cli::history::run(verb),
         Verb::RunChild(launch) => Err(launch.run()),
         Verb::WritePages { share } => pages::write(command(), &share),

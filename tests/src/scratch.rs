@@ -38,6 +38,11 @@ impl Scratch {
         Ok(Scratch { path: dir.path().to_path_buf(), dir: Some(dir), keep: false, keep_on_panic: true })
     }
 
+    /// A directory that is there already, and stays.
+    pub fn at(path: &Path) -> Scratch {
+        Scratch { path: path.into(), dir: None, keep: true, keep_on_panic: false }
+    }
+
     /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path

@@ -1,7 +1,7 @@
 //! One server of a deployment: its program, port, directory, log and process.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -28,6 +28,36 @@ pub struct ServerSpec {
     program: PathBuf,
     settings: Settings,
     core: Option<usize>,
+    place: Place,
+}
+
+/// Where a server runs. By default: on a free port of this process's loopback.
+#[derive(Debug, Clone, Default)]
+pub struct Place {
+    /// Its address, on a host of its own. It listens on all addresses of that host.
+    pub addr: Option<SocketAddr>,
+    /// The name by which other servers shall know that host.
+    pub host_name: Option<String>,
+    /// The words before its program, as for `env`: variables, then a command such as `nsenter`.
+    pub prefix: Vec<String>,
+}
+
+impl Place {
+    /// Starts a program there.
+    pub fn spawn(
+        &self,
+        program: &Path,
+        args: &[String],
+        core: Option<usize>,
+        dir: &Path,
+        log: &Path,
+    ) -> Result<Process> {
+        if self.prefix.is_empty() {
+            return Process::spawn(program, args, core, dir, log);
+        }
+        let words = [&self.prefix[..], &[program.display().to_string()], args].concat();
+        Process::spawn(Path::new("/usr/bin/env"), &words, core, dir, log)
+    }
 }
 
 /// How a server is told its settings beyond port and directory.
@@ -43,18 +73,28 @@ impl ServerSpec {
     /// A server with a configuration file. `name` is also that of its directory.
     pub fn with_file(name: &str, program: &Path, lines: &[&str]) -> ServerSpec {
         let lines = lines.iter().map(ToString::to_string).collect();
-        ServerSpec { name: name.into(), program: program.into(), settings: Settings::File(lines), core: None }
+        ServerSpec::new(name, program, Settings::File(lines))
     }
 
     /// A server with command-line options alone, as every Redis-compatible program takes them.
     pub fn with_options(name: &str, program: &Path, options: &[&str]) -> ServerSpec {
         let options = options.iter().map(ToString::to_string).collect();
+        ServerSpec::new(name, program, Settings::Options(options))
+    }
+
+    fn new(name: &str, program: &Path, settings: Settings) -> ServerSpec {
         ServerSpec {
             name: name.into(),
             program: program.into(),
-            settings: Settings::Options(options),
+            settings,
             core: None,
+            place: Place::default(),
         }
+    }
+
+    /// Says where it runs.
+    pub fn at(self, place: Place) -> ServerSpec {
+        ServerSpec { place, ..self }
     }
 
     /// Adds a line to the configuration file.
@@ -83,12 +123,19 @@ impl ServerSpec {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let lease = if self.has_bus() { PortLease::take_with_bus() } else { PortLease::take() }?;
-            let args = self.arguments(&dir, lease.port())?;
+            let (addr, lease) = match self.place.addr {
+                Some(addr) => (addr, None),
+                None => {
+                    let lease = if self.has_bus() { PortLease::take_with_bus() } else { PortLease::take() }?;
+                    (lease.addr(), Some(lease))
+                }
+            };
+            let args = self.arguments(&dir, addr.port())?;
             let log = dir.join("log");
             let mut server = Server {
                 spec: self.clone(),
-                lease,
+                addr,
+                _lease: lease,
                 dir: dir.clone(),
                 log,
                 args,
@@ -111,18 +158,18 @@ impl ServerSpec {
     /// Writes the configuration file if there is one; returns the words of the command line.
     fn arguments(&self, dir: &Path, port: u16) -> Result<Vec<String>> {
         let dir_text = dir.display().to_string();
+        let bind = if self.place.addr.is_some() { "0.0.0.0" } else { "127.0.0.1" };
         match &self.settings {
             Settings::Options(options) => {
-                let mut args: Vec<String> =
-                    ["--port", &port.to_string(), "--bind", "127.0.0.1", "--dir", &dir_text]
-                        .map(String::from)
-                        .into();
+                let mut args: Vec<String> = ["--port", &port.to_string(), "--bind", bind, "--dir", &dir_text]
+                    .map(String::from)
+                    .into();
                 args.extend_from_slice(options);
                 Ok(args)
             }
             Settings::File(lines) => {
                 let file = dir.join("server.conf");
-                let text = format!("port {port}\nbind 127.0.0.1\ndir {dir_text}\n{}\n", lines.join("\n"));
+                let text = format!("port {port}\nbind {bind}\ndir {}\n{}\n", word(dir), lines.join("\n"));
                 std::fs::write(&file, text).map_err(LabError::file("write", &file))?;
                 Ok(vec![file.display().to_string()])
             }
@@ -134,7 +181,8 @@ impl ServerSpec {
 #[derive(Debug)]
 pub struct Server {
     spec: ServerSpec,
-    lease: PortLease,
+    addr: SocketAddr,
+    _lease: Option<PortLease>,
     dir: PathBuf,
     log: PathBuf,
     args: Vec<String>,
@@ -155,12 +203,22 @@ impl Server {
 
     /// Its port.
     pub fn port(&self) -> u16 {
-        self.lease.port()
+        self.addr.port()
     }
 
     /// Its address.
     pub fn addr(&self) -> SocketAddr {
-        self.lease.addr()
+        self.addr
+    }
+
+    /// Its host as other servers are told it: a name or an IP address.
+    pub fn host(&self) -> String {
+        self.spec.place.host_name.clone().unwrap_or_else(|| self.addr.ip().to_string())
+    }
+
+    /// Its host has got another address.
+    pub fn moved_to(&mut self, ip: IpAddr) {
+        self.addr.set_ip(ip);
     }
 
     /// Its working directory.
@@ -264,11 +322,22 @@ impl Server {
         self.launch().await
     }
 
-    async fn launch(&mut self) -> Result<()> {
+    /// Starts its process, and does not wait until it answers.
+    pub(crate) fn spawn(&mut self) -> Result<()> {
         self.frozen.store(false, Ordering::Relaxed);
+        self.process = Some(self.spec.place.spawn(
+            &self.spec.program,
+            &self.args,
+            self.spec.core,
+            &self.dir,
+            &self.log,
+        )?);
+        Ok(())
+    }
+
+    async fn launch(&mut self) -> Result<()> {
         let log_before = self.log().len();
-        self.process =
-            Some(Process::spawn(&self.spec.program, &self.args, self.spec.core, &self.dir, &self.log)?);
+        self.spawn()?;
         let what = format!("{} answers PING", self.name());
         // The outer error is final, the inner one lets the waiting go on.
         let outcome = {
@@ -329,6 +398,16 @@ impl Server {
             log: self.log.clone(),
             tail: tail.collect(),
         }
+    }
+}
+
+/// A path as one word of a configuration file.
+pub(crate) fn word(path: &Path) -> String {
+    let text = path.display().to_string();
+    if text.contains([' ', '"', '\'']) {
+        format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+    } else {
+        text
     }
 }
 

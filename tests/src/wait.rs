@@ -13,6 +13,24 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 pub async fn until<T, E: Display>(
     what: &str,
     limit: Duration,
+    probe: impl AsyncFnMut() -> Result<T, E>,
+) -> Result<T> {
+    probing(what, limit, PROBE_INTERVAL, probe).await
+}
+
+/// The same for a probe that asks many servers: the pause grows with the wait.
+pub async fn calmly_until<T, E: Display>(
+    what: &str,
+    limit: Duration,
+    probe: impl AsyncFnMut() -> Result<T, E>,
+) -> Result<T> {
+    probing(what, limit, 40 * PROBE_INTERVAL, probe).await
+}
+
+async fn probing<T, E: Display>(
+    what: &str,
+    limit: Duration,
+    longest_pause: Duration,
     mut probe: impl AsyncFnMut() -> Result<T, E>,
 ) -> Result<T> {
     let start = Instant::now();
@@ -28,7 +46,7 @@ pub async fn until<T, E: Display>(
         if start.elapsed() >= limit {
             return Err(LabError::Deadline { what: what.to_string(), seconds: limit.as_secs_f64(), seen });
         }
-        tokio::time::sleep(PROBE_INTERVAL).await;
+        tokio::time::sleep((start.elapsed() / 6).clamp(PROBE_INTERVAL, longest_pause)).await;
     }
 }
 

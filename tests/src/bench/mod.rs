@@ -4,13 +4,16 @@
 pub mod clients;
 pub mod cluster_failover;
 pub mod failover;
+pub mod insync;
 pub mod loadgen;
+pub mod loss;
 pub mod memory;
 pub mod pauses;
 pub mod peers;
 pub mod procfs;
 pub mod requests;
 pub mod reshard;
+pub mod restarts;
 pub mod saves;
 pub mod speed;
 pub mod sync;

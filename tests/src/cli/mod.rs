@@ -2,15 +2,19 @@
 
 pub mod bench_clients;
 pub mod bench_failover;
+pub mod bench_insync;
+pub mod bench_loss;
 pub mod bench_memory;
 pub mod bench_pauses;
 pub mod bench_reshard;
+pub mod bench_restarts;
 pub mod bench_saves;
 pub mod bench_speed;
 pub mod bench_sync;
 pub mod bench_vip;
 pub mod bench_watch;
 mod common;
+pub mod compare;
 pub mod demo;
 pub mod examples;
 pub mod history;

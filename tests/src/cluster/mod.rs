@@ -89,7 +89,16 @@ pub struct Cluster {
 impl Cluster {
     /// Starts the nodes, gives each shard an equal range of slots, and waits until the cluster has settled.
     pub async fn start(shape: &Shape, scratch: Scratch) -> Result<Cluster> {
-        let cluster = Cluster::unjoined(shape, scratch).await?;
+        Cluster::start_adapted(shape, scratch, |_, node| node).await
+    }
+
+    /// The same, with the last word on each node, by its index.
+    pub async fn start_adapted(
+        shape: &Shape,
+        scratch: Scratch,
+        adapt: impl Fn(usize, ServerSpec) -> ServerSpec,
+    ) -> Result<Cluster> {
+        let cluster = Cluster::launch(shape, scratch, adapt).await?;
         let shards = shape.shards.len();
         for (index, node) in cluster.nodes.iter().enumerate() {
             let () = node.ask(&["CLUSTER", "SET-CONFIG-EPOCH", &(index + 1).to_string()]).await?;
@@ -109,22 +118,35 @@ impl Cluster {
 
     /// Starts the nodes and leaves them empty and alone.
     pub async fn unjoined(shape: &Shape, scratch: Scratch) -> Result<Cluster> {
+        Cluster::launch(shape, scratch, |_, node| node).await
+    }
+
+    async fn launch(
+        shape: &Shape,
+        scratch: Scratch,
+        adapt: impl Fn(usize, ServerSpec) -> ServerSpec,
+    ) -> Result<Cluster> {
         let mut cluster = Cluster { nodes: Vec::new(), shape: shape.clone(), started: 0, scratch };
         for (shard, copy) in shape.seats() {
-            cluster.add(&shape.shards[shard][copy]).await?;
+            let spec = adapt(cluster.nodes.len(), cluster.next_spec(&shape.shards[shard][copy]));
+            cluster.nodes.push(spec.start(&cluster.scratch).await?);
         }
         Ok(cluster)
     }
 
     /// Starts one more node, empty and alone; returns its index.
     pub async fn add(&mut self, program: &Path) -> Result<usize> {
+        let spec = self.next_spec(program);
+        self.nodes.push(spec.start(&self.scratch).await?);
+        Ok(self.nodes.len() - 1)
+    }
+
+    fn next_spec(&mut self, program: &Path) -> ServerSpec {
         self.started += 1;
         let lines = ["cluster-enabled yes", "save \"\"", "appendonly no", "repl-diskless-sync-delay 0"];
         let spec = ServerSpec::with_file(&format!("node-{}", self.started), program, &lines)
             .line(format!("cluster-node-timeout {}", self.shape.node_timeout_ms));
-        let spec = self.shape.lines.iter().fold(spec, ServerSpec::line);
-        self.nodes.push(spec.start(&self.scratch).await?);
-        Ok(self.nodes.len() - 1)
+        self.shape.lines.iter().fold(spec, ServerSpec::line)
     }
 
     /// Introduces a node to the first one. Gossip does the rest.
@@ -136,7 +158,7 @@ impl Cluster {
     /// Introduces every node to the first one. On a busy machine a handshake can time out, and no node repeats it.
     async fn meet_all(&self) -> Result<()> {
         let (start, mut due) = (Instant::now(), Duration::ZERO);
-        wait::until("the first node and all others have met", LIMIT, async || {
+        wait::calmly_until("the first node and all others have met", LIMIT, async || {
             let knows = |view: &Topology, node: &Server| {
                 view.at(node.addr()).is_some_and(|seen| !seen.is("handshake"))
             };
@@ -165,7 +187,7 @@ impl Cluster {
     pub async fn replicate(&self, replica: usize, master: usize) -> Result<()> {
         let (replica, id) = (&self.nodes[replica], self.id(master).await?);
         let what = format!("{} accepts {} as its master", replica.name(), self.nodes[master].name());
-        wait::until(&what, LIMIT, async || replica.ask(&["CLUSTER", "REPLICATE", &id]).await).await
+        wait::calmly_until(&what, LIMIT, async || replica.ask(&["CLUSTER", "REPLICATE", &id]).await).await
     }
 
     /// What it was started as.
@@ -219,7 +241,12 @@ impl Cluster {
     /// Waits until the nodes that are up know and trust each other, agree on slots and roles, say `cluster_state:ok`,
     /// and have their replication links up. Returns what they agree on.
     pub async fn settled(&self) -> Result<Topology> {
-        wait::until("the cluster has settled", LIMIT, async || {
+        self.settled_within(LIMIT).await
+    }
+
+    /// The same with another limit.
+    pub async fn settled_within(&self, limit: Duration) -> Result<Topology> {
+        wait::calmly_until("the cluster has settled", limit, async || {
             let mut agreed: Option<Topology> = None;
             for (_, node) in self.up() {
                 let view =

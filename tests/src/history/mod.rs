@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 pub use check::{Anomaly, Findings, check};
-pub use periods::Period;
+pub use periods::{Gap, Period, gaps};
 
 /// A whole run.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -76,7 +76,7 @@ pub enum Outcome {
     Ok,
     /// It was not executed: the node refused it, or there was no connection.
     Failed,
-    /// It was sent and not answered. It may take effect at any later time, or never.
+    /// It was sent and not answered, or answered with UNCOMMITTED. It may take effect at any later time, or never.
     Unknown,
 }
 

@@ -1,6 +1,6 @@
 //! The stretches of time in which a key range had no master, or two.
 
-use super::{Request, ms};
+use super::{Op, Request, ms};
 
 /// A shorter wait for an acknowledgement is latency, not an outage.
 const OUTAGE_US: u64 = 100_000;
@@ -27,16 +27,40 @@ impl Period {
 
 /// The gaps between two acknowledgements in which a write was wanted. `writes` are in the order of their ends.
 pub(super) fn outages(range: usize, writes: &[&Request]) -> Vec<Period> {
-    let (mut found, mut last_acknowledged) = (Vec::new(), None);
-    for gap in writes.split_inclusive(|write| write.is_acknowledged()) {
-        let to_us = gap[gap.len() - 1].done_us;
-        let wanted_us = gap.iter().map(|write| write.due_us).min().unwrap_or(to_us);
-        let from_us = last_acknowledged.replace(to_us).unwrap_or(wanted_us);
-        if to_us - wanted_us.max(from_us) >= OUTAGE_US {
-            found.push(Period { range, from_us, to_us });
-        }
+    gaps_of(range, writes).filter(Gap::is_outage).map(|gap| gap.period).collect()
+}
+
+/// The time between two acknowledgements of one key range.
+#[derive(Debug, Clone, Copy)]
+pub struct Gap {
+    /// From the first to the second.
+    pub period: Period,
+    /// The part of it in which a write was wanted.
+    pub wanted_us: u64,
+}
+
+impl Gap {
+    /// Whether it is too long to count as latency.
+    pub fn is_outage(&self) -> bool {
+        self.wanted_us >= OUTAGE_US
     }
-    found
+}
+
+/// All gaps that the senders of these requests saw, however short.
+pub fn gaps<'a>(requests: impl Iterator<Item = &'a Request>) -> Vec<Gap> {
+    let mut writes: Vec<_> = requests.filter(|request| request.op == Op::Write).collect();
+    writes.sort_by_key(|write| (write.range, write.done_us));
+    writes.chunk_by(|a, b| a.range == b.range).flat_map(|writes| gaps_of(writes[0].range, writes)).collect()
+}
+
+fn gaps_of(range: usize, writes: &[&Request]) -> impl Iterator<Item = Gap> {
+    let mut last_acknowledged = None;
+    writes.split_inclusive(|write| write.is_acknowledged()).map(move |gap| {
+        let to_us = gap[gap.len() - 1].done_us;
+        let due_us = gap.iter().map(|write| write.due_us).min().unwrap_or(to_us);
+        let from_us = last_acknowledged.replace(to_us).unwrap_or(due_us);
+        Gap { period: Period { range, from_us, to_us }, wanted_us: to_us - due_us.max(from_us) }
+    })
 }
 
 /// Of two masters, one loses its writes. So a second master shows as a lost write that one node took and acknowledged

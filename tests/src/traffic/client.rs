@@ -1,6 +1,6 @@
 //! One client of the load: a connection to each node, shared by all its requests.
 //!
-//! It follows MOVED and ASK and repeats nothing else. So every error shows in the history, and a write that is
+//! A cluster's client follows MOVED and ASK; no client repeats anything else. So every error shows in the history, and a write that is
 //! applied twice is the server's doing.
 
 use std::collections::HashMap;
@@ -10,17 +10,18 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use redis::aio::{ConnectionLike, MultiplexedConnection};
-use redis::{Cmd, RedisError, RedisResult, Value};
+use redis::{Cmd, ErrorKind, FromRedisValue, RedisError, RedisResult, Value};
 use tokio::sync::OnceCell;
 
-use super::directory::Directory;
+use super::Kind;
+use super::directory::{Directory, resolve};
 use crate::client;
 use crate::history::Outcome;
 
 const REDIRECTIONS: u32 = 16;
 const RECONNECT_PAUSE: Duration = Duration::from_millis(10);
 
-type Reply = Result<Vec<u8>, (Outcome, RedisError)>;
+type Reply = Result<Value, (Outcome, RedisError)>;
 
 #[derive(Debug)]
 pub(super) struct Client {
@@ -37,19 +38,22 @@ pub(super) struct Answer {
 
 impl Client {
     pub fn new(directory: &Arc<Directory>, limit: Duration) -> Client {
-        Client { directory: directory.clone(), links: Links::new(limit) }
+        Client { directory: directory.clone(), links: Links::new(directory.kind, limit) }
     }
 
     pub async fn send(&self, slot: u16, command: &Cmd) -> Answer {
         let directory = &self.directory;
         let (mut node, mut asking, mut hops) = (directory.node(slot), false, 0);
         let result = loop {
-            let (outcome, error) = match self.links.ask(node, command, asking).await {
-                Ok(reply) => break Ok(reply),
+            let (reached, reply) = self.links.send(node, command, asking).await;
+            node = reached;
+            let (outcome, error) = match reply {
+                Ok(Value::BulkString(bytes)) => break Ok(bytes),
+                Ok(_) => break Ok(Vec::new()),
                 Err(failure) => failure,
             };
             match error.redirect_node().and_then(|(to, _)| to.parse().ok()) {
-                Some(to) if hops < REDIRECTIONS => {
+                Some(to) if directory.kind == Kind::Cluster && hops < REDIRECTIONS => {
                     (node, asking, hops) = (to, error.code() == Some("ASK"), hops + 1)
                 }
                 _ => {
@@ -73,6 +77,7 @@ impl Client {
 /// Connections that are made when they are needed.
 #[derive(Debug)]
 pub(super) struct Links {
+    kind: Kind,
     limit: Duration,
     links: Mutex<HashMap<SocketAddr, Arc<Link>>>,
 }
@@ -81,18 +86,48 @@ pub(super) struct Links {
 #[derive(Debug)]
 struct Link {
     begun: Instant,
-    connection: OnceCell<RedisResult<MultiplexedConnection>>,
+    /// With the address of the node itself.
+    connection: OnceCell<RedisResult<(MultiplexedConnection, SocketAddr)>>,
 }
 
 impl Links {
-    pub fn new(limit: Duration) -> Links {
-        Links { limit, links: Mutex::default() }
+    pub fn new(kind: Kind, limit: Duration) -> Links {
+        Links { kind, limit, links: Mutex::default() }
     }
 
-    pub async fn ask(&self, node: SocketAddr, command: &Cmd, asking: bool) -> Reply {
+    /// A server's answer, if it gives one.
+    pub async fn ask<T: FromRedisValue>(&self, server: SocketAddr, words: &[&str]) -> Option<T> {
+        T::from_redis_value(self.send(server, &client::cmd(words), false).await.1.ok()?).ok()
+    }
+
+    async fn connect(&self, mut node: SocketAddr) -> RedisResult<(MultiplexedConnection, SocketAddr)> {
+        let mut connection = client::connect(node, self.limit).await?;
+        match self.kind {
+            // The specification for Sentinel's clients asks for this.
+            Kind::Sentinel => {
+                let role: Vec<Value> = redis::cmd("ROLE").query_async(&mut connection).await?;
+                if !matches!(role.first(), Some(Value::BulkString(role)) if role == b"master") {
+                    return Err((ErrorKind::Client, "not the master").into());
+                }
+            }
+            // The history names the node behind the address, or the checker could not tell two masters apart.
+            Kind::VirtualAddress => {
+                let question = client::cmd(&["CONFIG", "GET", "replica-announce-ip"]);
+                let (_, host): (String, String) = question.query_async(&mut connection).await?;
+                node = resolve(&host, node.port()).await.unwrap_or(node);
+            }
+            Kind::Cluster | Kind::Plain => {}
+        }
+        Ok((connection, node))
+    }
+
+    async fn send(&self, node: SocketAddr, command: &Cmd, asking: bool) -> (SocketAddr, Reply) {
         let link = self.link(node);
-        let connected = link.connection.get_or_init(|| client::connect(node, self.limit)).await.clone();
-        let mut connection = connected.map_err(|error| (Outcome::Failed, error))?;
+        let (mut connection, reached) = match link.connection.get_or_init(|| self.connect(node)).await.clone()
+        {
+            Ok(connected) => connected,
+            Err(error) => return (node, Err((Outcome::Failed, error))),
+        };
         let reply = if asking {
             let mut both = redis::pipe();
             both.cmd("ASKING").add_command(command.clone());
@@ -103,15 +138,16 @@ impl Links {
         } else {
             connection.req_packed_command(command).await
         };
-        match reply.and_then(Value::extract_error) {
-            Ok(Value::BulkString(bytes)) => Ok(bytes),
-            Ok(_) => Ok(Vec::new()),
-            Err(error) if error.code().is_some() => Err((Outcome::Failed, error)),
-            Err(error) => {
+        let reply = reply.and_then(Value::extract_error).map_err(|error| {
+            if error.code().is_none_or(|code| code == "READONLY" && self.kind != Kind::Plain) {
                 self.links.lock().retain(|_, other| !Arc::ptr_eq(other, &link));
-                Err((Outcome::Unknown, error))
             }
-        }
+            match error.code() {
+                None | Some("UNCOMMITTED") => (Outcome::Unknown, error),
+                Some(_) => (Outcome::Failed, error),
+            }
+        });
+        (reached, reply)
     }
 
     fn link(&self, node: SocketAddr) -> Arc<Link> {

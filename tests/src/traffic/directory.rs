@@ -1,28 +1,36 @@
 //! Which node a client asks for a slot, and how it learns of a change.
 //!
-//! While requests fail, the clients ask the nodes in turn. They ask for CLUSTER NODES since it has the epochs: a node
-//! that is late cannot send them back to an old master. They ask at a fixed short interval, since that interval is
-//! the error of a measured outage.
+//! While requests fail, the clients ask their guides in turn: the nodes of a cluster, or the Sentinels. They ask for
+//! epochs too, so a guide that is late cannot send them back to an old master. They ask at a fixed short interval, since
+//! that interval is the error of a measured outage.
 
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use super::Kind;
 use super::client::Links;
 use crate::cluster::{SLOTS, Topology};
+use crate::deployment::MASTER_NAME;
 
 const ASK_INTERVAL: Duration = Duration::from_millis(5);
-/// A reshard redirects all the time; the whole table is asked for at most so often then.
+/// A reshard redirects all the time; the whole table is asked for at most so often then. One Sentinel is asked as
+/// often at any time, since a master that was replaced may not know it.
 const MOVED_INTERVAL: Duration = Duration::from_millis(250);
 const ANSWER_LIMIT: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
-pub(super) struct Directory(Mutex<Table>);
+pub(super) struct Directory {
+    pub kind: Kind,
+    table: Mutex<Table>,
+}
 
 #[derive(Debug)]
 struct Table {
+    guides: Vec<SocketAddr>,
     /// By slot, the node and the epoch of its claim.
     nodes: Vec<(SocketAddr, u64)>,
     /// The last answer; most of the next ones say the same.
@@ -32,41 +40,47 @@ struct Table {
 }
 
 impl Directory {
-    /// Slots without an owner in `view` go to `entrance`.
-    pub fn new(entrance: SocketAddr, view: &Topology) -> Arc<Directory> {
-        let nodes = vec![(entrance, 0); SLOTS.into()];
-        let directory = Directory(Mutex::new(Table {
-            nodes,
+    /// The masters have equal shares of the slots, until a guide says otherwise.
+    pub fn new(kind: Kind, masters: &[SocketAddr]) -> Arc<Directory> {
+        let slots = usize::from(SLOTS);
+        let table = Mutex::new(Table {
+            guides: Vec::new(),
+            nodes: (0..slots).map(|slot| (masters[slot * masters.len() / slots], 0)).collect(),
             learned: Topology(Vec::new()),
             doubted_until: Instant::now(),
             redirected: false,
-        }));
-        directory.learn(view);
-        Arc::new(directory)
+        });
+        Arc::new(Directory { kind, table })
+    }
+
+    pub fn set_guides(&self, guides: &[SocketAddr]) {
+        self.table.lock().guides = guides.to_vec();
     }
 
     pub fn node(&self, slot: u16) -> SocketAddr {
-        self.0.lock().nodes[usize::from(slot)].0
+        self.table.lock().nodes[usize::from(slot)].0
     }
 
     pub fn moved(&self, slot: u16, to: SocketAddr) {
-        let mut table = self.0.lock();
+        let mut table = self.table.lock();
         table.nodes[usize::from(slot)].0 = to;
         table.redirected = true;
     }
 
     /// A request failed: the nodes are asked for this long.
     pub fn doubt(&self, time: Duration) {
-        self.0.lock().doubted_until = Instant::now() + time;
+        self.table.lock().doubted_until = Instant::now() + time;
     }
 
     fn is_doubted(&self) -> bool {
-        Instant::now() < self.0.lock().doubted_until
+        Instant::now() < self.table.lock().doubted_until
     }
 
-    fn learn(&self, view: &Topology) {
-        let mut table = self.0.lock();
-        if table.learned.agrees_with(view) {
+    pub fn learn(&self, view: &Topology) {
+        let mut table = self.table.lock();
+        if table.learned.agrees_with(view)
+            && table.learned.0.iter().zip(&view.0).all(|(a, b)| a.addr == b.addr)
+        {
             return;
         }
         table.learned = view.clone();
@@ -81,25 +95,44 @@ impl Directory {
         }
     }
 
-    /// Keeps the table up to date; never returns.
-    pub async fn follow(self: Arc<Self>, nodes: Vec<SocketAddr>) {
-        let (links, mut asked) = (Arc::new(Links::new(ANSWER_LIMIT)), Instant::now());
-        for node in nodes.into_iter().cycle() {
-            tokio::time::sleep(ASK_INTERVAL).await;
-            let redirected =
-                asked.elapsed() > MOVED_INTERVAL && std::mem::take(&mut self.0.lock().redirected);
-            if redirected || self.is_doubted() {
-                asked = Instant::now();
-                let (this, links) = (self.clone(), links.clone());
-                // A node that hangs must not hold up the question to the next.
-                tokio::spawn(async move {
-                    if let Ok(text) = links.ask(node, redis::cmd("CLUSTER").arg("NODES"), false).await
-                        && let Ok(view) = Topology::parse(&String::from_utf8_lossy(&text))
-                    {
-                        this.learn(&view);
-                    }
-                });
+    /// Keeps the table up to date, but asks no more often than requests fall due; never returns.
+    pub async fn follow(self: Arc<Self>, between_requests: Duration) {
+        let (links, mut asked, mut turn) =
+            (Arc::new(Links::new(Kind::Plain, ANSWER_LIMIT)), Instant::now(), 0);
+        loop {
+            tokio::time::sleep(ASK_INTERVAL.max(between_requests)).await;
+            let due = asked.elapsed() > MOVED_INTERVAL
+                && (self.kind == Kind::Sentinel || std::mem::take(&mut self.table.lock().redirected));
+            if due || self.is_doubted() {
+                (asked, turn) = (Instant::now(), turn + 1);
+                let guides = &self.table.lock().guides;
+                // A guide that hangs must not hold up the question to the next.
+                tokio::spawn(self.clone().consult(links.clone(), guides[turn % guides.len()]));
             }
         }
     }
+
+    async fn consult(self: Arc<Self>, links: Arc<Links>, guide: SocketAddr) -> Option<()> {
+        if self.kind == Kind::Cluster {
+            let text: String = links.ask(guide, &["CLUSTER", "NODES"]).await?;
+            return Topology::parse(&text).ok().map(|view| self.learn(&view));
+        }
+        let master = named_by(&links, guide).await.filter(|master| *master != self.node(0))?;
+        let fields: HashMap<String, String> = links.ask(guide, &["SENTINEL", "MASTER", MASTER_NAME]).await?;
+        let epoch = fields.get("config-epoch")?.parse().ok()?;
+        // The epoch belongs to that address only if no failover came between the questions.
+        named_by(&links, guide).await.filter(|again| *again == master)?;
+        let nodes = &mut self.table.lock().nodes;
+        (epoch >= nodes[0].1).then(|| nodes.fill((master, epoch)))
+    }
+}
+
+async fn named_by(links: &Links, sentinel: SocketAddr) -> Option<SocketAddr> {
+    let (host, port): (String, u16) =
+        links.ask(sentinel, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER_NAME]).await?;
+    resolve(&host, port).await
+}
+
+pub(super) async fn resolve(host: &str, port: u16) -> Option<SocketAddr> {
+    tokio::net::lookup_host((host, port)).await.ok()?.next()
 }

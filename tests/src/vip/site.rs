@@ -18,7 +18,7 @@ use crate::binaries::{self, Binaries, is_ours};
 use crate::client::info_fields;
 use crate::deployment::MASTER_NAME;
 use crate::error::{LabError, Result};
-use crate::netns::{INTERFACE, Net, Prober};
+use crate::netns::{Host, INTERFACE, Net, Prober};
 use crate::process::Process;
 use crate::scratch::Scratch;
 use crate::wait;
@@ -30,8 +30,10 @@ pub const VIP6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 0x10
 /// How often who answers is asked.
 pub const PROBE_PERIOD: Duration = Duration::from_millis(10);
 
-const NODE_PORT: u16 = 6379;
-const SENTINEL_PORT: u16 = 26379;
+/// The port of a node on a host of its own.
+pub const NODE_PORT: u16 = 6379;
+/// That of a Sentinel.
+pub const SENTINEL_PORT: u16 = 26379;
 /// Hosts with node, Sentinel and what moves the addresses.
 const SERVERS: usize = 3;
 const CLIENT: usize = 3;
@@ -89,6 +91,18 @@ impl Shape {
             down_after_ms: 1000,
         })
     }
+}
+
+/// The configuration of the agent on the host with the address `own`. Its socket and its state lie in `dir`.
+pub(crate) fn agent_config(sentinels: &[Host], own: Ipv4Addr, addresses: &[IpAddr], dir: &Path) -> String {
+    let list: String =
+        sentinels.iter().map(|host| format!("  - {}:{SENTINEL_PORT}\n", host.address)).collect();
+    let address = |address| format!("      - address: \"{address}\"\n        interface: {INTERFACE}\n");
+    let (addresses, dir) = (addresses.iter().map(address).collect::<String>(), dir.display());
+    format!(
+        "socket: {dir}/agent.sock\nstate-dir: {dir}\nsentinels:\n{list}masters:\n  \
+         - name: {MASTER_NAME}\n    node: {own}:{NODE_PORT}\n    addresses:\n{addresses}"
+    )
 }
 
 /// The programs of a host.
@@ -170,16 +184,7 @@ impl Site {
         };
         let script = match &self.shape.mover {
             Mover::Agent(hook) => {
-                let list: String = (0..SERVERS)
-                    .map(|i| format!("  - {}:{SENTINEL_PORT}\n", self.net.host(i).address))
-                    .collect();
-                let address =
-                    |address| format!("      - address: \"{address}\"\n        interface: {INTERFACE}\n");
-                let addresses: String = self.shape.addresses.iter().map(address).collect();
-                let agent = format!(
-                    "socket: {shown}/agent.sock\nstate-dir: {shown}\nsentinels:\n{list}masters:\n  \
-                     - name: {MASTER_NAME}\n    node: {own}:{NODE_PORT}\n    addresses:\n{addresses}"
-                );
+                let agent = agent_config(&self.net.hosts()[..SERVERS], own, &self.shape.addresses, dir);
                 write("vip-hook.yaml", agent)?;
                 hook.clone()
             }

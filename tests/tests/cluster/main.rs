@@ -7,6 +7,7 @@ mod writers;
 
 mod clients;
 mod comeback;
+mod compare;
 mod failover;
 mod guides;
 mod harness;
@@ -17,6 +18,7 @@ mod lab_up;
 mod member;
 mod migration;
 mod mixed;
+mod planted;
 mod readme;
 mod typing;
 mod verbs;

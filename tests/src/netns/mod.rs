@@ -11,6 +11,8 @@
 //! a switch upstream fails; [`Net::unplug`] takes the carrier too; [`Net::silence`] keeps just two hosts from
 //! reaching each other's own addresses.
 
+mod wiring;
+
 use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsRawFd;
@@ -28,9 +30,12 @@ use redoubt_vip_hook::platform::frames::{self, Mac};
 use redoubt_vip_hook::platform::packet::PacketSocket;
 
 use crate::error::{LabError, Result};
+use crate::tool::output_of;
 
 /// Set in the environment of a test that runs inside its namespaces.
 const INSIDE: &str = "REDOUBT_TEST_ISOLATED";
+/// A link-layer address that no host has.
+const NOBODY: &str = "02:ff:ff:ff:ff:ff";
 /// The interface of every host.
 pub const INTERFACE: &str = "eth0";
 
@@ -64,13 +69,7 @@ pub fn isolated_program() -> Result<Option<ExitStatus>> {
         return Ok(None);
     }
     let namespaces = ["--map-root-user", "--net"];
-    let allowed = Command::new("unshare").args(namespaces).args(["--", "true"]).output();
-    if !allowed.map_err(LabError::io("cannot run unshare (util-linux)"))?.status.success() {
-        return Err(LabError::Other(
-            "this machine does not allow user namespaces, in which the hosts would be: `unshare -rn true` fails; try it as root"
-                .into(),
-        ));
-    }
+    allowed(&namespaces)?;
     let program = std::env::current_exe().map_err(LabError::io("cannot find the lab's own executable"))?;
     let status = Command::new("unshare")
         .args(namespaces)
@@ -82,6 +81,28 @@ pub fn isolated_program() -> Result<Option<ExitStatus>> {
         .env_remove("CARGO")
         .status();
     status.map(Some).map_err(LabError::io("cannot run unshare (util-linux)"))
+}
+
+/// The words, as for `env`, that give a program a network and mounts of its own.
+///
+/// # Errors
+/// If no namespaces are to be had.
+pub fn isolating_prefix() -> Result<Vec<String>> {
+    let namespaces = ["--map-root-user", "--net", "--mount"];
+    allowed(&namespaces)?;
+    let inside = format!("{INSIDE}=1");
+    Ok([&[&inside, "unshare"][..], &namespaces, &["--"]].concat().into_iter().map(String::from).collect())
+}
+
+fn allowed(namespaces: &[&str]) -> Result<()> {
+    let tried = Command::new("unshare").args(namespaces).args(["--", "true"]).output();
+    if tried.map_err(LabError::io("cannot run unshare (util-linux)"))?.status.success() {
+        return Ok(());
+    }
+    Err(LabError::Other(
+        "this machine does not allow user namespaces, in which the hosts would be: `unshare -rn true` fails; try it as root"
+            .into(),
+    ))
 }
 
 fn isolated_by(namespaces: &[&str], test: &str, body: impl FnOnce()) {
@@ -148,14 +169,13 @@ impl Namespace {
 
     /// Runs iproute2's `ip` there and returns what it printed.
     fn ip(&self, args: &[&str]) -> Result<String> {
-        let what = || format!("ip {} (iproute2)", args.join(" "));
-        let output =
-            self.command("ip").args(args).output().map_err(|source| LabError::Io { what: what(), source })?;
-        if !output.status.success() {
-            let said = String::from_utf8_lossy(&output.stderr);
-            return Err(LabError::Other(format!("{}: {}", what(), said.trim())));
-        }
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        output_of(self.command("ip").args(args), "")
+    }
+
+    /// Runs many commands of `ip` in one process, so that they take effect together.
+    fn ip_batch(&self, lines: impl IntoIterator<Item = String>) -> Result<()> {
+        let input: String = lines.into_iter().map(|line| line + "\n").collect();
+        output_of(self.command("ip").args(["-batch", "-"]), &input).map(drop)
     }
 }
 
@@ -192,7 +212,7 @@ impl Net {
                 if Instant::now() > deadline {
                     return Err(LabError::Other(format!("{} of {} does not come up", INTERFACE, host.name)));
                 }
-                std::thread::sleep(Duration::from_millis(2));
+                std::thread::sleep(Duration::from_millis(50));
             }
         }
         Ok(net)
@@ -221,11 +241,10 @@ impl Net {
                 self.switch.ip(&["link", "set", &bridge, "up"])?;
             }
         }
-        for (number, host) in self.hosts.iter().enumerate() {
+        self.switch.ip_batch(self.hosts.iter().enumerate().map(|(number, host)| {
             let group = groups.iter().position(|group| group.contains(&number)).map_or(0, |group| group + 1);
-            self.switch.ip(&["link", "set", &host.port, "master", &format!("br{group}")])?;
-        }
-        Ok(())
+            format!("link set {} master br{group}", host.port)
+        }))
     }
 
     /// Ends what [`Net::partition`] did.
@@ -276,7 +295,7 @@ impl Net {
     pub fn silence(&self, a: usize, b: usize) -> Result<()> {
         for (host, other) in [(a, b), (b, a)] {
             let address = self.hosts[other].address.to_string();
-            let nobody = ["lladdr", "02:ff:ff:ff:ff:ff", "nud", "permanent", "dev", INTERFACE];
+            let nobody = ["lladdr", NOBODY, "nud", "permanent", "dev", INTERFACE];
             self.hosts[host].ip(&[&["neigh", "replace", address.as_str()][..], &nobody].concat())?;
         }
         Ok(())
@@ -318,10 +337,12 @@ impl Host {
         let cable = ["link", "add", &host.port, "type", "veth", "peer", "name", INTERFACE];
         switch.ip(&[&cable[..], &["address", &mac_text(host.mac), "netns", &namespace]].concat())?;
         switch.ip(&["link", "set", &host.port, "up"])?;
-        host.ip(&["link", "set", "lo", "up"])?;
-        host.ip(&["link", "set", INTERFACE, "up"])?;
-        host.ip(&["address", "add", &format!("{}/24", host.address), "dev", INTERFACE])?;
-        host.ip(&["address", "add", &format!("{}/64", host.address6), "dev", INTERFACE, "nodad"])?;
+        host.namespace.ip_batch([
+            "link set lo up".into(),
+            format!("link set {INTERFACE} up"),
+            format!("address add {}/24 dev {INTERFACE}", host.address),
+            format!("address add {}/64 dev {INTERFACE} nodad", host.address6),
+        ])?;
         Ok(host)
     }
 
@@ -343,11 +364,17 @@ impl Host {
 
     /// Starts a thread of this host.
     pub fn spawn<T: Send + 'static>(&self, code: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
-        let namespace = self.namespace.0.try_clone().expect("a descriptor can be duplicated");
+        let enter = self.door();
         std::thread::spawn(move || {
-            setns(&namespace, CloneFlags::CLONE_NEWNET).expect("a thread enters a namespace of its own");
+            enter();
             code()
         })
+    }
+
+    /// A function that moves the thread that calls it into this host.
+    pub fn door(&self) -> impl Fn() + Send + Sync + use<> {
+        let namespace = self.namespace.0.try_clone().expect("a descriptor can be duplicated");
+        move || setns(&namespace, CloneFlags::CLONE_NEWNET).expect("a thread enters a namespace of its own")
     }
 
     /// A command that runs a program in this host, under the pid that it is started with.

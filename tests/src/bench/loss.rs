@@ -1,0 +1,198 @@
+//! What each setting of `target-sync-replicas` loses, beside other systems: three experiments made of a comparison's rounds.
+
+use serde::Serialize;
+
+use super::table::{Table, figure};
+use super::{median, write_json};
+use crate::compare::results::{Counts, Mode};
+use crate::compare::round::Order;
+use crate::compare::runner::Outcomes;
+use crate::compare::scenario::{Scenario, spelled};
+use crate::compare::schedule::{Action, Fault, Target};
+use crate::compare::{Runner, System};
+use crate::error::{LabError, Result};
+
+const PUBLISHED: &str = include_str!("../../../configs/lab/published.yaml");
+const RANDOM: &str = include_str!("../../../configs/lab/random.yaml");
+/// The numbers of data nodes, which take turns from round to round.
+const SIZES: [usize; 3] = [2, 3, 5];
+/// After a death, writes shall go on within down-after and this time.
+const GRACE_MS: u64 = 300;
+
+/// What is done to the deployments.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum Experiment {
+    /// Five hosts; the master and a replica are cut off with some of the clients (20 rounds)
+    Published,
+    /// Random partitions, kills and hangs, with 2, 3 and 5 data nodes in turn (100 rounds)
+    Random,
+    /// The master is killed, with 2, 3 and 5 data nodes in turn (6 rounds)
+    MasterDies,
+    /// The same for a replica of the in-sync set (6 rounds)
+    ReplicaDies,
+}
+
+/// What to measure.
+#[derive(Debug)]
+pub struct Options {
+    /// Each once.
+    pub experiments: Vec<Experiment>,
+    /// The values of `target-sync-replicas`, each once.
+    pub targets: Vec<usize>,
+    /// Rounds of each experiment, in place of its own number.
+    pub rounds: Option<usize>,
+    /// How long the cut of the published experiment lasts.
+    pub cut_ms: u64,
+}
+
+#[derive(Serialize)]
+struct Row {
+    experiment: Experiment,
+    system: String,
+    version: String,
+    target_sync_replicas: usize,
+    rounds: Vec<Figures>,
+}
+
+#[derive(Serialize)]
+struct Figures {
+    folder: String,
+    seed: u64,
+    findings: Counts,
+    outage_ms: f64,
+    not_recovered: Option<String>,
+    unchecked: bool,
+}
+
+/// Runs the experiments and prints a table for each. A promise that was not kept is a finding.
+pub async fn run(runner: &Runner, options: &Options) -> Result<()> {
+    let (mut rows, mut orders) = (Vec::new(), Vec::new());
+    for experiment in options.experiments.iter().copied() {
+        for system in &runner.systems {
+            for target in if system.is_ours() { &options.targets[..] } else { &[0] } {
+                orders.push(series(runner, options, experiment, system, *target)?);
+                rows.push(Row {
+                    experiment,
+                    system: system.name.clone(),
+                    version: system.version.clone(),
+                    target_sync_replicas: *target,
+                    rounds: Vec::new(),
+                });
+            }
+        }
+    }
+    let (folder, outcomes) = runner.run("loss", &orders).await?;
+    let all_measured = Outcomes::all_measured(&outcomes);
+    for (row, outcomes) in rows.iter_mut().zip(outcomes) {
+        row.rounds.extend(outcomes.measured.into_iter().map(|measured| measured.round).map(|round| {
+            Figures {
+                folder: round.folder,
+                seed: round.seed,
+                findings: round.findings,
+                outage_ms: round.outage.length_ms(),
+                not_recovered: round.not_recovered,
+                unchecked: round.unchecked,
+            }
+        }));
+    }
+    for rows in rows.chunk_by(|a, b| a.experiment == b.experiment) {
+        print!("\n{}", table(rows));
+    }
+    let path = folder.join("results.json");
+    write_json(&path, &rows)?;
+    println!("\nOutages in ms. Every round's figures: {}", path.display());
+    let promised = rows.iter().filter(|row| row.target_sync_replicas > 0).flat_map(|row| &row.rounds);
+    let broken =
+        promised.filter(|round| round.findings.keys_not_linearizable > 0 || round.not_recovered.is_some());
+    match Vec::from_iter(broken.map(|round| round.folder.as_str())).join(", ").as_str() {
+        "" => all_measured,
+        folders => Err(LabError::Finding(format!(
+            "with an in-sync set, these rounds were not linearizable or did not recover: {folders}"
+        ))),
+    }
+}
+
+fn series(
+    runner: &Runner,
+    options: &Options,
+    experiment: Experiment,
+    system: &System,
+    target: usize,
+) -> Result<Vec<Order>> {
+    let death = |target| Scenario {
+        duration_ms: 4_000,
+        faults: vec![Fault::new(Action::Kill, vec![target], 1_000, 2_500)],
+        ..Scenario::default()
+    };
+    let (mut scenario, rounds) = match experiment {
+        Experiment::Published => (Scenario::parse(PUBLISHED).map_err(LabError::Other)?, 20),
+        Experiment::Random => (Scenario::parse(RANDOM).map_err(LabError::Other)?, 100),
+        Experiment::MasterDies => (death(Target::Master), 6),
+        Experiment::ReplicaDies => (death(Target::SyncReplica), 6),
+    };
+    scenario.idle_ms = 0;
+    scenario.sentinel.redoubt_config.extend((target > 0).then(|| format!("target-sync-replicas {target}")));
+    let folder = format!("{}/{}-{target}", spelled(experiment), system.name);
+    let mut orders =
+        runner.series(&scenario, system, Mode::Sentinel, options.rounds.unwrap_or(rounds), &folder);
+    for Order { scenario, seed, .. } in &mut orders {
+        if experiment == Experiment::Published {
+            let usual_ms = std::mem::replace(&mut scenario.faults[0].for_ms, options.cut_ms);
+            scenario.duration_ms = scenario.duration_ms - usual_ms + options.cut_ms;
+        } else {
+            // By the seed, so that the seed alone repeats a round.
+            let nodes = SIZES[(*seed % SIZES.len() as u64) as usize];
+            (scenario.sentinel.replicas, scenario.sentinel.sentinels) = (nodes - 1, nodes.max(3));
+        }
+    }
+    Ok(orders)
+}
+
+/// The rows of one experiment.
+fn table(rows: &[Row]) -> Table {
+    let bound_ms = Scenario::default().down_after_ms + GRACE_MS;
+    let (name, over) = (spelled(rows[0].experiment), format!("over {bound_ms}"));
+    let head = [
+        &name,
+        "rounds checked",
+        "acknowledged",
+        "missing",
+        "reads of lost",
+        "stale reads",
+        "not recovered",
+        "outage",
+        "worst",
+        &over,
+    ];
+    let columns =
+        if matches!(rows[0].experiment, Experiment::Published | Experiment::Random) { 7 } else { head.len() };
+    let mut table = Table::new(&head[..columns]);
+    for row in rows {
+        let checked = || row.rounds.iter().filter(|round| !round.unchecked);
+        let sum = |of: fn(&Counts) -> usize| checked().map(|round| of(&round.findings)).sum::<usize>();
+        let outages = || row.rounds.iter().map(|round| round.outage_ms);
+        let (acknowledged, lost) = (sum(|counts| counts.acknowledged), sum(|counts| counts.lost));
+        let cells = [
+            match row.target_sync_replicas {
+                0 => format!("{} {}", row.system, row.version),
+                target => format!("{}, target-sync-replicas {target}", row.system),
+            },
+            checked().count().to_string(),
+            acknowledged.to_string(),
+            if lost == 0 {
+                "0".into()
+            } else {
+                format!("{lost} ({:.1}%)", 100.0 * lost as f64 / acknowledged as f64)
+            },
+            sum(|counts| counts.reads_of_lost).to_string(),
+            sum(|counts| counts.stale_reads).to_string(),
+            row.rounds.iter().filter(|round| round.not_recovered.is_some()).count().to_string(),
+            figure(median(outages()), 0),
+            figure(outages().reduce(f64::max), 0),
+            outages().filter(|outage_ms| *outage_ms > bound_ms as f64).count().to_string(),
+        ];
+        table.row(cells[..columns].to_vec());
+    }
+    table
+}

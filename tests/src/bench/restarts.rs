@@ -1,0 +1,150 @@
+//! What clients notice of planned restarts of their master: one deployment for each kind of client, restarted many times.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::table::{Table, figure};
+use super::{median, write_json};
+use crate::compare::Runner;
+use crate::compare::results::Mode;
+use crate::compare::round::Measured;
+use crate::compare::runner::Outcomes;
+use crate::compare::scenario::{Clients, Load, Scenario, spelled};
+use crate::compare::schedule::{Action, Fault, Target};
+use crate::error::{LabError, Result};
+use crate::traffic::Kind;
+
+/// A master serves for longer than down-after before its restart, so that nobody takes it for one that flaps.
+const SERVICE_MS: u64 = 1_200;
+
+/// What to measure.
+#[derive(Debug)]
+pub struct Options {
+    /// Each once.
+    pub clients: Vec<Kind>,
+    /// Restarts for each.
+    pub restarts: u64,
+    /// `target-sync-replicas` under Sentinels.
+    pub target: usize,
+}
+
+#[derive(Serialize)]
+struct Row {
+    name: String,
+    acknowledged: usize,
+    /// `None` if the keys could not be read.
+    lost: Option<usize>,
+    /// Requests that met a connection that was closed or could not be made yet.
+    while_reconnecting: usize,
+    /// Error replies and timeouts.
+    errors: BTreeMap<String, usize>,
+    pauses_ms: Vec<f64>,
+    not_recovered: Option<String>,
+}
+
+/// Runs the restarts and prints the table. A loss or an error with Redoubt is a finding.
+pub async fn run(runner: &Runner, options: &Options) -> Result<()> {
+    let mut orders = Vec::new();
+    for system in &runner.systems {
+        for kind in options.clients.iter().copied() {
+            let scenario = scenario(options, kind);
+            orders.push(runner.series(
+                &scenario,
+                system,
+                scenario.modes[0],
+                1,
+                &format!("{}-{}", system.name, spelled(kind)),
+            ));
+        }
+    }
+    let (folder, outcomes) = runner.run("restarts", &orders).await?;
+    let (mut verdict, mut rows) = (Outcomes::all_measured(&outcomes), Vec::new());
+    for (order, outcomes) in orders.iter().flatten().zip(outcomes) {
+        for row in outcomes.measured.into_iter().map(|measured| Row::new(&order.system.name, measured)) {
+            if order.system.is_ours()
+                && (row.lost != Some(0) || !row.errors.is_empty() || row.not_recovered.is_some())
+            {
+                verdict = Err(LabError::Finding(format!(
+                    "clients noticed more than a reconnect: see {}",
+                    order.folder
+                )));
+            }
+            rows.push(row);
+        }
+    }
+    let path = folder.join("results.json");
+    write_json(&path, &rows)?;
+    println!("\n{}", table(&rows));
+    for row in &rows {
+        row.errors.iter().for_each(|(error, count)| println!("{}: {count} times {error}", row.name));
+        row.not_recovered.iter().for_each(|why| println!("{}: not recovered: {why}", row.name));
+    }
+    println!("Pauses in ms. Every restart's pause: {}", path.display());
+    verdict
+}
+
+fn scenario(options: &Options, kind: Kind) -> Scenario {
+    let mut scenario = Scenario {
+        modes: vec![if kind == Kind::Cluster { Mode::Cluster } else { Mode::Sentinel }],
+        idle_ms: 0,
+        duration_ms: SERVICE_MS + 200,
+        repeat: options.restarts,
+        load: Load { rate: 1_000, timeout_ms: 2_000, ..Load::default() },
+        faults: vec![Fault::new(Action::Restart, vec![Target::Master], SERVICE_MS, 0)],
+        ..Scenario::default()
+    };
+    if kind != Kind::Cluster {
+        scenario.sentinel.clients = Clients::usual(kind);
+        scenario
+            .sentinel
+            .redoubt_config
+            .extend((options.target > 0).then(|| format!("target-sync-replicas {}", options.target)));
+    }
+    scenario
+}
+
+impl Row {
+    fn new(system: &str, Measured { round, errors, pauses_ms }: Measured) -> Row {
+        // The history has an error reply by its code, and anything else in the words of the client library.
+        let is_error =
+            |text: &str| text.bytes().all(|byte| byte.is_ascii_uppercase()) || text.contains("timed out");
+        let (errors, reconnects): (BTreeMap<_, _>, _) =
+            errors.into_iter().partition(|(text, _)| is_error(text));
+        Row {
+            name: format!("{system}, {}", round.clients[0].kind),
+            acknowledged: round.findings.acknowledged,
+            lost: (!round.unchecked).then_some(round.findings.lost),
+            while_reconnecting: reconnects.values().sum(),
+            errors,
+            pauses_ms,
+            not_recovered: round.not_recovered,
+        }
+    }
+}
+
+fn table(rows: &[Row]) -> Table {
+    let mut table = Table::new(&[
+        "clients",
+        "restarts",
+        "acknowledged",
+        "lost",
+        "errors",
+        "while reconnecting",
+        "median pause",
+        "worst",
+    ]);
+    for row in rows {
+        table.row(vec![
+            row.name.clone(),
+            row.pauses_ms.len().to_string(),
+            row.acknowledged.to_string(),
+            row.lost.map_or("?".into(), |lost| lost.to_string()),
+            row.errors.values().sum::<usize>().to_string(),
+            row.while_reconnecting.to_string(),
+            figure(median(row.pauses_ms.iter().copied()), 1),
+            figure(row.pauses_ms.iter().copied().reduce(f64::max), 1),
+        ]);
+    }
+    table
+}

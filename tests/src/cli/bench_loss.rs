@@ -1,0 +1,40 @@
+//! The command line of `redoubt-lab bench loss`.
+
+use clap::Args;
+use redoubt_lab::Result;
+use redoubt_lab::bench::loss::{self, Experiment, Options};
+
+use super::common::count;
+use super::compare::{RunArgs, distinct};
+
+#[derive(Args, Debug)]
+pub struct LossArgs {
+    /// What is done to the deployments
+    #[arg(
+        long,
+        value_enum,
+        value_delimiter = ',',
+        default_value = "published,random,master-dies,replica-dies"
+    )]
+    experiment: Vec<Experiment>,
+    /// The settings to measure; 0 is asynchronous replication
+    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "0,1,2", value_parser = count(0..=4))]
+    target_sync_replicas: Vec<usize>,
+    /// Rounds of each experiment [default: its own number]
+    #[arg(long, value_name = "N", value_parser = count(1..=1000))]
+    rounds: Option<usize>,
+    /// How long the cut of the published experiment lasts
+    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = clap::value_parser!(u64).range(100..=600_000))]
+    cut_ms: u64,
+    #[command(flatten)]
+    run: RunArgs,
+}
+
+pub async fn run(args: LossArgs) -> Result<()> {
+    let (experiments, targets) = (distinct(args.experiment), distinct(args.target_sync_replicas));
+    loss::run(
+        &args.run.runner()?,
+        &Options { experiments, targets, rounds: args.rounds, cut_ms: args.cut_ms },
+    )
+    .await
+}

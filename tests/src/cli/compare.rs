@@ -1,0 +1,97 @@
+//! The command line of `redoubt-lab compare`, and what the benchmarks that are made of its rounds share with it.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use redoubt_lab::binaries::Binaries;
+use redoubt_lab::compare::results::Mode;
+use redoubt_lab::compare::{Runner, Scenarios, System};
+use redoubt_lab::{LabError, Result};
+
+use super::common::count;
+
+#[derive(Args, Debug)]
+pub struct CompareArgs {
+    /// A scenario's file, or a folder of them such as configs/lab; repeat it [default: the master is killed]
+    #[arg(long, value_name = "PATH")]
+    scenario: Vec<PathBuf>,
+    /// Rounds for each system and mode, each on a fresh deployment
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = count(1..=1000))]
+    rounds: usize,
+    /// Run this mode alone
+    #[arg(long, value_enum)]
+    mode: Option<Mode>,
+    /// Check the scenarios and say what the first round would do; start nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    run: RunArgs,
+}
+
+#[derive(Args, Debug)]
+pub struct RunArgs {
+    /// Measure another system too, e.g. redis=/usr/bin: a folder with redis-server, valkey-server or redoubt-node, or
+    /// the program itself; repeat it
+    #[arg(long, value_name = "NAME=DIR")]
+    also: Vec<System>,
+    /// Give each host a network namespace and an address of its own, even if no fault needs that
+    #[arg(long)]
+    netns: bool,
+    /// Decides the requests and the random faults; each further round takes the next number
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    seed: u64,
+    /// Rounds side by side; they mostly wait, but add to each other's latencies
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = count(1..=64))]
+    jobs: usize,
+    /// A new folder for results, logs and configurations [default: one under lab-runs]
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+}
+
+impl RunArgs {
+    pub fn runner(self) -> Result<Runner> {
+        let RunArgs { also, netns, seed, jobs, out } = self;
+        let mut systems = vec![System::redoubt(Binaries::locate_and_build(None, None)?)?];
+        for system in also {
+            if systems.iter().any(|other| other.name == system.name) {
+                return Err(LabError::Other(format!(
+                    "two systems are named {}: give --also another name",
+                    system.name
+                )));
+            }
+            systems.push(system);
+        }
+        Ok(Runner { systems, seed, jobs, netns, out })
+    }
+}
+
+pub async fn run(args: CompareArgs) -> Result<()> {
+    let scenarios = Scenarios::load(&args.scenario, args.mode)?;
+    scenarios.describe(args.run.seed);
+    if args.dry_run {
+        return Ok(());
+    }
+    scenarios.compare(&args.run.runner()?, args.rounds, &command_line()).await
+}
+
+/// The values of an option that may be repeated, each once.
+pub fn distinct<T: Ord>(mut values: Vec<T>) -> Vec<T> {
+    values.sort();
+    values.dedup();
+    values
+}
+
+/// This call as a shell takes it, without the folder, which a second run could not use.
+fn command_line() -> String {
+    let mut words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+    let mut line = String::from("redoubt-lab");
+    while let Some(word) = words.next() {
+        let plain = word.chars().all(|c| c.is_alphanumeric() || "-_./=".contains(c));
+        if word == "--out" {
+            words.next();
+        } else if !word.starts_with("--out=") {
+            line += &if plain { format!(" {word}") } else { format!(" '{}'", word.replace('\'', r"'\''")) };
+        }
+    }
+    line
+}

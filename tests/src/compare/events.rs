@@ -1,0 +1,230 @@
+//! Events from the servers' logs, and the parts of an outage from the events.
+//!
+//! Logs serve where subscriptions would not: a cluster publishes no events, and a server behind a partition still logs.
+
+use std::time::SystemTime;
+
+use super::results::{Event, Outage, Phases};
+use super::stage::Stage;
+use crate::history::ms;
+use crate::server::Server;
+use crate::traffic::Traffic;
+
+const DAY_MS: f64 = 86_400_000.0;
+/// A log's times are whole milliseconds, and a planned failover has its vote just before its pause.
+const SLACK_MS: f64 = 50.0;
+/// Parts of the nodes' lines that tell of a change, in lower case. A Sentinel's events begin with + or -.
+const TELLING: [&str; 17] = [
+    "as failing",
+    "fail message",
+    "clear fail",
+    "election",
+    "cluster state changed",
+    "manual failover",
+    "reconfiguring myself",
+    "master mode enabled",
+    "connection with master lost",
+    "successful partial resync",
+    "finished with success",
+    "ready to accept",
+    "ready to exit",
+    "no space left",
+    "looks solved",
+    "address updated",
+    "in-sync",
+];
+/// Events that only accompany others.
+const NOISE: [&str; 4] = ["+slave", "+failover-state", "+new-epoch", "+config-update"];
+
+/// What it takes to read the logs of a round.
+#[derive(Default)]
+pub(super) struct Logs {
+    /// Addresses and ids, with the names that replace them.
+    names: Vec<(String, String)>,
+    /// A server, a place in its log, and by how much its clock is ahead from there on.
+    jumps: Vec<(String, usize, i64)>,
+    notes: Vec<Event>,
+}
+
+impl Logs {
+    pub async fn of(stage: &Stage) -> Logs {
+        let mut logs = Logs::default();
+        logs.learn_addresses(stage);
+        let (command, servers) = if stage.sentinels().is_empty() {
+            ("CLUSTER", stage.nodes())
+        } else {
+            ("SENTINEL", stage.sentinels())
+        };
+        for server in servers {
+            logs.names.extend(server.ask(&[command, "MYID"]).await.map(|id| (id, server.name().into())));
+        }
+        logs
+    }
+
+    pub fn learn_addresses(&mut self, stage: &Stage) {
+        for (_, server) in stage.servers() {
+            self.names.extend(
+                [' ', ':']
+                    .map(|mark| (format!("{}{mark}{}", server.host(), server.port()), server.name().into())),
+            );
+        }
+    }
+
+    pub fn clock_jumps(&mut self, server: &Server, ahead_ms: i64) {
+        self.jumps.push((server.name().into(), server.log().len(), ahead_ms));
+    }
+
+    /// Adds an event that the lab saw itself.
+    pub fn note(&mut self, traffic: &Traffic, text: String) {
+        self.notes.push(Event { at_ms: ms(traffic.now_us()), source: "lab".into(), text });
+    }
+
+    /// The events since the load began.
+    pub fn events(&self, stage: &Stage, traffic: &Traffic) -> Vec<Event> {
+        let now_ms = ms(traffic.now_us());
+        let start_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64() * 1e3 - now_ms;
+        let mut events = self.notes.clone();
+        events.extend(
+            stage.servers().flat_map(|(_, server)| self.read(server.name(), &server.log(), start_ms)),
+        );
+        events.retain(|event| event.at_ms <= now_ms);
+        events.sort_by(|a, b| a.at_ms.total_cmp(&b.at_ms));
+        events
+    }
+
+    /// Only the time of day is read, so what came before `start_ms` seems to come nearly a day after it.
+    fn read(&self, source: &str, log: &str, start_ms: f64) -> Vec<Event> {
+        let (mut events, mut place) = (Vec::new(), 0);
+        for line in log.split_inclusive('\n') {
+            let jump = self.jumps.iter().rfind(|(name, from, _)| name == source && *from <= place);
+            place += line.len();
+            let Some((time_ms, text)) = split(line).filter(|(_, text)| is_telling(text)) else { continue };
+            let at_ms = (time_ms - jump.map_or(0, |jump| jump.2) as f64 - start_ms).rem_euclid(DAY_MS).ceil();
+            events.push(Event { at_ms, source: source.into(), text: self.shorten(text) });
+        }
+        events
+    }
+
+    fn shorten(&self, text: &str) -> String {
+        let text = text
+            .split(" @ ")
+            .next()
+            .and_then(|text| text.split(" (user request from").next())
+            .unwrap_or(text);
+        let text = self.names.iter().fold(text.to_string(), |text, (long, name)| text.replace(long, name));
+        let mut words = Vec::from_iter(text.split_whitespace().filter(|word| *word != "()"));
+        words.dedup();
+        words.join(" ")
+    }
+}
+
+/// The time of day and the text of a line such as `7:M 25 Dec 2026 09:50:03.289 * Server initialized`.
+fn split(line: &str) -> Option<(f64, &str)> {
+    let mut parts = line.splitn(7, ' ');
+    let seconds =
+        parts.nth(4)?.split(':').try_fold(0.0, |sum, part| Some(sum * 60.0 + part.parse::<f64>().ok()?))?;
+    Some(((seconds * 1e3).round(), parts.nth(1)?))
+}
+
+fn is_telling(text: &str) -> bool {
+    if text.starts_with(['+', '-']) {
+        return !NOISE.iter().any(|noise| text.starts_with(noise));
+    }
+    let text = text.to_lowercase();
+    TELLING.iter().any(|part| text.contains(part))
+}
+
+/// Splits an outage that a failover ended. `shard` has the names of the key range's nodes.
+pub(super) fn phases(outage: Outage, events: &[Event], shard: &[&str]) -> Option<Phases> {
+    let Outage { from_ms, to_ms, .. } = outage;
+    let during = Vec::from_iter(
+        events.iter().filter(|event| (from_ms - SLACK_MS..=to_ms + SLACK_MS).contains(&event.at_ms)),
+    );
+    let says = |event: &Event, starts: &[&str]| starts.iter().any(|start| event.text.starts_with(start));
+    let won = during
+        .iter()
+        .rposition(|event| says(event, &["Failover election won"]) && shard.contains(&event.source.as_str()));
+    let (elected, promoted) = match won {
+        // The winner is the master at once, but serves only when it finds the cluster whole.
+        Some(won) => {
+            let serves = |event: &&Event| {
+                event.source == during[won].source && says(event, &["Cluster state changed: ok"])
+            };
+            (won, won + during[won..].iter().position(serves).unwrap_or(0))
+        }
+        None => {
+            let promoted =
+                during.iter().position(|event| says(event, &["+promoted-slave", "+switch-master"]))?;
+            (during[..promoted].iter().rposition(|event| says(event, &["+elected-leader"]))?, promoted)
+        }
+    };
+    let detected = during.iter().find(|event| {
+        says(event, &["+odown", "Marking node", "FAIL message"])
+            && event
+                .text
+                .rsplit("about")
+                .take(1)
+                .flat_map(str::split_whitespace)
+                .any(|word| shard.contains(&word))
+    });
+    let [elected_ms, promoted_ms] =
+        [elected, promoted].map(|index| during[index].at_ms.clamp(from_ms, to_ms));
+    let detected_ms = detected.map_or(from_ms, |event| event.at_ms.clamp(from_ms, elected_ms));
+    Some(Phases {
+        detection_ms: detected_ms - from_ms,
+        election_ms: elected_ms - detected_ms,
+        promotion_ms: promoted_ms - elected_ms,
+        discovery_ms: to_ms - promoted_ms,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn event(at_ms: f64, source: &str, text: &str) -> Event {
+        Event { at_ms, source: source.into(), text: text.into() }
+    }
+
+    fn parts(events: &[Event]) -> Option<[f64; 4]> {
+        let phases =
+            phases(Outage { range: 0, from_ms: 100.0, to_ms: 1_200.0 }, events, &["node-1", "node-4"])?;
+        Some([phases.detection_ms, phases.election_ms, phases.promotion_ms, phases.discovery_ms])
+    }
+
+    #[test]
+    fn a_log_is_read_across_midnight_and_a_jump_of_its_clock() {
+        let before = "7:X 31 Dec 2025 23:59:59.500 # +sdown slave h:1 h 1 @ mymaster h 2\nno time\n";
+        let names = ["h:1", "h 1"].map(|long| (long.into(), "node-2".into())).into();
+        let logs = Logs { names, jumps: vec![("s".into(), before.len(), 60_000)], ..Logs::default() };
+        let events = logs.read(
+            "s",
+            &format!("{before}7:X 01 Jan 2026 00:01:00.250 # +tilt\n"),
+            9.0 * DAY_MS - 1_000.0,
+        );
+        assert_eq!(events, [event(500.0, "s", "+sdown slave node-2"), event(1_250.0, "s", "+tilt")]);
+    }
+
+    #[test]
+    fn an_election_without_a_promotion_is_no_failover() {
+        let events = [
+            event(1_100.0, "sentinel-1", "+odown master mymaster node-1 #quorum 2/2"),
+            event(1_110.0, "sentinel-1", "+elected-leader master mymaster node-1"),
+            event(1_130.0, "sentinel-1", "+promoted-slave slave node-4"),
+        ];
+        assert_eq!(parts(&events), Some([1_000.0, 10.0, 20.0, 70.0]));
+        assert_eq!(parts(&events[..2]), None);
+    }
+
+    #[test]
+    fn the_failover_of_another_shard_does_not_count() {
+        let events = [
+            event(900.0, "node-3", "Marking node node-2 as failing (quorum reached)."),
+            event(1_000.0, "node-3", "Marking node node-1 as failing (quorum reached)."),
+            event(1_050.0, "node-4", "Failover election won: I'm the new master."),
+            event(1_150.0, "node-5", "Failover election won: I'm the new master."),
+            event(1_160.0, "node-4", "Cluster state changed: ok"),
+        ];
+        assert_eq!(parts(&events), Some([900.0, 50.0, 110.0, 40.0]));
+    }
+}

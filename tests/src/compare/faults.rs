@@ -1,0 +1,348 @@
+//! Doing the faults of a schedule to a stage, and mending them.
+//!
+//! Faults may overlap. A fault leaves out the servers that are down or hang already, and the hosts that suffer from
+//! its own kind, so each fault mends exactly what it broke.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+use nix::sys::socket::{setsockopt, sockopt};
+use rand::Rng;
+use rand::seq::SliceRandom;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+
+use super::events::Logs;
+use super::hosts::{fill_disk, free_disk};
+use super::results::FaultRegion;
+use super::round::Order;
+use super::schedule::{self, Action, Fault, Target};
+use super::stage::Stage;
+use crate::error::{LabError, Result};
+use crate::history::ms;
+use crate::server::Server;
+use crate::traffic::Traffic;
+
+/// How often each client of a storm connects.
+const STORM_PERIOD: Duration = Duration::from_millis(100);
+
+pub(super) struct Injector<'a> {
+    order: &'a Order,
+    stage: &'a mut Stage,
+    traffic: &'a Traffic,
+    logs: &'a mut Logs,
+    active: Vec<Active>,
+    done: Done,
+}
+
+#[derive(Default)]
+pub(super) struct Done {
+    pub regions: Vec<FaultRegion>,
+    /// Findings: a server did not start again, or the deployment did not get whole between two passes.
+    pub troubles: Vec<String>,
+}
+
+/// A fault that is not mended yet.
+struct Active {
+    fault: Fault,
+    hosts: Vec<usize>,
+    region: FaultRegion,
+    until_us: u64,
+    storm: JoinSet<()>,
+}
+
+impl<'a> Injector<'a> {
+    pub fn new(
+        order: &'a Order,
+        stage: &'a mut Stage,
+        traffic: &'a Traffic,
+        logs: &'a mut Logs,
+    ) -> Injector<'a> {
+        Injector { order, stage, traffic, logs, active: Vec::new(), done: Done::default() }
+    }
+
+    /// Returns when the scenario's time is over and all is mended.
+    pub async fn run(mut self) -> Result<Done> {
+        let scenario = &self.order.scenario;
+        let mut random = schedule::generator(self.order.seed);
+        for pass in 0..scenario.repeat {
+            if pass > 0
+                && let Err(error) = self.stage.whole(Duration::from_millis(scenario.recovery_ms)).await
+            {
+                self.done.troubles.push(error.to_string());
+                break;
+            }
+            let start_us = self.traffic.now_us();
+            for fault in schedule::draw(scenario, &mut random) {
+                let at_us = start_us + fault.at_ms * 1_000;
+                self.mend_until(at_us).await?;
+                self.sleep_until(at_us).await;
+                let hosts = self.aim(&fault, random.random()).await;
+                self.begin(fault, hosts).await?;
+            }
+            self.mend_until(u64::MAX).await?;
+            self.sleep_until(start_us + scenario.duration_ms * 1_000).await;
+        }
+        self.done.regions.sort_by(|a, b| a.from_ms.total_cmp(&b.from_ms));
+        Ok(self.done)
+    }
+
+    async fn sleep_until(&self, at_us: u64) {
+        tokio::time::sleep(Duration::from_micros(at_us.saturating_sub(self.traffic.now_us()))).await;
+    }
+
+    async fn mend_until(&mut self, at_us: u64) -> Result<()> {
+        while let Some((until_us, index)) = self.active.iter().map(|active| active.until_us).zip(0..).min()
+            && until_us <= at_us
+        {
+            self.sleep_until(until_us).await;
+            let active = self.active.remove(index);
+            self.mend(active).await?;
+        }
+        Ok(())
+    }
+
+    /// The hosts of each active fault of a kind.
+    fn groups(&self, action: Action) -> Vec<Vec<usize>> {
+        self.active
+            .iter()
+            .filter(|active| active.fault.action == action)
+            .map(|active| active.hosts.clone())
+            .collect()
+    }
+
+    /// The hosts that a fault's targets mean now.
+    async fn aim(&mut self, fault: &Fault, seed: u64) -> Vec<usize> {
+        let cut_off = self.groups(Action::Partition).concat();
+        let infos = self.stage.look(&cut_off).await;
+        let (stage, taken) = (&*self.stage, self.groups(fault.action).concat());
+        let (master, half) = (stage.masters[0], &stage.masters[..stage.masters.len().div_ceil(2)]);
+        let is_replica = |host: usize| host != master && stage.shard(0).any(|node| node == host);
+        let set = infos[master].get("insync_set").filter(|set| set.contains(','));
+        let in_set = |host: usize| {
+            set.is_none_or(|set| infos[host].get("insync_copy").is_some_and(|copy| set.contains(copy)))
+        };
+        let mut free =
+            Vec::from_iter(0..if fault.action.hits_whole_host() { stage.hosts.count } else { infos.len() });
+        free.shuffle(&mut schedule::generator(seed));
+        free.retain(|host| !taken.contains(host));
+        let mut hosts = Vec::new();
+        for target in &fault.target {
+            let fits = |host: &mut usize| match target {
+                Target::Master => *host == master,
+                Target::Replica => is_replica(*host),
+                Target::SyncReplica => is_replica(*host) && in_set(*host),
+                Target::HalfOfMasters => half.contains(host),
+                Target::Any | Target::All => true,
+            };
+            let most = if matches!(target, Target::HalfOfMasters | Target::All) { usize::MAX } else { 1 };
+            hosts.extend(free.extract_if(.., fits).take(most));
+        }
+        hosts
+    }
+
+    async fn begin(&mut self, fault: Fault, hosts: Vec<usize>) -> Result<()> {
+        let action = fault.action;
+        let reach = if action.hits_whole_host() { usize::MAX } else { self.stage.nodes().len() };
+        let hit =
+            self.stage.servers().take(reach).filter(|(host, server)| hosts.contains(host) && server.is_up());
+        let victims = Vec::from_iter(hit.map(|(_, server)| server.name().to_string()));
+        if victims.is_empty() {
+            println!("{}: left out, since another fault holds its target", fault.name());
+            return Ok(());
+        }
+        println!("{}: {}", fault.name(), victims.join(", "));
+        let mut region =
+            FaultRegion { name: fault.name(), victims, from_ms: ms(self.traffic.now_us()), to_ms: 0.0 };
+        let mut storm = JoinSet::new();
+        match action {
+            Action::Kill | Action::KillHost | Action::PowerCut => {
+                // `kill` waits for the end of one process, which would give the next that much longer to live.
+                victims_of(self.stage, &region)
+                    .try_for_each(|server| server.running()?.signal(Signal::SIGKILL))?;
+                self.stage.agents.retain(|host, _| action == Action::Kill || !hosts.contains(host));
+                victims_of(self.stage, &region).try_for_each(Server::kill)?;
+            }
+            Action::Hang => victims_of(self.stage, &region).try_for_each(|server| server.freeze())?,
+            Action::Stop | Action::Restart => self.stop(&hosts, action == Action::Restart).await?,
+            Action::Partition | Action::CutOutgoing | Action::CutIncoming => {}
+            Action::SlowLink => hosts
+                .iter()
+                .try_for_each(|host| self.stage.hosts.net()?.throttle(*host, Some(fault.kbit())))?,
+            Action::DiskFull => hosts.iter().copied().try_for_each(fill_disk)?,
+            Action::ClockJump => self.set_clocks(&hosts, fault.by_ms())?,
+            Action::Storm => {
+                for host in hosts.iter().cycle().take(fault.connections() as usize) {
+                    storm.spawn(reconnect(self.stage.nodes()[*host].addr()));
+                }
+            }
+        }
+        if self.rewire(action, &hosts)? {
+            region.from_ms = ms(self.traffic.now_us());
+        }
+        let until_us = self.traffic.now_us() + fault.for_ms * 1_000;
+        self.active.push(Active { fault, hosts, region, until_us, storm });
+        Ok(())
+    }
+
+    async fn mend(&mut self, active: Active) -> Result<()> {
+        let Active { fault, hosts, mut region, storm, .. } = active;
+        match fault.action {
+            Action::Kill | Action::Hang | Action::Stop | Action::Restart => self.revive(&region).await?,
+            Action::KillHost => {
+                self.revive(&region).await?;
+                hosts.iter().try_for_each(|host| self.stage.start_agent(*host))?;
+            }
+            Action::PowerCut => {
+                self.renumber(&hosts)?;
+                self.revive(&region).await?;
+            }
+            Action::Partition | Action::CutOutgoing | Action::CutIncoming => {
+                self.rewire(fault.action, &[]).map(drop)?
+            }
+            Action::SlowLink => {
+                hosts.iter().try_for_each(|host| self.stage.hosts.net()?.throttle(*host, None))?
+            }
+            Action::DiskFull => hosts.iter().copied().try_for_each(free_disk)?,
+            Action::ClockJump => self.set_clocks(&hosts, 0)?,
+            Action::Storm => drop(storm),
+        }
+        println!("{}: mended", region.name);
+        region.to_ms = ms(self.traffic.now_us());
+        self.done.regions.push(region);
+        Ok(())
+    }
+
+    /// Makes the network what the active faults and a `new` one ask for. Returns whether `action` is a cut at all.
+    fn rewire(&self, action: Action, new: &[usize]) -> Result<bool> {
+        let groups = |kind| {
+            let mut groups = self.groups(kind);
+            groups.extend((kind == action && !new.is_empty()).then(|| new.to_vec()));
+            groups
+        };
+        let hosts = &self.stage.hosts;
+        match action {
+            Action::Partition => {
+                let mut groups = groups(action);
+                if let Some(oldest) = groups.first_mut() {
+                    oldest.push(hosts.count);
+                }
+                hosts.net()?.partition(&Vec::from_iter(groups.iter().map(Vec::as_slice)))?;
+            }
+            Action::CutOutgoing | Action::CutIncoming => {
+                let (mute, deaf) = (groups(Action::CutOutgoing), groups(Action::CutIncoming));
+                let parts = |groups: &[Vec<usize>], inner, outer| {
+                    groups.iter().any(|group| group.contains(&inner) && !group.contains(&outer))
+                };
+                for from in 0..hosts.count {
+                    hosts.net()?.mute(from, |to| {
+                        to < hosts.count && (parts(&mute, from, to) || parts(&deaf, to, from))
+                    })?;
+                }
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Ends nodes with SIGTERM, one after the other. A node that takes too long is killed, as systemd would do.
+    async fn stop(&mut self, hosts: &[usize], hand_over: bool) -> Result<()> {
+        let cut_off = self.groups(Action::Partition).concat();
+        for host in hosts.iter().copied() {
+            let node = &self.stage.nodes()[host];
+            if !node.is_up() {
+                continue;
+            }
+            let reachable = !cut_off.contains(&host);
+            if reachable && self.order.system.is_ours() && self.order.scenario.has(Action::Restart) {
+                let () = node
+                    .ask(&[
+                        "CONFIG",
+                        "SET",
+                        "shutdown-on-sigterm",
+                        if hand_over { "failover" } else { "default" },
+                    ])
+                    .await?;
+            } else if reachable
+                && hand_over
+                && self.stage.masters.contains(&host)
+                && let Err(error) = self.stage.fail_over(host).await
+            {
+                self.logs.note(self.traffic, format!("no handover: {error}"));
+            }
+            if let Some((_, node)) = self.stage.servers_mut().nth(host)
+                && let Err(error) = node.terminate().await
+            {
+                self.logs.note(self.traffic, format!("{} is killed: {error}", node.name()));
+            }
+        }
+        Ok(())
+    }
+
+    async fn revive(&mut self, region: &FaultRegion) -> Result<()> {
+        let cut_off = self.groups(Action::Partition).concat();
+        for (host, server) in self.stage.servers_mut().filter(|(_, server)| is_victim(server, region)) {
+            // The lab cannot ask a server behind a partition whether it has started.
+            let unseen = cut_off.contains(&host) && server.running().is_err();
+            match if unseen { server.spawn() } else { server.revive().await } {
+                Err(error @ LabError::Start { .. }) => self.done.troubles.push(error.to_string()),
+                outcome => outcome?,
+            }
+        }
+        Ok(())
+    }
+
+    fn renumber(&mut self, hosts: &[usize]) -> Result<()> {
+        self.stage.hosts.renumber(hosts)?;
+        let addresses = Vec::from_iter(self.stage.hosts.net()?.hosts().iter().map(|host| host.address));
+        self.stage.servers_mut().for_each(|(host, server)| server.moved_to(addresses[host].into()));
+        self.traffic.set_guides(&self.stage.guides());
+        self.logs.learn_addresses(self.stage);
+        // New addresses undo the cuts in one direction.
+        self.rewire(Action::CutOutgoing, &[]).map(drop)
+    }
+
+    fn set_clocks(&mut self, hosts: &[usize], ahead_ms: i64) -> Result<()> {
+        for (host, server) in self.stage.servers().filter(|(host, _)| hosts.contains(host)) {
+            let maps =
+                server.pid().ok().and_then(|pid| std::fs::read_to_string(format!("/proc/{pid}/maps")).ok());
+            if maps.is_some_and(|maps| maps.contains("[stack]") && !maps.contains(".so")) {
+                return Err(LabError::Other(format!(
+                    "{} is linked statically, so its clock cannot jump",
+                    server.program().display()
+                )));
+            }
+            self.logs.clock_jumps(server, ahead_ms);
+            self.stage.hosts.set_clock(host, ahead_ms)?;
+        }
+        Ok(())
+    }
+}
+
+fn is_victim(server: &Server, region: &FaultRegion) -> bool {
+    region.victims.iter().any(|victim| victim == server.name())
+}
+
+fn victims_of<'a>(stage: &'a mut Stage, region: &FaultRegion) -> impl Iterator<Item = &'a mut Server> {
+    stage.servers_mut().map(|(_, server)| server).filter(|server| is_victim(server, region))
+}
+
+/// One client of a storm. All of them connect at the same moments.
+async fn reconnect(node: SocketAddr) {
+    let mut ticks = tokio::time::interval(STORM_PERIOD);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+    loop {
+        ticks.tick().await;
+        let visit = async {
+            let mut link = TcpStream::connect(node).await?;
+            // Closing with a reset leaves no port waiting, so the machine does not run out of them.
+            setsockopt(&link, sockopt::Linger, &libc::linger { l_onoff: 1, l_linger: 0 })?;
+            link.write_all(b"PING\r\n").await?;
+            link.read_u8().await
+        };
+        // What counts is how the clients of the load fare meanwhile.
+        let _ = tokio::time::timeout(10 * STORM_PERIOD, visit).await;
+    }
+}

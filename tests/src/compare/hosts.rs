@@ -1,0 +1,168 @@
+//! The hosts of a round: their network, names, disks and clocks.
+//!
+//! Host n has node n and Sentinel n, as far as there are any. On the loopback a host is no more than that. Disks and
+//! names are mounts in the round's own mount namespace, so the machine never sees them.
+
+use std::fs::File;
+use std::io::{ErrorKind, Read, Write};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use nix::sys::statvfs::statvfs;
+
+use super::round::Order;
+use super::schedule::Action;
+use crate::error::{LabError, Result};
+use crate::netns::{Host, Net};
+use crate::server::Place;
+use crate::tool::output_of;
+
+/// The folder of a node's data, within the node's own, where it has a disk.
+pub(super) const DISK: &str = "disk";
+const DISK_BYTES: u64 = 1 << 30;
+/// A disk that shall be full shrinks until it has this much room, which is then filled.
+const FILLER_BYTES: u64 = 1 << 20;
+
+pub(super) struct Hosts {
+    /// How many have servers. A network has one more, for the clients that are cut off.
+    pub count: usize,
+    pub net: Option<Net>,
+    pub have_disks: bool,
+    have_names: bool,
+    have_clocks: bool,
+    /// The round's folder by a short path without blanks, as a Unix socket and LD_PRELOAD need it.
+    folder: PathBuf,
+}
+
+impl Hosts {
+    /// To be called in the round's folder.
+    pub fn new(order: &Order) -> Result<Hosts> {
+        let scenario = &order.scenario;
+        let (_, nodes, sentinels) = scenario.size(order.mode);
+        let count = nodes.max(sentinels);
+        let hosts = Hosts {
+            count,
+            // This fails outside of the round's namespaces, before anything is mounted.
+            net: order.has_hosts().then(|| Net::new(count + 1)).transpose()?,
+            have_disks: scenario.memory_disks || scenario.has(Action::DiskFull),
+            have_names: scenario.host_names,
+            have_clocks: scenario.has(Action::ClockJump),
+            folder: format!("/proc/{}/cwd", std::process::id()).into(),
+        };
+        hosts.net.iter().try_for_each(Net::join)?;
+        if hosts.have_names {
+            hosts.write_names()?;
+            mount("--bind hosts", Path::new("/etc/hosts"))?;
+        }
+        for disk in (0..nodes).filter(|_| hosts.have_disks).map(disk_of) {
+            std::fs::create_dir_all(&disk).map_err(LabError::file("create", &disk))?;
+            mount(&format!("-t tmpfs -o size={DISK_BYTES} tmpfs"), &disk)?;
+        }
+        if hosts.have_clocks {
+            output_of(
+                Command::new("cc").args("-shared -fPIC -o clock.so -x c -".split(' ')),
+                include_str!("clock.c"),
+            )?;
+            (0..count).try_for_each(|host| hosts.set_clock(host, 0))?;
+        }
+        Ok(hosts)
+    }
+
+    pub fn net(&self) -> Result<&Net> {
+        self.net.as_ref().ok_or_else(|| LabError::Other("this needs --netns".into()))
+    }
+
+    /// The host of the clients that a partition takes with it.
+    pub fn far(&self) -> Option<&Host> {
+        self.net.as_ref().map(|net| net.host(self.count))
+    }
+
+    pub fn agent_dir(&self, host: usize) -> PathBuf {
+        self.folder.join(format!("agent-{}", host + 1))
+    }
+
+    /// Where a program of a host runs. On the loopback it takes a free port instead.
+    pub fn place(&self, host: usize, port: u16) -> Place {
+        // Events are read from the logs, which do not name their time zone.
+        let mut prefix = vec![
+            "TZ=UTC0".into(),
+            format!("REDOUBT_VIP_CONFIG={}/vip-hook.yaml", self.agent_dir(host).display()),
+        ];
+        if self.have_clocks {
+            prefix.push(format!("LD_PRELOAD={}/clock.so", self.folder.display()));
+            prefix.push(format!("REDOUBT_LAB_CLOCK={}", self.clock_of(host).display()));
+        }
+        let own = self.net.as_ref().map(|net| net.host(host));
+        prefix.extend(own.into_iter().flat_map(Host::prefix));
+        Place {
+            addr: own.map(|own| SocketAddr::from((own.address, port))),
+            host_name: self.have_names.then(|| name_of(host)),
+            prefix,
+        }
+    }
+
+    /// Gives hosts new addresses; their names follow.
+    pub fn renumber(&mut self, hosts: &[usize]) -> Result<()> {
+        self.net.iter_mut().try_for_each(|net| net.renumber(hosts))?;
+        if self.have_names { self.write_names() } else { Ok(()) }
+    }
+
+    fn write_names(&self) -> Result<()> {
+        let hosts = self.net()?.hosts().iter().enumerate();
+        let lines: String =
+            hosts.map(|(number, host)| format!("{} {}\n", host.address, name_of(number))).collect();
+        let path = self.folder.join("hosts");
+        std::fs::write(&path, lines + "127.0.0.1 localhost\n").map_err(LabError::file("write", &path))
+    }
+
+    fn clock_of(&self, host: usize) -> PathBuf {
+        self.folder.join(format!("clock-{}", host + 1))
+    }
+
+    /// Sets a host's wall clock so far ahead of the machine's.
+    pub fn set_clock(&self, host: usize, ahead_ms: i64) -> Result<()> {
+        let path = self.clock_of(host);
+        // The servers have the file mapped, so it must never be empty.
+        let file = File::options().create(true).truncate(false).write(true).open(&path);
+        file.and_then(|mut file| file.write_all(&ahead_ms.to_ne_bytes()))
+            .map_err(LabError::file("write", &path))
+    }
+}
+
+/// Leaves no room on a node's disk.
+pub(super) fn fill_disk(node: usize) -> Result<()> {
+    let disk = disk_of(node);
+    let usage = statvfs(&disk).map_err(LabError::errno(format!("cannot measure {}", disk.display())))?;
+    resize(&disk, (usage.blocks() - usage.blocks_free()) * usage.fragment_size() + FILLER_BYTES)?;
+    let filler = File::create(disk.join("filler"));
+    match filler
+        .and_then(|mut file| std::io::copy(&mut std::io::repeat(0).take(64 * FILLER_BYTES), &mut file))
+    {
+        Err(error) if error.kind() == ErrorKind::StorageFull => Ok(()),
+        Err(error) => Err(LabError::file("fill", &disk)(error)),
+        Ok(_) => Err(LabError::Other(format!("{} does not get full", disk.display()))),
+    }
+}
+
+/// Gives the room back.
+pub(super) fn free_disk(node: usize) -> Result<()> {
+    resize(&disk_of(node), DISK_BYTES)
+}
+
+fn resize(disk: &Path, bytes: u64) -> Result<()> {
+    // The options that the kernel lists have the owner's id outside of the namespace, which means nothing inside.
+    mount(&format!("--options-mode ignore -o remount,size={bytes}"), disk)
+}
+
+fn mount(options: &str, place: &Path) -> Result<()> {
+    output_of(Command::new("mount").arg("--no-mtab").args(options.split(' ')).arg(place), "").map(drop)
+}
+
+fn disk_of(node: usize) -> PathBuf {
+    format!("node-{}/{DISK}", node + 1).into()
+}
+
+fn name_of(host: usize) -> String {
+    format!("host-{}", host + 1)
+}

@@ -1,0 +1,252 @@
+//! Running many rounds, some side by side, and showing how far they are.
+//!
+//! Each round is a child that dies with the lab, as its servers die with it. Its network and its mounts belong to its
+//! namespaces, which the kernel removes with the last process. So no exit leaves anything but the run's folder.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::System;
+use super::results::{Mode, Round};
+use super::round::{MEASURED_FILE, Measured, ORDER_FILE, Order, VERB, read_json};
+use super::scenario::Scenario;
+use super::schedule::Action;
+use crate::bench::write_json;
+use crate::binaries::{find_in_path, vip_hook_built};
+use crate::error::{LabError, Result};
+use crate::netns;
+use crate::process::{Process, describe};
+use crate::server::Place;
+use crate::view::View;
+
+/// Where runs go if no folder is named.
+const RUNS: &str = "lab-runs";
+const LOG_FILE: &str = "lab.log";
+/// Debian leaves these out of a user's search path, and `tc` is there.
+const SYSTEM_TOOLS: &str = "/usr/sbin:/sbin";
+/// At most one round starts in this time, since starting is what takes most of the processor.
+const TICK: Duration = Duration::from_millis(250);
+const SHOWN_ROUNDS: usize = 8;
+
+/// What all rounds of a run share.
+#[derive(Debug)]
+pub struct Runner {
+    /// Redoubt, then the others.
+    pub systems: Vec<System>,
+    /// The seed of each series's first round.
+    pub seed: u64,
+    /// How many rounds run side by side.
+    pub jobs: usize,
+    /// Whether hosts get network namespaces even if the scenario does not need them.
+    pub netns: bool,
+    /// The run's folder; by default a new one under `lab-runs`.
+    pub out: Option<PathBuf>,
+}
+
+/// What became of the rounds of one series.
+#[derive(Debug, Default)]
+pub(crate) struct Outcomes {
+    /// Each round with its number and its folder.
+    pub measured: Vec<Measured>,
+    pub lab_failures: Vec<String>,
+}
+
+struct Running<'a> {
+    series: usize,
+    number: usize,
+    order: &'a Order,
+    process: Process,
+    steps_said: usize,
+}
+
+impl Runner {
+    /// So many rounds, each with the next seed, in numbered folders under `folder`.
+    pub(crate) fn series(
+        &self,
+        scenario: &Scenario,
+        system: &System,
+        mode: Mode,
+        rounds: usize,
+        folder: &str,
+    ) -> Vec<Order> {
+        Vec::from_iter((0..rounds).map(|index| Order {
+            scenario: scenario.clone(),
+            system: system.clone(),
+            mode,
+            seed: self.seed.wrapping_add(index as u64),
+            netns: self.netns,
+            folder: format!("{folder}/{}", index + 1),
+        }))
+    }
+
+    /// Runs the series in turns, so that a change in the machine's load hits all alike. Returns the run's folder too.
+    pub(crate) async fn run(&self, verb: &str, series: &[Vec<Order>]) -> Result<(PathBuf, Vec<Outcomes>)> {
+        let numbered = series.iter().enumerate().flat_map(|(series, orders)| {
+            (1..).zip(orders).map(move |(number, order)| (number, series, order))
+        });
+        let mut waiting: Vec<(usize, usize, &Order)> = numbered.collect();
+        waiting.sort_by_key(|(number, series, _)| std::cmp::Reverse((*number, *series)));
+        let isolated = prepare(&Vec::from_iter(series.iter().flatten()))?;
+        let (folder, view, total) = (self.make_folder(verb)?, View::new(), waiting.len());
+        view.say(&format!(
+            "rounds: {total}, {} at a time; seed {}; logs in {}",
+            self.jobs,
+            self.seed,
+            folder.display()
+        ));
+        let mut outcomes = Vec::from_iter(series.iter().map(|_| Outcomes::default()));
+        let (mut running, mut ended) = (Vec::new(), 0);
+        while ended < total {
+            if running.len() < self.jobs
+                && let Some((number, series, order)) = waiting.pop()
+            {
+                running.push(Running {
+                    series,
+                    number,
+                    order,
+                    process: start(order, &folder, &isolated)?,
+                    steps_said: 0,
+                });
+            }
+            tokio::time::sleep(TICK).await;
+            let mut state = Vec::new();
+            for mut one in std::mem::take(&mut running) {
+                let (name, status) = (&one.order.folder, one.process.exit_status()?);
+                let log = std::fs::read_to_string(folder.join(name).join(LOG_FILE)).unwrap_or_default();
+                let Some(status) = status else {
+                    state.extend(one.show(&log, &view, self.jobs == 1 && one.number == 1));
+                    running.push(one);
+                    continue;
+                };
+                ended += 1;
+                let measured = match log.split_once("redoubt-lab: ") {
+                    _ if status.success() => one.collect(&folder).map_err(|error| error.to_string()),
+                    Some((_, error)) => {
+                        Err(error.split("(with --keep").next().unwrap_or(error).trim().to_string())
+                    }
+                    None => Err(format!("it ended with {}; see its {LOG_FILE}", describe(status))),
+                };
+                view.say(&format!("[{ended}/{total}] {name}: {}", outcomes[one.series].add(name, measured)));
+            }
+            state.truncate(SHOWN_ROUNDS);
+            view.show(state);
+        }
+        view.finish();
+        Ok((folder, outcomes))
+    }
+
+    fn make_folder(&self, verb: &str) -> Result<PathBuf> {
+        let mut numbered = (1..u32::MAX).map(|number| Path::new(RUNS).join(format!("{verb}-{number}")));
+        let folder = self.out.clone().or_else(|| numbered.find(|path| !path.exists())).unwrap_or_default();
+        if folder.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+            return Err(LabError::Other(format!(
+                "{} is not empty: name a new folder with --out",
+                folder.display()
+            )));
+        }
+        std::fs::create_dir_all(&folder).map_err(LabError::io(format!(
+            "cannot create {} (--out names another folder)",
+            folder.display()
+        )))?;
+        Ok(folder)
+    }
+}
+
+impl Running<'_> {
+    /// Says its new steps `aloud`, or returns the last one as a line of the state.
+    fn show(&mut self, log: &str, view: &View, aloud: bool) -> Option<String> {
+        let lines = log
+            .lines()
+            .take_while(|step| !step.starts_with("redoubt-lab: "))
+            .map(|step| format!("{}: {step}", self.order.folder));
+        if !aloud {
+            return lines.last().map(|line| format!("         {line:.70}"));
+        }
+        self.steps_said += lines.skip(self.steps_said).inspect(|line| view.say(line)).count();
+        None
+    }
+
+    fn collect(&self, run: &Path) -> Result<Measured> {
+        let path = run.join(&self.order.folder).join(MEASURED_FILE);
+        let mut measured: Measured = read_json(&path)?;
+        std::fs::remove_file(&path).map_err(LabError::file("remove", &path))?;
+        (measured.round.number, measured.round.folder) = (self.number, self.order.folder.clone());
+        Ok(measured)
+    }
+}
+
+impl Outcomes {
+    /// Returns the round in a line.
+    fn add(&mut self, name: &str, measured: Result<Measured, String>) -> String {
+        match measured {
+            Ok(measured) => {
+                let line = in_a_line(&measured.round);
+                self.measured.push(measured);
+                self.measured.sort_by_key(|measured| measured.round.number);
+                line
+            }
+            Err(why) => {
+                self.lab_failures.push(format!("{name}: {why}"));
+                format!("not measured: {}", why.lines().next().unwrap_or_default())
+            }
+        }
+    }
+
+    /// Fails if any round could not be measured.
+    pub fn all_measured(all: &[Outcomes]) -> Result<()> {
+        let failures = Vec::from_iter(all.iter().flat_map(|outcomes| &outcomes.lab_failures));
+        let Some(first) = failures.first() else { return Ok(()) };
+        Err(LabError::Other(format!(
+            "the lab could not measure {} of the rounds; they count for no system. The first: {first}",
+            failures.len()
+        )))
+    }
+}
+
+fn in_a_line(round: &Round) -> String {
+    let lost = if round.unchecked { "an unknown number".into() } else { round.findings.lost.to_string() };
+    let end = if round.not_recovered.is_some() { "; not recovered" } else { "" };
+    format!(
+        "outage {:.0} ms, {lost} of {} writes lost{end}",
+        round.outage.length_ms(),
+        round.findings.acknowledged
+    )
+}
+
+/// Looks for what the rounds need before the first begins. Returns the place of those that need namespaces.
+fn prepare(orders: &[&Order]) -> Result<Place> {
+    let has = |action| orders.iter().any(|order| order.scenario.has(action));
+    let hosts = orders.iter().any(|order| order.has_hosts());
+    let path = format!("{}:{SYSTEM_TOOLS}", std::env::var("PATH").unwrap_or_default());
+    for (needed, tool, package) in [
+        (hosts, "ip", "iproute2"),
+        (hosts, "nsenter", "util-linux"),
+        (has(Action::SlowLink), "tc", "iproute2"),
+        (has(Action::ClockJump), "cc", "gcc"),
+    ] {
+        if needed && !std::env::split_paths(&path).any(|dir| dir.join(tool).is_file()) {
+            return Err(LabError::Other(format!("this run needs `{tool}`: install {package}")));
+        }
+    }
+    if orders.iter().any(|order| order.scenario.idle_ms > 0) && find_in_path("ss").is_none() {
+        eprintln!("the cost at idle is left out, since it needs `ss`: install iproute2");
+    }
+    if orders.iter().any(|order| order.scenario.has_virtual_address(order.mode))
+        && !vip_hook_built(None)?.is_file()
+    {
+        return Err(LabError::Other(
+            "a virtual address needs redoubt-vip-hook beside this program: build or install it".into(),
+        ));
+    }
+    let isolating = if hosts { netns::isolating_prefix()? } else { Vec::new() };
+    Ok(Place { prefix: [vec![format!("PATH={path}")], isolating].concat(), ..Place::default() })
+}
+
+fn start(order: &Order, run: &Path, isolated: &Place) -> Result<Process> {
+    let folder = run.join(&order.folder);
+    std::fs::create_dir_all(&folder).map_err(LabError::file("create", &folder))?;
+    write_json(&folder.join(ORDER_FILE), order)?;
+    let lab = std::env::current_exe().map_err(LabError::io("cannot find the lab's own executable"))?;
+    let place = if order.has_hosts() { isolated } else { &Place::default() };
+    place.spawn(&lab, &[VERB.into()], None, &folder, &folder.join(LOG_FILE))
+}

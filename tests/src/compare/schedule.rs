@@ -1,0 +1,193 @@
+//! Which fault comes when: those that a scenario lists, and those that a seed draws.
+
+use rand::{Rng, SeedableRng};
+use rand_xoshiro::Xoshiro256PlusPlus;
+use serde::de::value::{SeqAccessDeserializer, StrDeserializer};
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::scenario::{HOUR_MS, Scenario, Span, spelled, within};
+
+/// What a fault does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Action {
+    Kill,
+    Hang,
+    Stop,
+    Restart,
+    KillHost,
+    PowerCut,
+    Partition,
+    CutOutgoing,
+    CutIncoming,
+    SlowLink,
+    DiskFull,
+    ClockJump,
+    Storm,
+}
+
+impl Action {
+    /// Those that need hosts of their own.
+    pub const ON_HOSTS: [Action; 6] = [
+        Action::PowerCut,
+        Action::Partition,
+        Action::CutOutgoing,
+        Action::CutIncoming,
+        Action::SlowLink,
+        Action::DiskFull,
+    ];
+
+    /// Whether it can hit a host that has no node.
+    pub fn hits_whole_host(self) -> bool {
+        !matches!(
+            self,
+            Action::Kill | Action::Hang | Action::Stop | Action::Restart | Action::DiskFull | Action::Storm
+        )
+    }
+}
+
+/// Whose host a fault hits, by the roles of that moment. In a cluster, master and replica are the first shard's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Target {
+    Master,
+    Replica,
+    SyncReplica,
+    HalfOfMasters,
+    Any,
+    All,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(
+    deny_unknown_fields,
+    rename_all = "kebab-case",
+    expecting = "a fault such as `{do: kill, target: master, at-ms: 1000, for-ms: 3000}`"
+)]
+pub(crate) struct Fault {
+    #[serde(rename = "do")]
+    pub action: Action,
+    #[serde(deserialize_with = "one_or_more")]
+    pub target: Vec<Target>,
+    pub at_ms: u64,
+    pub for_ms: u64,
+    kbit: Option<u64>,
+    by_ms: Option<i64>,
+    connections: Option<u64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(
+    deny_unknown_fields,
+    rename_all = "kebab-case",
+    expecting = "the keys `do:`, `every-ms:` and `for-ms:`"
+)]
+pub(crate) struct Random {
+    #[serde(rename = "do", deserialize_with = "one_or_more")]
+    pub actions: Vec<Action>,
+    every_ms: Span,
+    for_ms: Span,
+}
+
+impl Fault {
+    pub fn new(action: Action, target: Vec<Target>, at_ms: u64, for_ms: u64) -> Fault {
+        Fault { action, target, at_ms, for_ms, kbit: None, by_ms: None, connections: None }
+    }
+
+    pub fn kbit(&self) -> u64 {
+        self.kbit.unwrap_or(128)
+    }
+
+    pub fn by_ms(&self) -> i64 {
+        self.by_ms.unwrap_or(60_000)
+    }
+
+    pub fn connections(&self) -> u64 {
+        self.connections.unwrap_or(200)
+    }
+
+    /// As `partition master and replica`.
+    pub fn name(&self) -> String {
+        let targets = Vec::from_iter(self.target.iter().map(spelled));
+        format!("{} {}", spelled(self.action), targets.join(" and "))
+    }
+
+    pub fn check(&self, duration_ms: u64) -> Result<(), String> {
+        for (key, given, action) in [
+            ("kbit", self.kbit.is_some(), Action::SlowLink),
+            ("by-ms", self.by_ms.is_some(), Action::ClockJump),
+            ("connections", self.connections.is_some(), Action::Storm),
+        ] {
+            if given && action != self.action {
+                return Err(format!("{key}: only `do: {}` takes it", spelled(action)));
+            }
+        }
+        let end_ms = self.at_ms.saturating_add(self.for_ms);
+        if end_ms > duration_ms {
+            return Err(format!(
+                "for-ms: the fault ends at {end_ms} ms, the load at {duration_ms} ms; raise duration-ms"
+            ));
+        }
+        within("kbit", self.kbit(), 8, 1_000_000)?;
+        within("by-ms, forwards or back", self.by_ms().unsigned_abs(), 1, 365 * 24 * HOUR_MS)?;
+        within("connections", self.connections(), 1, 800)
+    }
+}
+
+impl Random {
+    pub fn check(&self, duration_ms: u64) -> Result<(), String> {
+        self.every_ms.check("random.every-ms", 50, duration_ms - 1)?;
+        self.for_ms.check("random.for-ms", 0, duration_ms)
+    }
+}
+
+/// The generator of a round's faults. Its numbers differ from those of the load, which has the same seed.
+pub(super) fn generator(seed: u64) -> impl Rng {
+    Xoshiro256PlusPlus::seed_from_u64(!seed)
+}
+
+/// The faults of one pass through a scenario, in the order of their starts.
+pub(super) fn draw(scenario: &Scenario, random: &mut impl Rng) -> Vec<Fault> {
+    let (mut faults, mut at_ms) = (scenario.faults.clone(), 0);
+    while let Some(Random { actions, every_ms, for_ms }) = &scenario.random {
+        let [pause_ms, for_ms] =
+            [every_ms.ends(), for_ms.ends()].map(|(least, most)| random.random_range(least..=most));
+        at_ms += pause_ms;
+        if at_ms >= scenario.duration_ms {
+            break;
+        }
+        let action = actions[random.random_range(0..actions.len())];
+        let mut target = vec![if random.random() { Target::Master } else { Target::Any }];
+        if action == Action::Partition && random.random() {
+            target.push(Target::Any);
+        }
+        faults.push(Fault::new(action, target, at_ms, for_ms.min(scenario.duration_ms - at_ms)));
+    }
+    faults.sort_by_key(|fault| fault.at_ms);
+    faults
+}
+
+/// Reads a word or a list of words. An untagged enum would not say which words there are.
+fn one_or_more<'de, D: Deserializer<'de>, T: Deserialize<'de>>(input: D) -> Result<Vec<T>, D::Error> {
+    struct Words<T>(std::marker::PhantomData<T>);
+
+    impl<'de, T: Deserialize<'de>> Visitor<'de> for Words<T> {
+        type Value = Vec<T>;
+
+        fn expecting(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            out.write_str("a word, or a list of words in brackets")
+        }
+
+        fn visit_str<E: serde::de::Error>(self, word: &str) -> Result<Vec<T>, E> {
+            Ok(vec![T::deserialize(StrDeserializer::<E>::new(word))?])
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<Vec<T>, A::Error> {
+            let words = Vec::deserialize(SeqAccessDeserializer::new(list))?;
+            if words.is_empty() { Err(serde::de::Error::invalid_length(0, &self)) } else { Ok(words) }
+        }
+    }
+
+    input.deserialize_any(Words(std::marker::PhantomData))
+}

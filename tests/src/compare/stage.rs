@@ -1,0 +1,247 @@
+//! A deployment of either mode on the hosts of a round, behind one interface.
+//!
+//! Sentinel mode counts as one shard. Node n belongs to shard n modulo the number of shards, and stays there.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::hosts::{DISK, Hosts};
+use super::results::Mode;
+use super::round::Order;
+use crate::client::{self, Role};
+use crate::cluster::{self, Cluster};
+use crate::deployment::{self, Deployment, MASTER_NAME};
+use crate::error::{LabError, Result};
+use crate::process::Process;
+use crate::scratch::Scratch;
+use crate::server::{Server, ServerSpec, word};
+use crate::traffic::{Group, Kind, Traffic};
+use crate::vip::site::{NODE_PORT, SENTINEL_PORT, VIP, agent_config};
+use crate::{binaries, wait};
+
+const ASK_LIMIT: Duration = Duration::from_secs(1);
+const VIRTUAL: SocketAddr = SocketAddr::new(VIP, NODE_PORT);
+
+pub(super) struct Stage {
+    servers: Servers,
+    /// By host, while they run.
+    pub agents: HashMap<usize, Process>,
+    /// The agent's program, if there is a virtual address.
+    hook: Option<PathBuf>,
+    /// By shard, the node that was last seen as its master.
+    pub masters: Vec<usize>,
+    pub hosts: Hosts,
+}
+
+enum Servers {
+    Sentinel(Deployment),
+    Cluster(Cluster),
+}
+
+impl Stage {
+    /// Starts everything and waits until it is whole.
+    pub async fn start(order: &Order, folder: &Path) -> Result<Stage> {
+        let (scenario, hosts) = (&order.scenario, Hosts::new(order)?);
+        let (binaries, scratch) = (order.system.binaries(folder)?, Scratch::at(folder));
+        let hook = scenario.has_virtual_address(order.mode).then(binaries::vip_hook).transpose()?;
+        let (shards, nodes, sentinels) = scenario.size(order.mode);
+        let node = |host, spec| adapt_node(order, &hosts, host, spec);
+        let servers = match order.mode {
+            Mode::Sentinel => {
+                let shape = deployment::Shape {
+                    replicas: nodes - 1,
+                    sentinels,
+                    down_after_ms: scenario.down_after_ms,
+                    ..deployment::Shape::usual(binaries)
+                };
+                let sentinel = |host, spec| {
+                    adapt_sentinel(order, &hosts, host, hook.as_deref().filter(|_| host < nodes), spec)
+                };
+                Servers::Sentinel(Deployment::start_adapted(&shape, scratch, node, sentinel).await?)
+            }
+            Mode::Cluster => {
+                let mut shape = cluster::Shape::of(&binaries.node, shards, scenario.cluster.replicas)
+                    .line("cluster-migration-barrier 99");
+                shape.node_timeout_ms = scenario.down_after_ms;
+                Servers::Cluster(Cluster::start_adapted(&shape, scratch, node).await?)
+            }
+        };
+        let mut stage =
+            Stage { servers, agents: HashMap::new(), hook, masters: (0..shards).collect(), hosts };
+        (0..nodes).try_for_each(|host| stage.start_agent(host))?;
+        stage.whole(cluster::LIMIT).await?;
+        Ok(stage)
+    }
+
+    /// Starts the agent of a host that should have one and has none.
+    pub fn start_agent(&mut self, host: usize) -> Result<()> {
+        let wanted = host < self.nodes().len() && !self.agents.contains_key(&host);
+        let Some(hook) = self.hook.as_ref().filter(|_| wanted) else { return Ok(()) };
+        let (net, dir) = (self.hosts.net()?, self.hosts.agent_dir(host));
+        let config =
+            agent_config(&net.hosts()[..self.sentinels().len()], net.host(host).address, &[VIP], &dir);
+        std::fs::create_dir_all(&dir)
+            .and_then(|()| std::fs::write(dir.join("vip-hook.yaml"), config))
+            .map_err(LabError::file("write into", &dir))?;
+        let agent = self.hosts.place(host, 0).spawn(hook, &["agent".into()], None, &dir, &dir.join("log"))?;
+        self.agents.insert(host, agent);
+        Ok(())
+    }
+
+    pub fn start_load(&self, order: &Order) -> Result<Traffic> {
+        let groups = order.scenario.clients(order.mode).iter().map(|clients| Group {
+            kind: clients.kind,
+            clients: clients.count,
+            masters: if clients.kind == Kind::VirtualAddress { vec![VIRTUAL] } else { self.master_addrs() },
+            host: self.hosts.far().filter(|_| clients.cut_off),
+        });
+        Traffic::of_groups(&Vec::from_iter(groups), &self.guides(), order.scenario.load.profile(order.seed))
+    }
+
+    pub fn nodes(&self) -> &[Server] {
+        match &self.servers {
+            Servers::Sentinel(deployment) => &deployment.nodes,
+            Servers::Cluster(cluster) => &cluster.nodes,
+        }
+    }
+
+    pub fn sentinels(&self) -> &[Server] {
+        match &self.servers {
+            Servers::Sentinel(deployment) => &deployment.sentinels,
+            Servers::Cluster(_) => &[],
+        }
+    }
+
+    /// The nodes, then the Sentinels, each with its host.
+    pub fn servers(&self) -> impl Iterator<Item = (usize, &Server)> {
+        self.nodes().iter().enumerate().chain(self.sentinels().iter().enumerate())
+    }
+
+    /// The same, to be changed.
+    pub fn servers_mut(&mut self) -> impl Iterator<Item = (usize, &mut Server)> {
+        let (nodes, sentinels) = match &mut self.servers {
+            Servers::Sentinel(deployment) => (&mut deployment.nodes, &mut deployment.sentinels[..]),
+            Servers::Cluster(cluster) => (&mut cluster.nodes, &mut [][..]),
+        };
+        nodes.iter_mut().enumerate().chain(sentinels.iter_mut().enumerate())
+    }
+
+    /// The nodes of a shard.
+    pub fn shard(&self, shard: usize) -> impl Iterator<Item = usize> + use<> {
+        (shard..self.nodes().len()).step_by(self.masters.len())
+    }
+
+    pub fn master_addrs(&self) -> Vec<SocketAddr> {
+        self.masters.iter().map(|master| self.nodes()[*master].addr()).collect()
+    }
+
+    /// The servers that clients ask for the masters.
+    pub fn guides(&self) -> Vec<SocketAddr> {
+        let guides = if self.sentinels().is_empty() { self.nodes() } else { self.sentinels() };
+        guides.iter().map(Server::addr).collect()
+    }
+
+    /// Brings `masters` up to date; of two masters, the one with more replicas counts. Returns each node's INFO
+    /// replication, which is empty for a node that is silent or `cut_off`.
+    pub async fn look(&mut self, cut_off: &[usize]) -> Vec<HashMap<String, String>> {
+        let infos = join_all(self.nodes().iter().enumerate().map(async |(host, node)| {
+            if !node.is_up() || cut_off.contains(&host) {
+                return HashMap::new();
+            }
+            let text = client::ask::<String>(node.addr(), ASK_LIMIT, &["INFO", "replication"]).await;
+            client::info_fields(&text.unwrap_or_default())
+        }))
+        .await;
+        for shard in 0..self.masters.len() {
+            let claims = self.shard(shard).filter_map(|node| match Role::from_info(&infos[node]) {
+                Ok(Role::Master { online_replicas, offset }) => Some((online_replicas, offset, node)),
+                _ => None,
+            });
+            if let Some((_, _, master)) = claims.max() {
+                self.masters[shard] = master;
+            }
+        }
+        infos
+    }
+
+    /// Waits until all servers agree, all replicas follow, and the virtual address leads to the master.
+    pub async fn whole(&mut self, limit: Duration) -> Result<()> {
+        let settled = match &self.servers {
+            Servers::Sentinel(deployment) => deployment.settled(limit).await.map(drop),
+            Servers::Cluster(cluster) => cluster.settled_within(limit).await.map(drop),
+        };
+        self.look(&[]).await;
+        if settled.is_err() || self.hook.is_none() {
+            return settled;
+        }
+        wait::calmly_until("the virtual address leads to the master", limit, async || {
+            let info: String = client::ask(VIRTUAL, ASK_LIMIT, &["INFO", "replication"]).await?;
+            if info.contains("role:master") { Ok(()) } else { Err(LabError::Other("a replica".into())) }
+        })
+        .await
+    }
+
+    /// Moves the mastership away from a node, as an operator does for a program that cannot do it at SIGTERM.
+    pub async fn fail_over(&self, master: usize) -> Result<()> {
+        let old = &self.nodes()[master];
+        if let Some(sentinel) = self.sentinels().iter().find(|sentinel| sentinel.is_up()) {
+            let request = async || sentinel.ask::<()>(&["SENTINEL", "FAILOVER", MASTER_NAME]).await;
+            wait::calmly_until("a Sentinel accepts SENTINEL FAILOVER", client::PATIENT, request).await?;
+            return wait::until("the Sentinel names another master", client::PATIENT, async || {
+                let named: (String, u16) =
+                    sentinel.ask(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER_NAME]).await?;
+                if named == (old.host(), old.port()) {
+                    Err(LabError::Other(old.name().into()))
+                } else {
+                    Ok(())
+                }
+            })
+            .await;
+        }
+        let mut replicas = self
+            .shard(master % self.masters.len())
+            .filter(|node| *node != master)
+            .map(|node| &self.nodes()[node]);
+        let Some(replica) = replicas.find(|replica| replica.is_up()) else { return Ok(()) };
+        let () = replica.ask(&["CLUSTER", "FAILOVER"]).await?;
+        old.follows(replica, client::PATIENT).await
+    }
+}
+
+fn adapt_node(order: &Order, hosts: &Hosts, host: usize, spec: ServerSpec) -> ServerSpec {
+    let (scenario, place) = (&order.scenario, hosts.place(host, NODE_PORT));
+    let (announce, own) = match order.mode {
+        Mode::Sentinel => ("replica-announce-ip", &scenario.sentinel.redoubt_config),
+        Mode::Cluster => ("cluster-announce-hostname", &scenario.cluster.redoubt_config),
+    };
+    let behind_virtual = place.addr.filter(|_| scenario.has_virtual_address(order.mode));
+    let known_as = place.host_name.clone().or(behind_virtual.map(|addr| addr.ip().to_string()));
+    let mut lines = Vec::from_iter(known_as.map(|name| format!("{announce} {name}")));
+    lines.extend(place.addr.map(|_| "protected-mode no".into()));
+    lines.extend(hosts.have_disks.then(|| format!("dir {DISK}")));
+    let own = own.iter().filter(|_| order.system.is_ours());
+    lines.iter().chain(&scenario.node_config).chain(own).fold(spec.at(place), ServerSpec::line)
+}
+
+fn adapt_sentinel(
+    order: &Order,
+    hosts: &Hosts,
+    host: usize,
+    hook: Option<&Path>,
+    spec: ServerSpec,
+) -> ServerSpec {
+    let place = hosts.place(host, SENTINEL_PORT);
+    let mut lines = Vec::from_iter(place.addr.map(|_| "protected-mode no".to_string()));
+    if let Some(name) = &place.host_name {
+        lines.extend(
+            ["resolve-hostnames yes", "announce-hostnames yes", &format!("announce-ip {name}")]
+                .map(|line| format!("sentinel {line}")),
+        );
+    }
+    lines.extend(hook.map(|hook| format!("sentinel client-reconfig-script {MASTER_NAME} {}", word(hook))));
+    lines.iter().chain(&order.scenario.sentinel.sentinel_config).fold(spec.at(place), ServerSpec::line)
+}

@@ -1,0 +1,100 @@
+//! The programs that are compared, and the machine that they run on.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde::{Deserialize, Serialize};
+
+use super::results::Machine;
+use crate::binaries::{Binaries, is_ours};
+use crate::error::{LabError, Result};
+use crate::tool::output_of;
+
+/// The nodes that a folder may hold, in the order in which they are looked for.
+const NODES: [&str; 3] = ["redis-server", "valkey-server", "redoubt-node"];
+
+/// A node and a Sentinel under one name.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct System {
+    /// Its name in the report.
+    pub name: String,
+    /// What its node says to `--version`.
+    pub version: String,
+    node: PathBuf,
+    /// `None` if the node is a Sentinel when it is called by that name.
+    sentinel: Option<PathBuf>,
+}
+
+impl System {
+    /// This project's programs.
+    pub fn redoubt(binaries: Binaries) -> Result<System> {
+        System::new("redoubt", binaries.node, Some(binaries.sentinel))
+    }
+
+    fn new(name: &str, node: PathBuf, sentinel: Option<PathBuf>) -> Result<System> {
+        if let Some(missing) = [&node].into_iter().chain(&sentinel).find(|program| !program.is_file()) {
+            return Err(LabError::Other(format!(
+                "there is no program {}: build or install it",
+                missing.display()
+            )));
+        }
+        let said = output_of(Command::new(&node).arg("--version"), "")?;
+        let mut words = said.split_whitespace().map(|word| word.trim_start_matches("v="));
+        let version = words.find(|word| word.starts_with(|c: char| c.is_ascii_digit())).unwrap_or("unknown");
+        Ok(System { name: name.into(), version: version.into(), node, sentinel })
+    }
+
+    pub(crate) fn is_ours(&self) -> bool {
+        is_ours(&self.node)
+    }
+
+    /// Its programs. A Sentinel that is missing becomes a link in `folder`.
+    pub(super) fn binaries(&self, folder: &Path) -> Result<Binaries> {
+        let sentinel = self.sentinel.clone().unwrap_or_else(|| folder.join("redis-sentinel"));
+        if self.sentinel.is_none() {
+            std::os::unix::fs::symlink(&self.node, &sentinel)
+                .map_err(LabError::file("make the link", &sentinel))?;
+        }
+        Ok(Binaries { node: self.node.clone(), sentinel })
+    }
+}
+
+impl std::str::FromStr for System {
+    type Err = String;
+
+    /// Reads `NAME=DIR` or `NAME=PROGRAM`.
+    fn from_str(text: &str) -> Result<System, String> {
+        let (name, path) = text.split_once('=').ok_or("expected NAME=DIR, e.g. redis=/usr/bin")?;
+        if !name.starts_with(char::is_alphanumeric)
+            || !name.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c))
+        {
+            return Err(
+                "the name becomes that of a folder: use letters and digits, with - _ . between them".into()
+            );
+        }
+        let path = std::path::absolute(path).map_err(|error| error.to_string())?;
+        // One folder may hold several systems; the name then says which is meant.
+        let mut nodes = NODES;
+        nodes.sort_by_key(|node| !node.split('-').next().is_some_and(|stem| name.starts_with(stem)));
+        let node = nodes.iter().map(|node| path.join(node)).chain([path.clone()]).find(|node| node.is_file());
+        let node = node.ok_or_else(|| format!("{} holds none of {}", path.display(), NODES.join(", ")))?;
+        let sentinel = is_ours(&node).then(|| node.with_file_name("redoubt-sentinel"));
+        System::new(name, node, sentinel).map_err(|error| error.to_string())
+    }
+}
+
+pub(super) fn machine() -> Machine {
+    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+    let field = |path, name| {
+        let text = read(path);
+        Some(text.lines().find(|line| line.starts_with(name))?.split_once(':')?.1.trim().to_string())
+    };
+    let memory_kib =
+        field("/proc/meminfo", "MemTotal").and_then(|text| text.trim_end_matches(" kB").parse().ok());
+    Machine {
+        cpu: field("/proc/cpuinfo", "model name").unwrap_or_else(|| std::env::consts::ARCH.into()),
+        cores: std::thread::available_parallelism().map_or(1, usize::from),
+        memory_bytes: memory_kib.unwrap_or(0) * 1024,
+        kernel: format!("Linux {}", read("/proc/sys/kernel/osrelease").trim()),
+    }
+}

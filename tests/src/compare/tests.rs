@@ -1,0 +1,63 @@
+//! Scenarios as they are shipped and as people write them, and the schedules that they give.
+
+use serde_json::Value;
+
+use super::*;
+
+#[test]
+fn the_shipped_scenarios_load_and_every_key_is_documented() {
+    fn documented(value: &Value) {
+        value.as_array().into_iter().flatten().for_each(documented);
+        for (key, inner) in value.as_object().into_iter().flatten() {
+            assert!(include_str!("../../../configs/lab/README.md").contains(&format!("`{key}`")), "{key}");
+            documented(inner);
+        }
+    }
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../configs/lab");
+    for (scenario, text) in Scenarios::load(&[folder.into()], None).unwrap().0 {
+        assert!(!text.description.is_empty(), "{}", text.name);
+        let ordered = serde_json::to_value(&scenario).unwrap();
+        documented(&ordered);
+        assert_eq!(serde_json::from_value::<Scenario>(ordered).unwrap(), scenario);
+    }
+}
+
+#[test]
+fn a_mistake_is_named_with_its_place() {
+    let fault = |more: &str| format!("faults:\n- {{do: kill, at-ms: 0, {more}}}");
+    for (yaml, complaint) in [
+        ("# nothing", "the file is empty"),
+        ("load:\n  rat: 5", "unknown field `rat`, expected one of `rate`"),
+        ("load:\n\trate: 50", "line 2 is indented with a tab"),
+        ("load: {rate: 0}", "load.rate: expected 10 to 100000, found 0"),
+        ("load: {value-bytes: [16, 1000000]}", "the MB of a round"),
+        ("duration-ms: 5s", "duration-ms: invalid type"),
+        ("cluster: {clients: [{kind: sentinel, count: 1}]}", "belongs to the other mode"),
+        ("sentinel: {clients: []}", "name some clients"),
+        ("random: {do: [], every-ms: 100, for-ms: 100}", "a list of words"),
+        (&fault("target: boss, for-ms: 1"), "expected one of `master`"),
+        (&fault("target: master, for-ms: 9000"), "raise duration-ms"),
+        (&fault("target: master, for-ms: 1, kbit: 9"), "faults[0].kbit: only `do: slow-link`"),
+    ] {
+        let error = Scenario::parse(yaml).unwrap_err();
+        assert!(error.contains(complaint), "{error}");
+    }
+}
+
+#[test]
+fn a_file_from_windows_means_the_same() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = format!("\u{feff}{}", DEFAULT.replace('\n', "\r\n"));
+    std::fs::write(&file, Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes))).unwrap();
+    assert_eq!(Scenario::load(file.path()).unwrap().0, Scenario::parse(DEFAULT).unwrap());
+}
+
+#[test]
+fn a_seed_repeats_a_random_schedule_that_ends_with_the_load() {
+    let scenario =
+        Scenario::parse("random: {do: [kill, partition], every-ms: [100, 500], for-ms: [0, 3000]}").unwrap();
+    let draw = |seed| schedule::draw(&scenario, &mut schedule::generator(seed));
+    assert_eq!(draw(1), draw(1));
+    assert_ne!(draw(1), draw(2));
+    assert!(draw(1).len() > 10 && draw(1).iter().all(|fault| fault.check(scenario.duration_ms).is_ok()));
+}

@@ -1,0 +1,71 @@
+//! A network in which the lab itself takes part, with links that fail in one direction, slow links, and new addresses.
+
+use std::net::Ipv4Addr;
+
+use super::{Host, INTERFACE, NOBODY, Net, mac_text};
+use crate::error::Result;
+use crate::tool::output_of;
+
+/// How long a packet may queue at a slow link before it is dropped.
+const QUEUE: &str = "500ms";
+
+impl Net {
+    /// Gives this process the address 10.0.0.254. It reaches the hosts that are in no group of a partition.
+    pub fn join(&self) -> Result<()> {
+        let lines =
+            ["link set lo up", "link set br0 address 02:00:00:00:00:fe", "address add 10.0.0.254/24 dev br0"];
+        self.switch.ip_batch(lines.map(String::from))?;
+        self.introduce()
+    }
+
+    /// The hosts are told each other's link-layer addresses. All namespaces of a machine share room for 1,024 learned
+    /// ones, which many networks side by side would use up.
+    fn introduce(&self) -> Result<()> {
+        (0..self.hosts.len()).try_for_each(|host| self.mute(host, |_| false))
+    }
+
+    /// From now on, a host's packets to these hosts are lost without an error, and those to the others arrive.
+    pub fn mute(&self, host: usize, towards: impl Fn(usize) -> bool) -> Result<()> {
+        let others = self.hosts.iter().enumerate().filter(|(number, _)| *number != host);
+        self.hosts[host].namespace.ip_batch(others.map(|(number, other)| {
+            let mac = if towards(number) { NOBODY.into() } else { mac_text(other.mac) };
+            format!("neigh replace {} lladdr {mac} nud permanent dev {INTERFACE}", other.address)
+        }))
+    }
+
+    /// Limits a host's cable to so many kbit/s in each direction, or ends that.
+    pub fn throttle(&self, host: usize, kbit: Option<u64>) -> Result<()> {
+        let host = &self.hosts[host];
+        for (namespace, device) in [(&host.namespace, INTERFACE), (&self.switch, host.port.as_str())] {
+            let line = match kbit {
+                Some(kbit) => {
+                    format!("qdisc add dev {device} root tbf rate {kbit}kbit burst 4k latency {QUEUE}")
+                }
+                None => format!("qdisc del dev {device} root"),
+            };
+            output_of(namespace.command("tc").args(line.split(' ')), "")?;
+        }
+        Ok(())
+    }
+
+    /// Gives hosts other IPv4 addresses: 10.0.0.1 becomes 10.0.0.129, and the other way round.
+    pub fn renumber(&mut self, hosts: &[usize]) -> Result<()> {
+        for number in hosts {
+            let host = &mut self.hosts[*number];
+            let old = host.address;
+            host.address = Ipv4Addr::from_bits(old.to_bits() ^ 128);
+            let changes = [("del", old), ("add", host.address)];
+            host.namespace.ip_batch(
+                changes.map(|(verb, address)| format!("address {verb} {address}/24 dev {INTERFACE}")),
+            )?;
+        }
+        self.introduce()
+    }
+}
+
+impl Host {
+    /// The words before a program that run it in this host.
+    pub fn prefix(&self) -> [String; 3] {
+        ["nsenter".into(), format!("--net={}", self.namespace.path()), "--".into()]
+    }
+}

@@ -1,0 +1,23 @@
+//! Running a tool of the system, such as `ip` or `mount`, for what it prints.
+
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use crate::error::{LabError, Result};
+
+/// Gives a command a short input and waits for its output. The error has the command and its complaint.
+pub fn output_of(command: &mut Command, input: &str) -> Result<String> {
+    let what = format!("{command:?}").replace('"', "");
+    let mut run = || {
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+        // A tool that ends without reading says why.
+        let _ = child.stdin.take().map(|mut stdin| stdin.write_all(input.as_bytes()));
+        child.wait_with_output()
+    };
+    let output = run().map_err(LabError::io(format!("cannot run {what}")))?;
+    if !output.status.success() {
+        return Err(LabError::Other(format!("{what}: {}", String::from_utf8_lossy(&output.stderr).trim())));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}

@@ -1,0 +1,120 @@
+//! `redoubt-lab compare` and the benchmarks that are made of its rounds, as a user types them.
+
+use std::process::Stdio;
+
+use redoubt_lab::cluster::LIMIT;
+use redoubt_lab::compare::results::Comparison;
+use redoubt_lab::scratch::Scratch;
+use redoubt_lab::wait;
+use serde::de::DeserializeOwned;
+
+use crate::lab::{ends, lab};
+
+const COMPARE: &str = "compare --scenario own.yaml --rounds 1 --jobs 2 --out run";
+
+fn with_scenario(yaml: &str) -> Scratch {
+    let scratch = crate::scratch();
+    std::fs::write(scratch.path().join("own.yaml"), yaml).unwrap();
+    scratch
+}
+
+fn read(scratch: &Scratch, file: &str) -> String {
+    std::fs::read_to_string(scratch.path().join(file)).unwrap_or_default()
+}
+
+fn results<T: DeserializeOwned>(scratch: &Scratch, line: &str) -> T {
+    ends(0, &mut lab(scratch, line));
+    serde_json::from_str(&read(scratch, "run/results.json")).unwrap()
+}
+
+#[test]
+fn a_killed_master_shows_in_both_modes_with_its_phases() {
+    let scratch = with_scenario(
+        "{idle-ms: 100, duration-ms: 4000, load: {rate: 200}, faults: [{do: kill, target: master, at-ms: 500, for-ms: 3500}]}",
+    );
+    let comparison: Comparison = results(&scratch, COMPARE);
+    assert_eq!(comparison.series.len(), 2);
+    for round in comparison.series.iter().map(|series| &series.rounds[0]) {
+        assert_eq!((&round.not_recovered, round.faults[0].victims.len()), (&None, 1));
+        assert!(round.phases.is_some_and(|phases| phases.detection_ms > 0.0), "{:?}", round.events);
+        assert!(
+            round.cost.is_some_and(|cost| cost.processes == 6 && cost.connections > 20),
+            "{:?}",
+            round.cost
+        );
+        assert!(read(&scratch, &format!("run/{}/history-1.jsonl", round.folder)).contains("final"));
+    }
+    assert!(read(&scratch, "run/report.html").contains("<svg"));
+}
+
+#[test]
+fn with_netns_faults_of_disk_clock_link_and_power_reach_the_servers() {
+    let scratch = with_scenario(
+        "modes: [cluster]
+cluster: {masters: 1}
+down-after-ms: 3000
+idle-ms: 0
+duration-ms: 2500
+host-names: true
+node-config: [appendonly yes]
+load: {rate: 100, value-bytes: 2000}
+faults:
+- {do: clock-jump, target: all, at-ms: 0, for-ms: 2400, by-ms: -31536000000}
+- {do: disk-full, target: master, at-ms: 0, for-ms: 1000}
+- {do: storm, target: replica, at-ms: 0, for-ms: 300, connections: 10}
+- {do: slow-link, target: master, at-ms: 1100, for-ms: 800, kbit: 8}
+- {do: power-cut, target: all, at-ms: 2000, for-ms: 0}",
+    );
+    let comparison: Comparison = results(&scratch, COMPARE);
+    let round = &comparison.series[0].rounds[0];
+    assert_eq!((&round.not_recovered, round.faults.len()), (&None, 5));
+    let [history, log] =
+        ["history-1.jsonl", "node-1/log"].map(|file| read(&scratch, &format!("run/{}/{file}", round.folder)));
+    assert!(history.contains("timed out") && history.contains("10.0.0.129"));
+    let date_of = |text| {
+        Vec::from_iter(log.lines().find(|line| line.contains(text)).expect(text).split(' ').skip(1).take(3))
+    };
+    assert_ne!(date_of("Ready to accept"), date_of("No space left"));
+}
+
+#[test]
+fn a_failure_of_the_lab_is_no_finding() {
+    let scratch = with_scenario("node-config: [no-such-directive 1]");
+    for (line, status, complaint) in [
+        (COMPARE, 1, "could not measure 2 of the rounds"),
+        (COMPARE, 1, "run is not empty"),
+        ("compare --scenario absent.yaml", 1, "absent.yaml: No such file"),
+        ("compare --also redis=run", 2, "holds none of redis-server"),
+    ] {
+        let said = ends(status, &mut lab(&scratch, line));
+        assert!(said.contains(complaint), "{said}");
+    }
+}
+
+#[tokio::test]
+async fn with_netns_nothing_outlives_a_lab_that_is_killed() {
+    let scratch = with_scenario(
+        "{modes: [sentinel], idle-ms: 0, duration-ms: 60000, memory-disks: true, sentinel: {sentinels: 1},
+          faults: [{do: hang, target: replica, at-ms: 0, for-ms: 60000}]}",
+    );
+    let folder = scratch.path().canonicalize().unwrap();
+    let processes = || {
+        let places = std::fs::read_dir("/proc")
+            .unwrap()
+            .flatten()
+            .flat_map(|process| process.path().join("cwd").read_link());
+        places.filter(|place| place.starts_with(&folder)).count()
+    };
+    let mut command = tokio::process::Command::from(lab(&scratch, COMPARE));
+    let mut running = command.stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+    let steps = || read(&scratch, "run/redoubt-sentinel/1/lab.log");
+    wait::until("a node hangs", LIMIT, async || steps().find("hang replica").ok_or_else(steps))
+        .await
+        .unwrap();
+    assert!(processes() >= 6);
+    assert!(!std::fs::read_to_string("/proc/mounts").unwrap().contains(folder.to_str().unwrap()));
+    running.kill().await.unwrap();
+    wait::until("all have ended", LIMIT, async || (processes() == 0).then_some(()).ok_or_else(processes))
+        .await
+        .unwrap();
+}
