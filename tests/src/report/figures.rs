@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::metrics::{self, Metric, OUTAGE, PHASES};
+use super::metrics::{self, Metric, PHASES};
 use super::verdict;
 use crate::bench::median;
 use crate::compare::results::{Comparison, Mode, Round, ScenarioText, Series};
@@ -40,6 +40,8 @@ pub struct Column<'a> {
     pub deployment: &'a str,
     pub rounds: usize,
     pub rounds_not_recovered: usize,
+    /// Rounds whose keys could not be read in the end. What they lost is unknown.
+    pub rounds_unchecked: usize,
     pub writes_lost_in_all_rounds: usize,
     figures: BTreeMap<&'static str, Spread>,
     pub outage_ms_by_client: BTreeMap<&'a str, Spread>,
@@ -95,6 +97,11 @@ impl Report<'_> {
             if let Some(why) = measured.rounds.iter().find_map(|round| round.not_recovered.as_ref()) {
                 findings.push(format!("{name} {}: {why}", verdict::not_recovered(column)));
             }
+            if column.rounds_unchecked > 0 {
+                let rounds = counted(column.rounds_unchecked, "round");
+                findings
+                    .push(format!("{name}: the losses of {rounds} are unknown, since keys were unreadable."));
+            }
             if measured.rounds.iter().any(|round| {
                 round.outage.to_ms >= round.duration_ms && round.outage.length_ms() >= verdict::NOTICEABLE_MS
             }) {
@@ -149,9 +156,12 @@ impl Column<'_> {
             deployment: &series.deployment,
             rounds: series.rounds.len(),
             rounds_not_recovered: rounds().filter(|round| round.not_recovered.is_some()).count(),
+            rounds_unchecked: rounds().filter(|round| round.unchecked).count(),
             writes_lost_in_all_rounds: rounds().map(|round| round.findings.lost).sum(),
             figures: metrics::all()
-                .filter_map(|metric| Some((metric.key, Spread::of(rounds().filter_map(metric.read))?)))
+                .filter_map(|metric| {
+                    Some((metric.key, Spread::of(rounds().filter_map(|round| metric.of(round)))?))
+                })
                 .collect(),
             outage_ms_by_client: clients()
                 .filter_map(|own| Some((own.kind.as_str(), of_kind(&own.kind)?)))
@@ -230,8 +240,8 @@ impl Shown<'_> {
             zero_ms,
             number: round.number,
             folder: &round.folder,
-            outage_ms: (OUTAGE.read)(round).map_or(0.0, rounded),
-            phases_ms: PHASES.iter().filter_map(|phase| (phase.read)(round)).map(rounded).collect(),
+            outage_ms: rounded(round.outage.length_ms()),
+            phases_ms: PHASES.iter().filter_map(|phase| phase.of(round)).map(rounded).collect(),
             faults: round
                 .faults
                 .iter()

@@ -10,8 +10,14 @@ pub struct Metric {
     pub unit: &'static str,
     /// Whether anything above zero means that clients got wrong answers.
     pub is_harm: bool,
+    read: fn(&Round) -> Option<f64>,
+}
+
+impl Metric {
     /// `None` if the round did not measure it.
-    pub read: fn(&Round) -> Option<f64>,
+    pub fn of(&self, round: &Round) -> Option<f64> {
+        (self.read)(round).filter(|_| !(self.is_harm && round.unchecked))
+    }
 }
 
 const fn metric(

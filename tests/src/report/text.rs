@@ -27,7 +27,7 @@ pub fn summary(report: &Report<'_>) -> String {
     parts.join("\n")
 }
 
-/// A table for each headline figure with a row for each scenario, then the cost, and how it was measured.
+/// The scenarios, a table for each headline figure, the cost, and how it was measured.
 pub fn markdown(reports: &[Report<'_>]) -> String {
     let columns = || reports.iter().flat_map(|report| &report.series);
     let names = distinct(columns().map(Column::name));
@@ -35,15 +35,21 @@ pub fn markdown(reports: &[Report<'_>]) -> String {
         let named = |name: &String| report.series.iter().find(|column| column.name() == *name);
         row(label, names.iter().map(|name| named(name).map_or("-".into(), |column| cell(column, metric))))
     };
-    let mut text = String::new();
+    let described = |report: &Report<'_>| {
+        let [name, what] =
+            [&report.scenario.name, &report.scenario.description].map(|text| markdown_text(text));
+        format!("- **{name}**: {what}\n")
+    };
+    let mut text = format!("### Scenarios\n\n{}\n", String::from_iter(reports.iter().map(described)));
     for metric in &HEADLINE {
         let mut table = table("scenario", names.iter().cloned());
         let is_zero = |report: &&Report<'_>| {
             metric.is_harm
-                && report
-                    .series
-                    .iter()
-                    .all(|column| column.figure(metric).is_some_and(|figure| figure.max == 0.0))
+                && report.series.iter().all(|column| {
+                    column
+                        .figure(metric)
+                        .is_some_and(|figure| figure.max == 0.0 && column.rounds_unchecked == 0)
+                })
         };
         let (zero, others): (Vec<_>, Vec<_>) = reports.iter().partition(is_zero);
         others.iter().for_each(|report| table.row(across(report, &report.scenario.name, metric)));
@@ -54,7 +60,11 @@ pub fn markdown(reports: &[Report<'_>]) -> String {
         };
         text += &format!("### {}\n\n{body}\n", title(metric));
     }
-    if let Some(report) = reports.iter().rev().max_by_key(|report| report.series.len()) {
+    let costs =
+        |report: &Report<'_>| report.series.iter().filter_map(|column| column.figure(&COST[0])).count();
+    // The default scenario has the plainest deployments.
+    if let Some(report) = reports.iter().max_by_key(|report| (costs(report), report.scenario.name == "kill"))
+    {
         let mut table = table(&format!("scenario {}", report.scenario.name), names.iter().cloned());
         COST.iter().for_each(|metric| table.row(across(report, &title(metric), metric)));
         text += &format!("### Cost at idle\n\n{}\n", table.markdown());

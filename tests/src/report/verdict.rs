@@ -49,23 +49,23 @@ fn outages((quick, short): (&Column<'_>, &Spread), (slow, long): (&Column<'_>, &
 
 fn losses(first: &Column<'_>, second: &Column<'_>) -> String {
     let only = |loser: &Column<'_>| format!("; {} mode alone lost {}", loser.mode_name(), writes(loser));
+    let both = |rest| {
+        format!("; {} mode lost {}, {} mode {rest}", first.mode_name(), writes(first), second.mode_name())
+    };
     match (first.writes_lost_in_all_rounds, second.writes_lost_in_all_rounds) {
+        _ if first.rounds_unchecked + second.rounds_unchecked > 0 => both(writes(second)),
         (0, 0) => ", and no acknowledged write was lost".into(),
         (_, 0) => only(first),
         (0, _) => only(second),
-        (_, lost) => format!(
-            "; {} mode lost {}, {} mode {} in {}",
-            first.mode_name(),
-            writes(first),
-            second.mode_name(),
-            number(lost as f64),
-            counted(second.rounds, "round")
-        ),
+        (_, lost) if first.rounds == second.rounds => both(number(lost as f64)),
+        _ => both(writes(second)),
     }
 }
 
 fn writes(column: &Column<'_>) -> String {
     match column.writes_lost_in_all_rounds {
+        0 if column.rounds_unchecked > 0 => "an unknown number of writes".into(),
+        lost if column.rounds_unchecked > 0 => format!("at least {}", counted(lost, "acknowledged write")),
         0 => "no acknowledged write".into(),
         lost => format!("{} in {}", counted(lost, "acknowledged write"), counted(column.rounds, "round")),
     }
@@ -109,6 +109,13 @@ mod tests {
             let said = verdict(sentinel, cluster, |_| {});
             assert!(said.starts_with(start), "{said}");
         }
+    }
+
+    #[test]
+    fn a_round_that_could_not_be_checked_is_not_called_lossless() {
+        let said = verdict(&[500], &[900], |round| round.unchecked = true);
+        assert!(said.contains("Sentinel mode lost an unknown number of writes, Cluster mode no"), "{said}");
+        assert_eq!(TWO_MASTERS.of(&Round { unchecked: true, ..Round::default() }), None);
     }
 
     #[test]
