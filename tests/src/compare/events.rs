@@ -111,8 +111,9 @@ impl Logs {
             .next()
             .and_then(|text| text.split(" (user request from").next())
             .unwrap_or(text);
-        let text = self.names.iter().fold(text.to_string(), |text, (long, name)| text.replace(long, name));
-        let mut words = Vec::from_iter(text.split_whitespace().filter(|word| *word != "()"));
+        let text =
+            self.names.iter().fold(text.replace(" ()", ""), |text, (long, name)| text.replace(long, name));
+        let mut words = Vec::from_iter(text.split_whitespace());
         words.dedup();
         words.join(" ")
     }

@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use super::events::Logs;
-use super::hosts::{fill_disk, free_disk};
+use super::hosts::{fill_disk, free_disk, set_clock};
 use super::results::FaultRegion;
 use super::round::Order;
 use super::schedule::{self, Action, Fault, Target};
@@ -315,7 +315,7 @@ impl<'a> Injector<'a> {
                 )));
             }
             self.logs.clock_jumps(server, ahead_ms);
-            self.stage.hosts.set_clock(host, ahead_ms)?;
+            set_clock(host, ahead_ms)?;
         }
         Ok(())
     }

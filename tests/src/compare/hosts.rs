@@ -18,6 +18,8 @@ use crate::netns::{Host, Net};
 use crate::server::Place;
 use crate::tool::output_of;
 
+/// The round's folder as its programs see it: short and without blanks, as a Unix socket and LD_PRELOAD need it.
+pub(super) const ROUND: &str = "/proc/self/cwd/..";
 /// The folder of a node's data, within the node's own, where it has a disk.
 pub(super) const DISK: &str = "disk";
 const DISK_BYTES: u64 = 1 << 30;
@@ -31,8 +33,6 @@ pub(super) struct Hosts {
     pub have_disks: bool,
     have_names: bool,
     have_clocks: bool,
-    /// The round's folder by a short path without blanks, as a Unix socket and LD_PRELOAD need it.
-    folder: PathBuf,
 }
 
 impl Hosts {
@@ -48,7 +48,6 @@ impl Hosts {
             have_disks: scenario.memory_disks || scenario.has(Action::DiskFull),
             have_names: scenario.host_names,
             have_clocks: scenario.has(Action::ClockJump),
-            folder: format!("/proc/{}/cwd", std::process::id()).into(),
         };
         hosts.net.iter().try_for_each(Net::join)?;
         if hosts.have_names {
@@ -64,7 +63,7 @@ impl Hosts {
                 Command::new("cc").args("-shared -fPIC -o clock.so -x c -".split(' ')),
                 include_str!("clock.c"),
             )?;
-            (0..count).try_for_each(|host| hosts.set_clock(host, 0))?;
+            (0..count).try_for_each(|host| set_clock(host, 0))?;
         }
         Ok(hosts)
     }
@@ -78,20 +77,16 @@ impl Hosts {
         self.net.as_ref().map(|net| net.host(self.count))
     }
 
-    pub fn agent_dir(&self, host: usize) -> PathBuf {
-        self.folder.join(format!("agent-{}", host + 1))
-    }
-
     /// Where a program of a host runs. On the loopback it takes a free port instead.
     pub fn place(&self, host: usize, port: u16) -> Place {
         // Events are read from the logs, which do not name their time zone.
         let mut prefix = vec![
             "TZ=UTC0".into(),
-            format!("REDOUBT_VIP_CONFIG={}/vip-hook.yaml", self.agent_dir(host).display()),
+            format!("REDOUBT_VIP_CONFIG={ROUND}/{}/vip-hook.yaml", agent_dir(host).display()),
         ];
         if self.have_clocks {
-            prefix.push(format!("LD_PRELOAD={}/clock.so", self.folder.display()));
-            prefix.push(format!("REDOUBT_LAB_CLOCK={}", self.clock_of(host).display()));
+            prefix.push(format!("LD_PRELOAD={ROUND}/clock.so"));
+            prefix.push(format!("REDOUBT_LAB_CLOCK={ROUND}/{}", clock_of(host).display()));
         }
         let own = self.net.as_ref().map(|net| net.host(host));
         prefix.extend(own.into_iter().flat_map(Host::prefix));
@@ -112,22 +107,17 @@ impl Hosts {
         let hosts = self.net()?.hosts().iter().enumerate();
         let lines: String =
             hosts.map(|(number, host)| format!("{} {}\n", host.address, name_of(number))).collect();
-        let path = self.folder.join("hosts");
-        std::fs::write(&path, lines + "127.0.0.1 localhost\n").map_err(LabError::file("write", &path))
+        let path = Path::new("hosts");
+        std::fs::write(path, lines + "127.0.0.1 localhost\n").map_err(LabError::file("write", path))
     }
+}
 
-    fn clock_of(&self, host: usize) -> PathBuf {
-        self.folder.join(format!("clock-{}", host + 1))
-    }
-
-    /// Sets a host's wall clock so far ahead of the machine's.
-    pub fn set_clock(&self, host: usize, ahead_ms: i64) -> Result<()> {
-        let path = self.clock_of(host);
-        // The servers have the file mapped, so it must never be empty.
-        let file = File::options().create(true).truncate(false).write(true).open(&path);
-        file.and_then(|mut file| file.write_all(&ahead_ms.to_ne_bytes()))
-            .map_err(LabError::file("write", &path))
-    }
+/// Sets a host's wall clock so far ahead of the machine's.
+pub(super) fn set_clock(host: usize, ahead_ms: i64) -> Result<()> {
+    let path = clock_of(host);
+    // The servers have the file mapped, so it must never be empty.
+    let file = File::options().create(true).truncate(false).write(true).open(&path);
+    file.and_then(|mut file| file.write_all(&ahead_ms.to_ne_bytes())).map_err(LabError::file("write", &path))
 }
 
 /// Leaves no room on a node's disk.
@@ -157,6 +147,14 @@ fn resize(disk: &Path, bytes: u64) -> Result<()> {
 
 fn mount(options: &str, place: &Path) -> Result<()> {
     output_of(Command::new("mount").arg("--no-mtab").args(options.split(' ')).arg(place), "").map(drop)
+}
+
+pub(super) fn agent_dir(host: usize) -> PathBuf {
+    format!("agent-{}", host + 1).into()
+}
+
+fn clock_of(host: usize) -> PathBuf {
+    format!("clock-{}", host + 1).into()
 }
 
 fn disk_of(node: usize) -> PathBuf {

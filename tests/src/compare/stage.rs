@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::hosts::{DISK, Hosts};
+use super::hosts::{DISK, Hosts, ROUND, agent_dir};
 use super::results::Mode;
 use super::round::Order;
 use crate::client::{self, Role};
@@ -81,9 +81,13 @@ impl Stage {
     pub fn start_agent(&mut self, host: usize) -> Result<()> {
         let wanted = host < self.nodes().len() && !self.agents.contains_key(&host);
         let Some(hook) = self.hook.as_ref().filter(|_| wanted) else { return Ok(()) };
-        let (net, dir) = (self.hosts.net()?, self.hosts.agent_dir(host));
-        let config =
-            agent_config(&net.hosts()[..self.sentinels().len()], net.host(host).address, &[VIP], &dir);
+        let (net, dir) = (self.hosts.net()?, agent_dir(host));
+        let config = agent_config(
+            &net.hosts()[..self.sentinels().len()],
+            net.host(host).address,
+            &[VIP],
+            &Path::new(ROUND).join(&dir),
+        );
         std::fs::create_dir_all(&dir)
             .and_then(|()| std::fs::write(dir.join("vip-hook.yaml"), config))
             .map_err(LabError::file("write into", &dir))?;

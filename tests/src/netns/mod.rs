@@ -384,14 +384,10 @@ impl Host {
 
     /// The same for [`Process::spawn`](crate::process::Process::spawn): the program to start, and its arguments.
     pub fn enter(&self, program: &Path, args: &[String]) -> Result<(PathBuf, Vec<String>)> {
-        let nsenter = ["/usr/bin/nsenter", "/bin/nsenter"].map(PathBuf::from);
-        let nsenter = nsenter.into_iter().find(|path| path.is_file());
-        let nsenter =
-            nsenter.ok_or_else(|| LabError::Other("there is no nsenter: install util-linux".into()))?;
-        let mut all =
-            vec![format!("--net={}", self.namespace.path()), "--".to_owned(), program.display().to_string()];
-        all.extend_from_slice(args);
-        Ok((nsenter, all))
+        let [nsenter, options @ ..] = self.prefix();
+        let nsenter = crate::binaries::find_in_path(&nsenter)
+            .ok_or_else(|| LabError::Other("there is no nsenter: install util-linux".into()))?;
+        Ok((nsenter, [&options[..], &[program.display().to_string()], args].concat()))
     }
 
     /// Runs iproute2's `ip` in this host and returns what it printed.
