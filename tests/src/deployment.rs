@@ -235,7 +235,10 @@ impl Deployment {
         let replicas: Vec<Fields> =
             sentinel.ask(&["SENTINEL", "REPLICAS", MASTER_NAME]).await.map_err(text)?;
         let peers: Vec<Fields> = sentinel.ask(&["SENTINEL", "SENTINELS", MASTER_NAME]).await.map_err(text)?;
-        let good = |list: &[Fields], flags: &str| list.iter().all(|one| field(one, "flags") == flags);
+        // Valkey may keep `master_down` on a peer for good after a failover.
+        let good = |list: &[Fields], flags: &str| {
+            list.iter().all(|one| field(one, "flags").replace(",master_down", "") == flags)
+        };
         if replicas.len() != self.nodes.len() - 1 || !good(&replicas, "slave") {
             let flags: Vec<_> = replicas.iter().map(|one| field(one, "flags")).collect();
             return Err(format!("replicas known with flags {flags:?}"));

@@ -203,10 +203,7 @@ impl Load {
 impl Scenario {
     pub fn load(path: &Path) -> Result<(Scenario, ScenarioText)> {
         let wrong = |what: String| {
-            LabError::Other(format!(
-                "{}: {what}\n(configs/lab/README.md describes scenarios)",
-                path.display()
-            ))
+            LabError::Other(format!("{}: {what} (configs/lab/README.md describes scenarios)", path.display()))
         };
         let metadata = path.metadata().map_err(|error| wrong(error.to_string()))?;
         if !metadata.is_file() || metadata.len() > FILE_LIMIT_BYTES {
