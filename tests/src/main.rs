@@ -19,7 +19,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// Starts Redoubt deployments on this machine, breaks them, and measures what their clients notice.
 ///
-/// Everything runs on free loopback ports in a temporary directory, without root; nothing is left behind.
+/// Everything runs without root, on free loopback ports or in network namespaces of its own. No server outlives the lab.
 #[derive(Parser, Debug)]
 #[command(version, arg_required_else_help = true)]
 struct Cli {
@@ -43,6 +43,10 @@ enum Verb {
     ///
     /// Also removes the files of an `up` that was killed, unless it had --keep.
     Down(cli::up::DownArgs),
+    /// Put Sentinel mode and Cluster mode through the same faults under the same load, and write a report.
+    ///
+    /// Exit status: 0 if every round was measured, whatever it found; 1 if the lab failed.
+    Compare(cli::compare::CompareArgs),
     /// Write the reports of `compare` again, from the results in its folder.
     ///
     /// Put the folders of several runs into one, and its comparison.md has them side by side.
@@ -50,10 +54,6 @@ enum Verb {
         /// A folder with a results.json, or with subfolders that have one
         folder: PathBuf,
     },
-    /// Put Sentinel mode and Cluster mode through the same faults under the same load, and write a report.
-    ///
-    /// Exit status: 0 if every round was measured, whatever it found; 1 if the lab failed.
-    Compare(cli::compare::CompareArgs),
     /// Measure, side by side with other servers.
     #[command(subcommand)]
     Bench(BenchVerb),

@@ -253,6 +253,11 @@ impl Shown<'_> {
     }
 }
 
+/// Whether more than one system was measured.
+pub fn has_peers(series: &[Column<'_>]) -> bool {
+    series.iter().any(|column| column.system != series[0].system)
+}
+
 /// Whole from ten on, and two significant digits below. So nothing above zero becomes zero.
 fn rounded(value: f64) -> f64 {
     if value == 0.0 {

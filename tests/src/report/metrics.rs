@@ -40,15 +40,17 @@ const fn harm(
 
 pub const OUTAGE: Metric =
     metric("outage_ms", "Longest outage", "ms", |round| Some(round.outage.length_ms()));
+pub const UNSUCCESSFUL: Metric =
+    metric("unsuccessful_percent", "Requests failed or unanswered", "%", |round| {
+        percent(round.findings.failed + round.findings.unknown, round.findings.requests)
+    });
 pub const TWO_MASTERS: Metric =
     harm("two_masters_ms", "Time with two masters", "ms", |round| Some(round.findings.two_masters_ms));
 
 /// The table that stands first.
 pub const HEADLINE: [Metric; 6] = [
     OUTAGE,
-    metric("unsuccessful_percent", "Requests failed or unanswered", "%", |round| {
-        percent(round.findings.failed + round.findings.unknown, round.findings.requests)
-    }),
+    UNSUCCESSFUL,
     harm("writes_lost", "Acknowledged writes lost", "", |round| Some(round.findings.lost as f64)),
     harm("stale_reads", "Stale reads", "", |round| Some(round.findings.stale_reads as f64)),
     TWO_MASTERS,
@@ -64,7 +66,7 @@ pub const PHASES: [Metric; 4] = [
 ];
 
 pub const EXTENT: [Metric; 1] =
-    [metric("mean_unavailable_ms", "All outages, per key range", "ms", |round| {
+    [metric("mean_unavailable_ms", "Downtime of an average key", "ms", |round| {
         let total_ms: f64 = round.outages.iter().map(|outage| outage.length_ms()).sum();
         Some(total_ms / round.ranges.max(1) as f64)
     })];

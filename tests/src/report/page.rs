@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
-use super::figures::{Column, Line, Report, Spread, clipped, counted, number};
+use super::figures::{Column, Line, Report, Spread, clipped, counted, has_peers, number};
 use super::metrics::{COST, EXTENT, HEADLINE, HISTORY, Metric, OUTAGE, PHASES};
 use super::{percentiles, timeline};
 
 /// The events of one deployment that are shown without a click, and printed.
-const FIRST_EVENTS: usize = 10;
+const FIRST_EVENTS: usize = 12;
 /// The events of all deployments together.
 const EVENTS: usize = 400;
 const REMARKS: usize = 4;
@@ -40,9 +40,6 @@ pub fn render(report: &Report<'_>) -> String {
                         p.note {
                             "Medians, with the range where rounds differ. Lower is better. "
                             "An outage is a time in which a key range took no write; a cluster has one key range for each master."
-                            @if series.iter().any(|column| column.system != series[0].system) {
-                                " The verdict is about " (series[0].system) "."
-                            }
                         }
                         (remarks("finding", "Findings", &report.findings))
                         (remarks("lab", "Failures of the lab, which say nothing about the systems", &report.lab_failures))
@@ -66,7 +63,7 @@ fn measurements(series: &[Column<'_>]) -> Markup {
             &timeline::render(series),
         ))
         .pairs {
-            (section("Where the outage goes", "The parts of the longest outage, if a failover ended it.", &outage))
+            (section("Where the outage goes", "The parts of the longest outage, if a failover ended it, and whom it hit.", &outage))
             (section(
                 "Latency by percentile",
                 "Requests that succeeded, from when they were due. Median and range.",
@@ -103,7 +100,9 @@ fn table<'a>(
                 td {}
                 @for column in series {
                     th.(column.mode.name()) scope="col" {
-                        (column.mode_name()) small { (column.system) } small { (counted(rounds(column), "round")) }
+                        (column.mode_name())
+                        @if has_peers(series) { small { (column.system) } }
+                        small { (counted(rounds(column), "round")) }
                     }
                 }
             } }
@@ -126,7 +125,7 @@ fn client_rows(series: &[Column<'_>]) -> Option<Markup> {
     let rows = html! {
         @for kind in kinds {
             tr {
-                th scope="row" { "Outage of " (kind) " clients" }
+                th scope="row" { "Clients: " (kind) }
                 @for column in series { (cell(column.outage_ms_by_client.get(kind), &OUTAGE, column.rounds)) }
             }
         }
@@ -184,10 +183,10 @@ fn events(series: &[Column<'_>]) -> Markup {
 
 fn event(line: &Line<'_>) -> Markup {
     let servers = match Vec::from_iter(line.servers.iter().copied())[..] {
-        [first, _, _, ..] => format!("{first} and others"),
-        ref few => few.join(", "),
+        [first, _, ..] => format!("{first}, …"),
+        ref few => few.concat(),
     };
-    html! { li.fault[line.is_fault] { span { (number(line.at_ms)) } p { (clipped(line.text, 120)) " " small { (servers) } } } }
+    html! { li.fault[line.is_fault] { span { (number(line.at_ms)) } p { (clipped(line.text, 120)) } small { (servers) } } }
 }
 
 fn provenance(report: &Report<'_>) -> Markup {

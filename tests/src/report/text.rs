@@ -72,7 +72,7 @@ pub fn markdown(reports: &[Report<'_>]) -> String {
     let each = |what: fn(&Report<'_>) -> String| distinct(reports.iter().map(what));
     let mut facts = vec![
         format!(
-            "Medians, with the range where rounds differ. Rounds: {}, of which {} ran at a time.",
+            "Medians, with the range where rounds differ. Rounds for each figure: {}. Deployments running at a time: {}.",
             distinct(columns().map(|column| column.rounds.to_string())).join(" or "),
             each(|report| report.jobs.to_string()).join(" or ")
         ),

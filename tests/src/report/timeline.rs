@@ -83,6 +83,12 @@ impl Timeline<'_> {
                 svg.requests role="img" aria-label="The latency of each request over time" {
                     (self.axes.latency.grid())
                     (canvas(&html! { path.region d=(faults) {} path.start d=(starts) {} path.dots d=(self.dots(dots)) {} }))
+                    // Beside a longer round, the empty rest of the plot would look like an outage.
+                    @let end = self.place(round.duration_ms);
+                    @if end < 0.95 {
+                        line.end x1=(percent(end)) x2=(percent(end)) y2="100%" {}
+                        text x=(percent(end)) dx="4" y="10" { "end" }
+                    }
                 }
                 (band("failed", &html! { path.failed d=(marks(Outcome::Failed)) {} }))
                 (band("no reply", &html! { path.failed d=(marks(Outcome::Unknown)) {} }))
@@ -169,9 +175,18 @@ fn legend(shown: &Shown<'_>) -> Markup {
             @for (phase, ms) in PHASES.iter().zip(&shown.phases_ms) {
                 span { i.(phase.key) {} (phase.label) " " (number(*ms)) " ms" }
             }
+            // Detection usually takes nearly all of the bar in the plot.
+            @if shown.phases_ms.iter().skip(1).any(|ms| *ms > 0.0) {
+                span.enlarged {
+                    "After detection, enlarged"
+                    @for (phase, ms) in PHASES.iter().zip(&shown.phases_ms).skip(1) { i.(phase.key) style={ "flex:" (ms) } {} }
+                }
+            }
             @if shown.round.phases.is_some() && shown.round.outages.len() > 1 { span { i.outage {} "Other outages" } }
             @if shown.round.faults.len() > 1 {
-                @for (letter, name) in ('A'..='Z').zip(&shown.faults) { span { b { (letter) } " " (clipped(name, 60)) } }
+                .letters {
+                    @for (letter, name) in ('A'..='Z').zip(&shown.faults) { span { b { (letter) } " " (clipped(name, 60)) } }
+                }
             }
         }
     }

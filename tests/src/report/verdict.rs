@@ -1,10 +1,12 @@
 //! The one sentence at the top: how the two modes of the first system did.
 //!
 //! A mode has the shorter outage only if each of its rounds beats each round of the other mode, and the medians are a tenth
-//! apart. Losses count over all rounds, since a median would hide the one round that lost something.
+//! apart. If neither has, the same rule is tried on the failed requests.
+//!
+//! Losses count over all rounds, since a median would hide the one round that lost something.
 
-use super::figures::{Column, Spread, counted, number};
-use super::metrics::{OUTAGE, TWO_MASTERS};
+use super::figures::{Column, Spread, counted, has_peers, number};
+use super::metrics::{OUTAGE, TWO_MASTERS, UNSUCCESSFUL};
 
 /// A shorter pause is no outage.
 pub const NOTICEABLE_MS: f64 = 100.0;
@@ -29,6 +31,9 @@ pub fn of(series: &[Column<'_>]) -> String {
             sentence += &format!("; {} mode {}", column.mode_name(), not_recovered(column));
         }
     }
+    if has_peers(series) {
+        sentence = format!("With {}, {}", series[0].system, sentence.replace("Neither", "neither"));
+    }
     sentence + "."
 }
 
@@ -37,14 +42,26 @@ pub fn not_recovered(column: &Column<'_>) -> String {
 }
 
 fn outages((quick, short): (&Column<'_>, &Spread), (slow, long): (&Column<'_>, &Spread)) -> String {
+    let but = failed_fewer(quick, slow).or_else(|| failed_fewer(slow, quick)).unwrap_or_default();
     let (quick, slow, longest) = (quick.mode_name(), slow.mode_name(), short.max.max(long.max));
     if longest < NOTICEABLE_MS {
         format!("Neither mode paused for more than {} ms", number(longest))
-    } else if short.max < long.min && short.median * 1.1 < long.median {
+    } else if is_clearly_below(short, long) {
         format!("{quick} mode had the shorter outage ({} against {})", ms(short), ms(long))
     } else {
-        format!("Neither mode had a clearly shorter outage ({quick} {}, {slow} {})", ms(short), ms(long))
+        format!("Neither mode had a clearly shorter outage ({quick} {}, {slow} {}){but}", ms(short), ms(long))
     }
+}
+
+fn failed_fewer(one: &Column<'_>, other: &Column<'_>) -> Option<String> {
+    let (few, many) = (one.figure(&UNSUCCESSFUL)?, other.figure(&UNSUCCESSFUL)?);
+    let shares = format!("{}% against {}%", number(few.median), number(many.median));
+    is_clearly_below(few, many)
+        .then(|| format!(", but {} mode failed fewer requests ({shares})", one.mode_name()))
+}
+
+fn is_clearly_below(low: &Spread, high: &Spread) -> bool {
+    low.max < high.min && low.median * 1.1 < high.median
 }
 
 fn losses(first: &Column<'_>, second: &Column<'_>) -> String {
@@ -54,7 +71,7 @@ fn losses(first: &Column<'_>, second: &Column<'_>) -> String {
     };
     match (first.writes_lost_in_all_rounds, second.writes_lost_in_all_rounds) {
         _ if first.rounds_unchecked + second.rounds_unchecked > 0 => both(writes(second)),
-        (0, 0) => ", and no acknowledged write was lost".into(),
+        (0, 0) => "; no acknowledged write was lost".into(),
         (_, 0) => only(first),
         (0, _) => only(second),
         (_, lost) if first.rounds == second.rounds => both(number(lost as f64)),
@@ -84,7 +101,9 @@ mod tests {
     fn verdict(sentinel: &[u32], cluster: &[u32], change: fn(&mut Round)) -> String {
         let mut both = [(Mode::Sentinel, sentinel), (Mode::Cluster, cluster)].map(|(mode, outages)| {
             let mut rounds = vec![Round::default(); outages.len()];
-            rounds.iter_mut().zip(outages).for_each(|(round, ms)| round.outage.to_ms = f64::from(*ms));
+            for (round, ms) in rounds.iter_mut().zip(outages) {
+                (round.outage.to_ms, round.findings.requests) = (f64::from(*ms), 100);
+            }
             let (system, version, deployment, lab_failures) = Default::default();
             Series { system, version, mode, deployment, rounds, lab_failures }
         });
@@ -98,7 +117,7 @@ mod tests {
             (
                 &[2_000, 2_100, 2_500][..],
                 &[900, 1_100][..],
-                "Cluster mode had the shorter outage (1,000 ms against 2,100 ms), and no",
+                "Cluster mode had the shorter outage (1,000 ms against 2,100 ms); no",
             ),
             (&[1_000, 1_000, 2_500], &[2_000], "Neither mode had a clearly shorter"),
             (&[1_000], &[1_050], "Neither mode had a clearly shorter"),
@@ -116,6 +135,12 @@ mod tests {
         let said = verdict(&[500], &[900], |round| round.unchecked = true);
         assert!(said.contains("Sentinel mode lost an unknown number of writes, Cluster mode no"), "{said}");
         assert_eq!(TWO_MASTERS.of(&Round { unchecked: true, ..Round::default() }), None);
+    }
+
+    #[test]
+    fn failed_requests_tell_equal_outages_apart() {
+        let said = verdict(&[1_000], &[1_010], |round| round.findings.failed = 17);
+        assert!(said.contains("but Cluster mode failed fewer requests (0% against 17%)"), "{said}");
     }
 
     #[test]

@@ -51,6 +51,9 @@ fn round(number: usize, outage_ms: f64, requests: usize) -> Round {
             lost: number / 3 * 17,
             ..Counts::default()
         },
+        clients: ["sentinel", "cluster", "virtual-address", "plain"]
+            .map(|kind| ClientFigures { kind: kind.into(), outage_ms, ..ClientFigures::default() })
+            .into(),
         ranges: 1,
         outages: vec![outage],
         outage,
@@ -166,7 +169,8 @@ fn check_view(seen: &Value, json: &str) {
 fn with_chromium_the_report_fits_phone_desk_and_two_pages_and_agrees_with_its_json() {
     let scratch = crate::scratch();
     let folders = ["usual", "crowded"].map(|name| (name, scratch.subdir(name).unwrap()));
-    report::write(&[comparison("usual", &["redoubt"], 2_000), crowded()], scratch.path()).unwrap();
+    let summary =
+        report::write(&[comparison("usual", &["redoubt"], 2_000), crowded()], scratch.path()).unwrap();
     fs::write(scratch.path().join("look.html"), include_str!("lab_report.html")).unwrap();
     for (scheme, paper) in [(0, "rgb(19, 22, 27)"), (1, "rgb(255, 255, 255)")] {
         let options = format!(
@@ -183,6 +187,7 @@ fn with_chromium_the_report_fits_phone_desk_and_two_pages_and_agrees_with_its_js
             check_view(seen, &fs::read_to_string(json).unwrap());
         }
     }
+    assert!(summary.contains("With redoubt, Sentinel mode had the shorter outage"), "{summary}");
     for (name, folder) in folders {
         assert!(fs::metadata(folder.join("report.html")).unwrap().len() < 1_000_000);
         chromium(&scratch, &format!("--print-to-pdf={name}/report.pdf"), &format!("{name}/report.html"));
