@@ -60,7 +60,7 @@ pub struct Spread {
     pub values: Vec<f64>,
 }
 
-/// The round that is drawn: the one with the median outage.
+/// The round that is drawn.
 #[derive(Serialize)]
 pub struct Shown<'a> {
     #[serde(skip)]
@@ -89,7 +89,8 @@ pub struct Line<'a> {
 
 impl Report<'_> {
     pub fn of(comparison: &Comparison) -> Report<'_> {
-        let series = Vec::from_iter(comparison.series.iter().map(Column::of));
+        let shown = typical_round(&comparison.series);
+        let series = Vec::from_iter(comparison.series.iter().map(|series| Column::of(series, shown)));
         let (mut findings, mut lab_failures) = (Vec::new(), Vec::new());
         for (measured, column) in comparison.series.iter().zip(&series) {
             let name = column.name();
@@ -136,8 +137,25 @@ impl Report<'_> {
     }
 }
 
+/// The number of the round whose outages are nearest to the medians. All deployments show the same round, since random
+/// faults differ from one round to the next.
+fn typical_round(series: &[Series]) -> usize {
+    let mut by_number: BTreeMap<usize, (usize, f64)> = BTreeMap::new();
+    for Series { rounds, .. } in series {
+        let middle_ms = median(rounds.iter().map(|round| round.outage.length_ms())).unwrap_or(0.0);
+        for round in rounds {
+            let (missing, distance_ms) = by_number.entry(round.number).or_insert((series.len(), 0.0));
+            *missing = missing.saturating_sub(1);
+            *distance_ms += (round.outage.length_ms() - middle_ms).abs();
+        }
+    }
+    let nearest =
+        by_number.into_iter().min_by_key(|(_, (missing, distance_ms))| (*missing, *distance_ms as u64));
+    nearest.map_or(0, |(number, _)| number)
+}
+
 impl Column<'_> {
-    pub fn of(series: &Series) -> Column<'_> {
+    pub fn of(series: &Series, shown: usize) -> Column<'_> {
         let rounds = || series.rounds.iter();
         let clients = || rounds().flat_map(|round| &round.clients);
         let of_kind =
@@ -147,8 +165,6 @@ impl Column<'_> {
             let enough = latencies.iter().filter(|all| all.len() as f64 * (100.0 - percent) >= 100.0);
             Some((percent, Spread::of(enough.filter_map(|all| metrics::percentile(all, percent)))?))
         };
-        let mut by_outage = Vec::from_iter(rounds());
-        by_outage.sort_by(|a, b| a.outage.length_ms().total_cmp(&b.outage.length_ms()));
         Column {
             system: &series.system,
             version: &series.version,
@@ -167,7 +183,10 @@ impl Column<'_> {
                 .filter_map(|own| Some((own.kind.as_str(), of_kind(&own.kind)?)))
                 .collect(),
             latency_ms_by_percentile: PERCENTILES.into_iter().filter_map(at_percentile).collect(),
-            shown_round: by_outage.get(by_outage.len() / 2).copied().map(Shown::of),
+            shown_round: rounds()
+                .find(|round| round.number == shown)
+                .or(series.rounds.first())
+                .map(Shown::of),
         }
     }
 

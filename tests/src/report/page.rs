@@ -58,7 +58,7 @@ fn measurements(series: &[Column<'_>]) -> Markup {
     html! {
         (section(
             "What clients saw",
-            "The round with the median outage, with time counted from the first fault. \
+            "The round nearest to the median outages, with time counted from the first fault. \
              A dot is a request that succeeded, at the height of its latency. Faults are shaded.",
             &timeline::render(series),
         ))

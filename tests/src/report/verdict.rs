@@ -108,7 +108,7 @@ mod tests {
             Series { system, version, mode, deployment, rounds, lab_failures }
         });
         both[0].rounds.iter_mut().take(1).for_each(change);
-        of(&both.each_ref().map(Column::of))
+        of(&both.each_ref().map(|series| Column::of(series, 0)))
     }
 
     #[test]

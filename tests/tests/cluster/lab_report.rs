@@ -227,3 +227,12 @@ fn stored_results_give_the_summary_and_the_tables_again() {
     fs::write(scratch.path().join("b/results.json"), "{").unwrap();
     assert!(ends(1, &mut lab(&scratch, "report .")).contains("b/results.json is not as"));
 }
+
+#[test]
+fn both_modes_are_drawn_under_the_faults_of_the_same_round() {
+    let (scratch, mut results) = (crate::scratch(), comparison("random", &["redoubt"], 100));
+    results.series[1].rounds = vec![round(1, 1_000.0, 100), round(2, 5_000.0, 100), round(3, 2_000.0, 100)];
+    report::write(&[results], scratch.path()).unwrap();
+    let json: Value = serde_json::from_slice(&fs::read(scratch.path().join("report.json")).unwrap()).unwrap();
+    assert_eq!([0, 1].map(|mode| json["series"][mode]["shown_round"]["number"].clone()), [3, 3]);
+}
