@@ -1,0 +1,77 @@
+//! What an elected Sentinel says to a node: `SLAVEOF INSYNC <order>`, the order being one argument.
+//!
+//! So a Sentinel's user needs no new right, and Redis refuses the order as an invalid port. A node answers OK, or an error if it has
+//! another copy or has heard of a newer epoch.
+
+use std::fmt;
+
+use crate::{CopyId, LONGEST_PATIENCE_MS, Ms, Set, Settings};
+
+/// One order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Order {
+    /// The epoch that the leader has won.
+    pub epoch: u64,
+    /// The copy that is meant.
+    pub copy: CopyId,
+    /// What it is to do.
+    pub step: Step,
+}
+
+/// The steps of a change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// To a master that is about to be replaced, behind CLIENT PAUSE: trust no old proof. During the pause its reads wait as well,
+    /// and its stream stands still. If it stays the master, each read costs a round trip until it is told again.
+    Yield,
+    /// Be the master of a record with this set. A replica leaves its master and waits; a master that serves lets the set count.
+    /// A leader must not ask again once it has begun to write the record: the node may have restarted and forgotten newer epochs.
+    Ask(Set),
+    /// A majority has this record on disk. Only a master that serves a set takes it without an `Ask` of the same epoch.
+    Tell {
+        /// The set.
+        set: Set,
+        /// The settings; those that are off end the mode.
+        settings: Settings,
+        /// T, at least 1.
+        patience_ms: Ms,
+        /// For how long after it was last fed a new master answers nothing: twice the T of the record before. 0 if no other master
+        /// can have a proof.
+        hush_ms: Ms,
+    },
+}
+
+impl Order {
+    /// Reads an order. Its set has to have its copy.
+    pub fn parse(text: &str) -> Option<Order> {
+        let words: Vec<&str> = text.splitn(8, ' ').collect();
+        let [epoch, copy, rest @ ..] = &words[..] else { return None };
+        let (epoch, copy) = (epoch.parse().ok().filter(|epoch| *epoch > 0)?, CopyId::parse(copy)?);
+        let set_of = |word| Set::parse(word).filter(|set| set.contains(copy));
+        let step = match *rest {
+            ["yield"] => Step::Yield,
+            ["ask", set] => Step::Ask(set_of(set)?),
+            ["tell", set, settings, patience, hush] => Step::Tell {
+                set: set_of(set)?,
+                settings: Settings::parse(settings)?,
+                patience_ms: patience.parse().ok().filter(|ms| (1..=LONGEST_PATIENCE_MS).contains(ms))?,
+                hush_ms: hush.parse().ok().filter(|ms| *ms <= 2 * LONGEST_PATIENCE_MS)?,
+            },
+            _ => return None,
+        };
+        Some(Order { epoch, copy, step })
+    }
+}
+
+impl fmt::Display for Order {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {} ", self.epoch, self.copy)?;
+        match &self.step {
+            Step::Yield => f.write_str("yield"),
+            Step::Ask(set) => write!(f, "ask {set}"),
+            Step::Tell { set, settings, patience_ms, hush_ms } => {
+                write!(f, "tell {set} {settings} {patience_ms} {hush_ms}")
+            }
+        }
+    }
+}

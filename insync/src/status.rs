@@ -1,0 +1,111 @@
+//! What a node says of itself in `INFO replication`, and Sentinels read there.
+
+use std::fmt;
+
+use crate::{CopyId, Set, Settings};
+
+/// `insync_state`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    /// The node knows of no set in force, and behaves as Redis does.
+    Off,
+    /// A replica in a deployment that has a set.
+    Following,
+    /// A master that was not told its set. It refuses commands about keys.
+    Waiting,
+    /// A master that was told its set.
+    Serving,
+    /// The same, but a copy that counts has been silent for 2 T. It refuses commands about keys.
+    Stalled,
+}
+
+impl State {
+    const NAMES: [(State, &str); 5] = [
+        (State::Off, "off"),
+        (State::Following, "following"),
+        (State::Waiting, "waiting"),
+        (State::Serving, "serving"),
+        (State::Stalled, "stalled"),
+    ];
+
+    /// The word in INFO.
+    pub fn name(self) -> &'static str {
+        State::NAMES[self as usize].1
+    }
+}
+
+/// The record that a master asks for. It may equal the present one: other copies count until the master is told again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wish {
+    /// `insync_wanted`.
+    pub set: Set,
+    /// `insync_wanted_settings`.
+    pub settings: Settings,
+}
+
+/// The fields. `Display` writes their lines.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Status {
+    /// `insync_state`.
+    pub state: State,
+    /// `insync_copy`. While the node loads its files at the start, the id may still change to the one that it had before.
+    pub copy: CopyId,
+    /// `insync_epoch`: of the newest record that the node knows. A master that has a `set` was told this one.
+    pub epoch: u64,
+    /// `insync_promised`: it refuses orders of lower epochs.
+    pub promised: u64,
+    /// `insync_set`, on a master that serves or is stalled.
+    pub set: Option<Set>,
+    /// `insync_unacknowledged_bytes`: what the slowest copy that counts lacks.
+    pub unacknowledged_bytes: u64,
+    /// With a `set`: the change that the master wants. Without: it knows of no record in force, and wants the mode to start.
+    pub wish: Option<Wish>,
+    /// `master_handover:wanted`: the master asks for a coordinated failover, with or without a set.
+    pub hands_over: bool,
+}
+
+impl Status {
+    /// Reads the fields out of INFO's text. Redis has none.
+    pub fn parse(info: &str) -> Option<Status> {
+        let ours = &info[info.find("\ninsync_state:")?..];
+        let field = |name: &str| {
+            let mut lines = ours.lines().skip(1).take_while(|line| !line.is_empty());
+            lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+        };
+        let number = |name| field(name).map_or(Some(0), |word| word.parse().ok());
+        let wish = || {
+            let settings = Settings::parse(field("insync_wanted_settings")?)?;
+            Some(Wish { set: Set::parse(field("insync_wanted")?)?, settings })
+        };
+        Some(Status {
+            state: State::NAMES.iter().find(|(_, name)| field("insync_state") == Some(name))?.0,
+            copy: CopyId::parse(field("insync_copy")?)?,
+            epoch: number("insync_epoch")?,
+            promised: number("insync_promised")?,
+            set: field("insync_set").and_then(Set::parse),
+            unacknowledged_bytes: number("insync_unacknowledged_bytes")?,
+            wish: wish(),
+            hands_over: field("master_handover") == Some("wanted"),
+        })
+    }
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "insync_state:{}\r\ninsync_copy:{}\r\n", self.state.name(), self.copy)?;
+        if self.promised > 0 {
+            write!(f, "insync_epoch:{}\r\ninsync_promised:{}\r\n", self.epoch, self.promised)?;
+        }
+        if let Some(set) = &self.set {
+            write!(f, "insync_set:{set}\r\ninsync_replicas:{}\r\n", set.replicas())?;
+            write!(f, "insync_unacknowledged_bytes:{}\r\n", self.unacknowledged_bytes)?;
+        }
+        if let Some(Wish { set, settings }) = &self.wish {
+            write!(f, "insync_wanted:{set}\r\ninsync_wanted_settings:{settings}\r\n")?;
+        }
+        if self.hands_over {
+            f.write_str("master_handover:wanted\r\n")?;
+        }
+        Ok(())
+    }
+}

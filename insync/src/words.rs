@@ -1,0 +1,156 @@
+//! The values that messages are made of. Each is one word without blanks; `parse` reads what `Display` writes.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use crate::{LONGEST_PATIENCE_MS, LONGEST_UNACKNOWLEDGED_MS, MOST_REPLICAS, Ms};
+
+/// Names what one node holds in memory: 16 hexadecimal digits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct CopyId(pub u64);
+
+impl CopyId {
+    /// Reads an id.
+    pub fn parse(word: &str) -> Option<CopyId> {
+        u64::from_str_radix(word, 16).ok().filter(|_| word.len() == 16).map(CopyId)
+    }
+}
+
+impl fmt::Display for CopyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+/// Copies, the master's among them, with commas between.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Set(pub BTreeSet<CopyId>);
+
+impl Set {
+    /// Reads a set that is not empty.
+    pub fn parse(word: &str) -> Option<Set> {
+        let mut ids = word.split(',');
+        let set: Option<Set> = ids.by_ref().take(1 + MOST_REPLICAS as usize).map(CopyId::parse).collect();
+        set.filter(|_| ids.next().is_none())
+    }
+
+    /// Whether `copy` is a member.
+    pub fn contains(&self, copy: CopyId) -> bool {
+        self.0.contains(&copy)
+    }
+
+    /// How many members there are besides the master.
+    pub fn replicas(&self) -> u32 {
+        self.0.len().saturating_sub(1) as u32
+    }
+}
+
+impl FromIterator<CopyId> for Set {
+    fn from_iter<I: IntoIterator<Item = CopyId>>(copies: I) -> Set {
+        Set(copies.into_iter().collect())
+    }
+}
+
+impl fmt::Display for Set {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.iter().map(CopyId::to_string).collect::<Vec<_>>().join(","))
+    }
+}
+
+/// The three directives, in this order with commas between.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Settings {
+    /// `target-sync-replicas`.
+    pub target: u32,
+    /// `min-sync-replicas`.
+    pub min: u32,
+    /// `max-unacknowledged-ms`; 0 has replies wait.
+    pub max_unacknowledged_ms: u32,
+}
+
+impl Settings {
+    /// Reads settings that are within their limits.
+    pub fn parse(word: &str) -> Option<Settings> {
+        let mut numbers = word.splitn(3, ',');
+        let mut up_to = |most: u32| numbers.next()?.parse().ok().filter(|number| *number <= most);
+        let settings = Settings {
+            target: up_to(MOST_REPLICAS)?,
+            min: up_to(MOST_REPLICAS)?,
+            max_unacknowledged_ms: up_to(LONGEST_UNACKNOWLEDGED_MS)?,
+        };
+        (settings.min <= settings.replicas()).then_some(settings)
+    }
+
+    /// How many replicas the set should have. A bound on the loss needs one.
+    pub fn replicas(self) -> u32 {
+        self.target.max(u32::from(self.max_unacknowledged_ms > 0))
+    }
+
+    /// Whether there is a set at all.
+    pub fn is_on(self) -> bool {
+        self.replicas() > 0
+    }
+
+    /// Whether replies wait for the set.
+    pub fn replies_wait(self) -> bool {
+        self.is_on() && self.max_unacknowledged_ms == 0
+    }
+}
+
+impl fmt::Display for Settings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{},{},{}", self.target, self.min, self.max_unacknowledged_ms)
+    }
+}
+
+/// What all nodes learn of a record that a master was told: `<epoch>/<T>/<settings>`. Epoch 0 stands for no record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Terms {
+    /// The record's epoch.
+    pub epoch: u64,
+    /// T.
+    pub patience_ms: Ms,
+    /// The settings.
+    pub settings: Settings,
+}
+
+impl Terms {
+    /// Reads terms.
+    pub fn parse(word: &str) -> Option<Terms> {
+        let mut parts = word.splitn(3, '/');
+        Some(Terms {
+            epoch: parts.next()?.parse().ok()?,
+            patience_ms: parts.next()?.parse().ok().filter(|ms| *ms <= LONGEST_PATIENCE_MS)?,
+            settings: Settings::parse(parts.next()?)?,
+        })
+    }
+}
+
+impl fmt::Display for Terms {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}/{}", self.epoch, self.patience_ms, self.settings)
+    }
+}
+
+/// A replica's acknowledgement: `<copy>:<offset>`. Since each one names its copy, none is ever credited to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Receipt {
+    /// Who holds the stream.
+    pub copy: CopyId,
+    /// Up to where, for as long as that id lives.
+    pub offset: u64,
+}
+
+impl Receipt {
+    /// Reads a receipt.
+    pub fn parse(word: &str) -> Option<Receipt> {
+        let (copy, offset) = word.split_once(':')?;
+        Some(Receipt { copy: CopyId::parse(copy)?, offset: offset.parse().ok()? })
+    }
+}
+
+impl fmt::Display for Receipt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.copy, self.offset)
+    }
+}
