@@ -7,6 +7,7 @@ use redoubt_lab::compare::results::Comparison;
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::wait;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::lab::{ends, lab};
 
@@ -117,4 +118,37 @@ async fn with_netns_nothing_outlives_a_lab_that_is_killed() {
     wait::until("all have ended", LIMIT, async || (processes() == 0).then_some(()).ok_or_else(processes))
         .await
         .unwrap();
+}
+
+#[test]
+fn with_netns_a_partition_loses_writes_unless_there_is_an_in_sync_set() {
+    let line = "bench loss --experiment published --target-sync-replicas 0,2 --rounds 1 --cut-ms 4000 --jobs 2 --out run";
+    let rows: Value = results(&crate::scratch(), line);
+    let [without, with] = [0, 1].map(|row| &rows[row]["rounds"][0]["findings"]);
+    assert!(without["lost"].as_u64() > Some(0), "{without}");
+    assert!(with["lost"] == 0 && with["acknowledged"].as_u64() > Some(0), "{with}");
+}
+
+#[test]
+fn with_netns_planned_restarts_cost_every_kind_of_client_a_reconnect_at_most() {
+    let rows: [Value; 3] = results(&crate::scratch(), "bench restarts --restarts 2 --jobs 3 --out run");
+    for row in rows {
+        assert!(row["lost"] == 0 && row["pauses_ms"][1].as_f64() > Some(0.0), "{row}");
+    }
+}
+
+#[test]
+fn the_cost_of_the_in_sync_set_is_measured_beside_asynchronous_replication() {
+    let scratch = crate::scratch();
+    scratch.subdir("run").unwrap();
+    let [round]: [[Value; 2]; 1] = results(
+        &scratch,
+        "bench insync --rounds 1 --duration-ms 100 --down-after-ms 2000 --json run/results.json",
+    );
+    for (target, sample) in round.iter().enumerate() {
+        assert!(
+            sample["target_sync_replicas"] == target && sample["per_second"].as_f64() > Some(0.0),
+            "{sample}"
+        );
+    }
 }

@@ -90,8 +90,15 @@ async fn run(deployment: &Deployment, planted: Planted) -> Findings {
             std::thread::spawn(move || proxy.serve(client.unwrap()).is_ok());
         }
     });
-    // Few keys, so that requests to one key overlap.
-    let profile = Profile { rate: 4_000, keys: 10, pipeline: 4, value_bytes: (20, 60), ..Profile::default() };
+    // Few keys, so that requests to one key overlap. Without an end, the load would outrun the proxy on a busy machine.
+    let profile = Profile {
+        rate: 4_000,
+        most: 1_600,
+        keys: 10,
+        pipeline: 4,
+        value_bytes: (20, 60),
+        ..Profile::default()
+    };
     let traffic = Traffic::of_groups(&[group], &[], profile).unwrap();
     traffic.acknowledges("enough is written", |write| write.value > 1_500).await.unwrap();
     let mut history = traffic.stop().await.unwrap();
