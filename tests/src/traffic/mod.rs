@@ -267,6 +267,11 @@ impl Shared {
             let batch = number / pipeline;
             let due_us = batch * pipeline * 1_000_000 / rate;
             std::thread::sleep(Duration::from_micros(due_us.saturating_sub(self.now_us())));
+            while self.busy.load(Ordering::SeqCst) > self.profile.window
+                && !self.stopped.load(Ordering::SeqCst)
+            {
+                std::thread::sleep(Duration::from_millis(1));
+            }
             let client = batch as usize % self.clients.len();
             self.busy.fetch_add(1, Ordering::SeqCst);
             self.clients[client].1.spawn(self.clone().request(client, draw, number + 1, due_us));

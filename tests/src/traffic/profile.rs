@@ -31,8 +31,8 @@ pub struct Profile {
     pub timeout: Duration,
     /// How many clients take turns, where no groups are given.
     pub clients: usize,
-    /// The load ends by itself after so many requests.
-    pub most: usize,
+    /// A request that is due waits while so many are under way.
+    pub window: usize,
     /// Decides the requests and the keys' names. Two loads on one deployment need different seeds.
     pub seed: u64,
 }
@@ -48,7 +48,7 @@ impl Default for Profile {
             pipeline: 1,
             timeout: PATIENT,
             clients: 4,
-            most: usize::MAX,
+            window: usize::MAX,
             seed: rand::random::<u32>().into(),
         }
     }
@@ -109,7 +109,6 @@ impl Profile {
                 bytes: random.random_range(self.value_bytes.0..=self.value_bytes.1),
             }
         })
-        .take(self.most)
     }
 }
 

@@ -90,10 +90,11 @@ async fn run(deployment: &Deployment, planted: Planted) -> Findings {
             std::thread::spawn(move || proxy.serve(client.unwrap()).is_ok());
         }
     });
-    // Few keys, so that requests to one key overlap. Without an end, the load would outrun the proxy on a busy machine.
+    // Few keys, so that requests to one key overlap. Without the window a busy machine would send every read before
+    // the first write is answered, and then no old value is stale.
     let profile = Profile {
         rate: 4_000,
-        most: 1_600,
+        window: 16,
         keys: 10,
         pipeline: 4,
         value_bytes: (20, 60),
