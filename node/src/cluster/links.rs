@@ -294,6 +294,7 @@ impl Cluster {
             (Body::Vote, Some(sender)) => self.got_vote(sender, header),
             (Body::VoteRefused { epoch, reason }, Some(sender)) => self.vote_refused(sender, *epoch, *reason),
             (Body::Update { node, config_epoch, slots }, Some(_)) => self.updated(node, *config_epoch, slots),
+            (Body::HandOver, Some(sender)) if header.master.is_none() => self.mastership_offered(sender),
             (Body::HandOver, Some(sender)) => self.hand_over_wanted(sender),
             (Body::Other(_), _) => {}
         }

@@ -7,11 +7,13 @@
 //! 4. The old master hears of the new epoch, becomes a replica, and lets the held clients go where the slots are.
 //!
 //! If that takes too long, the replica gives up a moment before the master takes writes again.
+//!
+//! A master that shuts down can ask a replica to begin. It sends the message of step 1 the other way, where Redis passes over it.
 
 use super::id::NodeId;
 use super::members::Key;
 use super::message::{Body, Heartbeat};
-use super::{Cluster, Level, Ms, NEVER, Output};
+use super::{Cluster, Level, Ms, NEVER, Now, Output};
 
 /// How long a master waits for its successor.
 const GIVE_MS: Ms = 5000;
@@ -59,6 +61,27 @@ impl Cluster {
             // The master passes over the request of a node that it does not know as its replica yet.
             self.heartbeat(conn, Some(master), Heartbeat::Pong);
             self.send(conn, Body::HandOver);
+        }
+    }
+
+    /// Asks a replica to take over, unless one is doing so. The first `attempt` goes to the one that is furthest, later ones to the next.
+    pub fn offer_mastership(&mut self, now: Now, attempt: usize) {
+        self.look_at_clock(now);
+        let fit = self.members.replicas_of(self.me).filter(|(_, node)| node.is_up() && !node.no_failover);
+        let mut fit: Vec<_> = fit.filter_map(|(_, node)| Some((node.offset, node.reachable()?))).collect();
+        fit.sort_by_key(|(offset, _)| std::cmp::Reverse(*offset));
+        if self.hand_over == HandOver::None && self.members[self.me].is_master() && !fit.is_empty() {
+            self.send(fit[attempt % fit.len()].1, Body::HandOver);
+        }
+        self.finish();
+    }
+
+    /// A master asks us to take over. If we are not in sync, we would only hold up its writes.
+    pub(super) fn mastership_offered(&mut self, from: Key) {
+        let is_ours = self.members[self.me].master() == Some(from);
+        if is_ours && self.hand_over == HandOver::None && self.master_heard_at != NEVER {
+            self.log(Level::Notice, "The master shuts down, and asks this replica to take over.".into());
+            self.begin_take_over(from, false);
         }
     }
 

@@ -14,6 +14,7 @@ mod choices;
 mod cluster;
 mod codec;
 mod fixed;
+mod insync;
 mod rewrite;
 mod row;
 mod seeds;

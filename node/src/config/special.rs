@@ -403,6 +403,8 @@ pub struct ShutdownOptions {
     pub now: bool,
     /// End even if saving fails.
     pub force: bool,
+    /// A master has a replica take over first.
+    pub failover: bool,
 }
 
 /// The words of shutdown options.
@@ -413,6 +415,7 @@ enum ShutdownWord {
     NoSave,
     Now,
     Force,
+    Failover,
 }
 
 impl Choice for ShutdownWord {
@@ -422,6 +425,7 @@ impl Choice for ShutdownWord {
         ("nosave", ShutdownWord::NoSave),
         ("now", ShutdownWord::Now),
         ("force", ShutdownWord::Force),
+        ("failover", ShutdownWord::Failover),
     ];
 }
 
@@ -441,6 +445,7 @@ impl Codec<ShutdownOptions> for ShutdownWords {
                 ShutdownWord::NoSave => options.nosave = true,
                 ShutdownWord::Now => options.now = true,
                 ShutdownWord::Force => options.force = true,
+                ShutdownWord::Failover => options.failover = true,
             }
         }
         if options.save && options.nosave {
@@ -450,8 +455,9 @@ impl Codec<ShutdownOptions> for ShutdownWords {
     }
 
     fn show(&self, value: &ShutdownOptions) -> Vec<u8> {
-        let ShutdownOptions { save, nosave, now, force } = *value;
-        let words = [(save, "save"), (nosave, "nosave"), (now, "now"), (force, "force")];
+        let ShutdownOptions { save, nosave, now, force, failover } = *value;
+        let words =
+            [(save, "save"), (nosave, "nosave"), (now, "now"), (force, "force"), (failover, "failover")];
         let set: Vec<_> = words.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
         if set.is_empty() { b"default".to_vec() } else { set.join(" ").into_bytes() }
     }

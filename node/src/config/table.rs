@@ -125,9 +125,9 @@ directives! {
     "log-format" [IMMUTABLE] log_format: LogFormat = LogFormat::Redis, OneOf;
     /// Seconds that a shutdown waits for replicas that lack writes; 0 does not wait.
     "shutdown-timeout" shutdown_timeout_secs: u32 = 10, int(0, INT_MAX);
-    /// How SIGINT shuts down: default, or of save, nosave, now, force.
+    /// How SIGINT shuts down: default, or of save, nosave, now, force, failover.
     "shutdown-on-sigint" [MULTI_ARG] shutdown_on_sigint: ShutdownOptions = ShutdownOptions::default(), ShutdownWords;
-    /// How SIGTERM shuts down: default, or of save, nosave, now, force.
+    /// How SIGTERM shuts down: default, or of save, nosave, now, force, failover.
     "shutdown-on-sigterm" [MULTI_ARG] shutdown_on_sigterm: ShutdownOptions = ShutdownOptions::default(), ShutdownWords;
 
     // Access.
@@ -211,6 +211,12 @@ directives! {
     "replica-read-only" | "slave-read-only" replica_read_only: bool = true, YesNo;
     /// Has a node that starts as a master, and was one with replicas before, refuse writes until a replica continues with it or a Sentinel confirms it. Redoubt's own.
     "master-rejoin-guard" master_rejoin_guard: bool = false, YesNo;
+    /// Replicas in the in-sync set: replies wait for them, and only they take over. 0 turns the set off. Redoubt's own.
+    "target-sync-replicas" target_sync_replicas: u32 = 0, int(0, redoubt_insync::MOST_REPLICAS as _);
+    /// Refuses writes while the in-sync set has fewer replicas. Redoubt's own.
+    "min-sync-replicas" min_sync_replicas: u32 = 0, int(0, redoubt_insync::MOST_REPLICAS as _);
+    /// Replies do not wait for the in-sync set, but writes are refused while it is further behind, in ms; 0 has them wait. Redoubt's own.
+    "max-unacknowledged-ms" max_unacknowledged_ms: u32 = 0, int(0, redoubt_insync::LONGEST_UNACKNOWLEDGED_MS as _);
     /// Order in which Sentinel promotes replicas, lowest first; 0 never.
     "replica-priority" | "slave-priority" replica_priority: u32 = 100, int(0, INT_MAX);
     /// Lists this replica in what Sentinel reports.

@@ -231,7 +231,9 @@ impl Engine {
             if self.waits_for_debugger() {
                 return Executed::Paused;
             }
-            self.refuse(session, Some(command), error, reply);
+            if !self.sends_away(session, &error) {
+                self.refuse(session, Some(command), error, reply);
+            }
             return Executed::Done;
         }
         if self.pauses.any() && self.held_back(session, command, args) {

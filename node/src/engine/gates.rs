@@ -6,6 +6,7 @@ use super::acl::context_of;
 use super::commands::Command;
 use super::commands::spec::Flags;
 use super::error::{self, CommandError};
+use super::insync::{is_about_keys, refused};
 use super::load::Loading;
 use super::session::{Class, Session};
 use super::transaction::Queued;
@@ -116,6 +117,9 @@ impl Engine {
         {
             return Err(error::REPLICA_CLIENT);
         }
+        if self.replication.feed.insync.guards_keys() {
+            self.insync_gate(session, command)?;
+        }
         Ok(())
     }
 
@@ -132,7 +136,7 @@ impl Engine {
         if self.replication.feed.is_guarded() {
             return Err(error::FORMER_MASTER);
         }
-        Ok(())
+        self.replication.feed.insync.may_write(self.boot_ms).map_err(refused)
     }
 
     #[inline]
@@ -155,7 +159,9 @@ impl Engine {
             return false;
         }
         let flags = self.effective(session, command, args);
-        all || flags.has(Flags::WRITE) || flags.has(Flags::MAY_REPLICATE)
+        all || flags.has(Flags::WRITE)
+            || flags.has(Flags::MAY_REPLICATE)
+            || (self.replication.feed.insync.has_yielded() && is_about_keys(session, command))
     }
 }
 

@@ -33,6 +33,7 @@ pub mod facts;
 mod field_expiry;
 mod gates;
 pub mod holds;
+pub mod insync;
 pub mod key_index;
 pub mod keyspace;
 pub mod limits;
@@ -139,6 +140,12 @@ pub struct Engine {
     pub save_failed: bool,
     /// The stream of effects, those who take it, and the master that it may come from.
     pub replication: Replication,
+    /// Commands have run whose replies must wait for the in-sync set.
+    pub saw_keys: bool,
+    /// The node has asked for a successor, and will end.
+    pub hands_over: bool,
+    /// Reads the clock of the in-sync set, in ms. It goes on while the machine is suspended.
+    pub boot_ms: fn() -> u64,
     /// Unix time of this batch, in ms.
     pub now_ms: i64,
     /// What `now_ms` leaves out, in µs.
@@ -243,6 +250,9 @@ impl Engine {
             list_packed_threshold: types::ListLimits::default().packed_threshold,
             save_failed: false,
             replication,
+            saw_keys: false,
+            hands_over: false,
+            boot_ms: || 0,
             now_ms: 0,
             us_of_ms: 0,
             pauses: Pauses::default(),
@@ -284,6 +294,9 @@ impl Engine {
         let previous = std::mem::replace(&mut self.config, config);
         self.slowlog.trim(self.config.slowlog_max_len as usize);
         self.follow_acl_config(&previous, running);
+        if self.config.insync() != previous.insync() {
+            self.replication.feed.insync.configure(self.config.insync());
+        }
         if let Some(member) = &self.cluster {
             member.bus.configure(&self.config);
         }
@@ -381,6 +394,11 @@ impl Engine {
         if self.has_key_news() {
             self.tell_key_news();
         }
+        self.take_pushes()
+    }
+
+    /// The same without serving clients that wait: for a message that the driver itself has published.
+    pub fn take_pushes(&mut self) -> Vec<Output> {
         std::mem::take(&mut self.outputs)
     }
 

@@ -96,10 +96,11 @@ impl Engine {
         self.pauses.forget_ended(self.now_ms);
     }
 
-    /// Whether writes are held back, or refused by a former master that waits to be confirmed, and
+    /// Whether writes are held back, or refused by a master that waits for the Sentinels, and
     /// with them everything that would change the dataset by itself.
     pub fn writes_paused(&self) -> bool {
-        self.pauses.holds(self.now_ms).is_some() || self.replication.feed.is_guarded()
+        let feed = &self.replication.feed;
+        self.pauses.holds(self.now_ms).is_some() || feed.is_guarded() || feed.insync.is_waiting()
     }
 }
 

@@ -81,7 +81,7 @@ impl Engine {
     }
 
     /// The role is about to change. What an EXEC has written so far belongs to the role that it was written in.
-    fn settle_unit(&mut self) {
+    pub(super) fn settle_unit(&mut self) {
         self.effects.end_unit();
         self.settle_stream();
     }

@@ -118,6 +118,8 @@ pub struct Shutdown {
     pub now: bool,
     /// Go even if the save fails.
     pub force: bool,
+    /// A master has a replica take over first.
+    pub failover: bool,
 }
 
 /// How CLIENT UNBLOCK ends a wait.

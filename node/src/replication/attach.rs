@@ -25,6 +25,8 @@ impl Feed {
             ack_offset: 0,
             fsynced_offset: 0,
             ack_ms: now_ms,
+            receipt: None,
+            address: None,
             early_ack: false,
             probe: None,
             soft_limit_since: None,
@@ -94,6 +96,8 @@ impl Feed {
             "NOMASTERLINK Can't SYNC while failing over"
         } else if self.upstream == Upstream::Down {
             "NOMASTERLINK Can't SYNC while not connected with my master"
+        } else if self.insync.is_waiting() && !request.options.rdb_only {
+            "NOMASTERLINK Can't SYNC while this master waits to be told its in-sync set"
         } else if request.pending_output {
             "ERR SYNC and PSYNC are invalid with pending output"
         } else if request.options.filter.is_filtered() && !request.options.capabilities.eof {

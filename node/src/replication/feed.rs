@@ -16,7 +16,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use rand::RngCore;
 use rand::rngs::StdRng;
+use redoubt_insync::{CopyId, Member, Receipt, Settings, Terms};
 
 use super::acks::GETACK;
 use super::backlog::{Backlog, OutputLimit, Reader, ReaderProbe};
@@ -198,6 +200,9 @@ pub(super) struct Replica {
     pub(super) ack_offset: u64,
     pub(super) fsynced_offset: u64,
     pub(super) ack_ms: u64,
+    /// What it vouches for, and its name from when the in-sync set has to know of it.
+    pub(super) receipt: Option<Receipt>,
+    pub(super) address: Option<String>,
     /// Acknowledged before the driver reported the end of its payload.
     pub(super) early_ack: bool,
     /// Where the reader is, wherever the reader is.
@@ -254,6 +259,8 @@ pub struct SyncStats {
 /// The stream of a node and the replicas that take it. Lives under the engine's lock.
 #[derive(Debug)]
 pub struct Feed {
+    /// The node's part in the in-sync set.
+    pub insync: Member,
     pub(super) config: FeedConfig,
     pub(super) lineage: Lineage,
     /// All that is written, for whoever reads it.
@@ -293,6 +300,7 @@ impl Feed {
     pub fn new(now_ms: u64, config: FeedConfig, mut rng: StdRng) -> Feed {
         Feed {
             lineage: Lineage::new(&mut rng),
+            insync: Member::new(0, CopyId(rng.next_u64()), true, Settings::default(), Terms::default()),
             config,
             stream: Arc::default(),
             filed: false,
@@ -463,6 +471,7 @@ impl Feed {
 
     /// What the node holds is about to be replaced by another history.
     pub(super) fn drop_history(&mut self, now_ms: u64) {
+        self.renew_copy();
         self.disconnect_replicas(now_ms);
         self.backlog = None;
     }

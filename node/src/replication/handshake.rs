@@ -4,6 +4,7 @@
 //! differs: a master that continues a history which was not asked for is not believed.
 
 use memchr::memchr;
+use redoubt_insync::Terms;
 use redoubt_wire::REDIS_VERSION;
 
 use super::Level;
@@ -62,6 +63,10 @@ impl ReplicaLink {
                         format!("(Non critical) Master does not understand REPLCONF {option}: {text}"),
                     );
                 }
+                if step == Step::Capa {
+                    self.greeting =
+                        Some(text.strip_prefix("+OK ").and_then(Terms::parse).unwrap_or_default());
+                }
                 self.next_step(step);
             }
             State::Announce { lineage } => return self.handle_announcement(now_ms, line, lineage),
@@ -89,7 +94,7 @@ impl ReplicaLink {
         if let Some(ip) = &announce_ip {
             self.send(&[b"REPLCONF", b"ip-address", ip.as_bytes()]);
         }
-        self.send(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]);
+        self.send(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"insync"]);
         // By default Valkey 9 sends a snapshot that only itself can read. A replica that says to be older gets
         // one in a common format.
         self.send(&[b"REPLCONF", b"version", REDIS_VERSION.as_bytes()]);

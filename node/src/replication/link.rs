@@ -14,6 +14,8 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use redoubt_insync::{Receipt, Terms};
+
 use super::info::{LinkState, TransferInfo};
 use super::lineage::ReplId;
 use super::payload::{Framing, Payload};
@@ -51,6 +53,8 @@ pub struct Applied {
     pub offset: u64,
     /// Offset that the AOF has on disk, if there is an AOF.
     pub fsynced: Option<u64>,
+    /// What it vouches for as a member of the in-sync set.
+    pub receipt: Option<Receipt>,
 }
 
 /// What the bytes from the master mean.
@@ -160,6 +164,8 @@ pub struct ReplicaLink {
     /// Our history may be the master's, so that it is worth asking to continue.
     pub(super) resumable: bool,
     pub(super) takeover: Takeover,
+    /// What the master has just said of the in-sync set.
+    pub(super) greeting: Option<Terms>,
     /// The master numbers its stream, so that acknowledging makes sense.
     numbered: bool,
     failed: Failed,
@@ -206,6 +212,7 @@ impl ReplicaLink {
             state: State::Connect { retry_at: u64::MAX },
             resumable,
             takeover: Takeover::None,
+            greeting: None,
             numbered: true,
             failed: Failed::default(),
             retry: Retry::default(),
@@ -442,6 +449,8 @@ impl ReplicaLink {
                 if let Some(fsynced) = &fsynced {
                     words.extend([b"FACK" as &[u8], fsynced.as_bytes()]);
                 }
+                let receipt = applied.receipt.map(|receipt| receipt.to_string());
+                words.extend(receipt.iter().flat_map(|receipt| [b"COPY", receipt.as_bytes()]));
                 LinkOutput::Send(command(&words))
             }
             Queued::Psync => {

@@ -45,6 +45,7 @@ pub mod feed;
 mod feed_tests;
 mod handshake;
 pub mod info;
+mod insync;
 pub mod lineage;
 pub mod link;
 #[cfg(test)]

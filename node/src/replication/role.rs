@@ -9,6 +9,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 
 use rand::rngs::StdRng;
+use redoubt_insync::Receipt;
 
 use super::Level;
 use super::failover::Failover;
@@ -54,6 +55,8 @@ pub struct Replication {
     unit: Unit,
     /// The offset up to which the append-only file is on disk, if there is one.
     fsynced: Option<u64>,
+    /// What acknowledgements on the present connection vouch for.
+    receipt: Option<Receipt>,
     pub(super) failover: Option<Failover>,
     start: Start,
 }
@@ -128,6 +131,7 @@ impl Replication {
             ack_after_unit: false,
             unit: Unit::default(),
             fsynced: None,
+            receipt: None,
             failover: None,
             start: Start::Over,
         };
@@ -170,6 +174,7 @@ impl Replication {
                     self.stream = StreamReader::default();
                 }
                 self.feed.lift_guard("it follows another master");
+                self.feed.insync.demoted();
                 true
             }
         };
@@ -222,6 +227,7 @@ impl Replication {
         let continues = self.part(link);
         let feed = &mut self.feed;
         feed.upstream = Upstream::None;
+        feed.insync.promoted();
         match continues {
             true => feed.lineage.shift(&mut feed.rng),
             // What we held was given up for a payload that never arrived whole.
@@ -275,6 +281,7 @@ impl Replication {
             self.ack_after_unit = false;
             self.unit = Unit::default();
         }
+        self.receipt.take_if(|_| upstream != Upstream::Up);
         self.feed.upstream = upstream;
     }
 
@@ -312,7 +319,12 @@ impl Replication {
 
     /// Bytes from the master; see [`ReplicaLink::handle_bytes`].
     pub fn handle_master_bytes<'i>(&mut self, now_ms: u64, input: &mut &'i [u8]) -> Option<MasterEvent<'i>> {
-        let event = self.link.as_mut()?.handle_bytes(now_ms, input);
+        let link = self.link.as_mut()?;
+        let event = link.handle_bytes(now_ms, input);
+        if let Some(terms) = link.greeting.take().filter(|terms| !self.feed.insync.greeted(*terms)) {
+            link.refuse_master(now_ms, terms.epoch, self.feed.insync.terms().epoch);
+            return None;
+        }
         let event = match event {
             None => None,
             Some(LinkEvent::Continue(replid)) => {
@@ -430,6 +442,19 @@ impl Replication {
         self.fsynced = offset;
     }
 
+    /// What the replica vouches for now. The master hears of each change at once.
+    pub fn set_receipt(&mut self, receipt: Option<Receipt>) {
+        if self.receipt != receipt && self.feed.upstream == Upstream::Up {
+            self.receipt = receipt;
+            self.with_link(ReplicaLink::request_ack);
+        }
+    }
+
+    /// Connects to the master now, if the link pauses.
+    pub fn hurry(&mut self, now_ms: u64) {
+        self.with_link(|link| link.hurry(now_ms));
+    }
+
     /// The next thing to do on the link to the master. `fsynced` is what [`Replication::set_fsynced`] was told, where nobody
     /// tells it. What the feed wants comes from `feed.poll_output()`.
     pub fn poll_master_output(&mut self, fsynced: Option<u64>) -> Option<LinkOutput> {
@@ -441,7 +466,12 @@ impl Replication {
     }
 
     fn applied(&self, fsynced: Option<u64>) -> Applied {
-        Applied { replid: self.feed.lineage.replid(), offset: self.feed.lineage.offset(), fsynced }
+        Applied {
+            replid: self.feed.lineage.replid(),
+            offset: self.feed.lineage.offset(),
+            fsynced,
+            receipt: self.receipt,
+        }
     }
 
     /// When `handle_timeout` wants to be called next.

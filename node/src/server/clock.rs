@@ -26,3 +26,9 @@ pub fn monotonic_ns() -> u64 {
 pub fn monotonic_ms() -> u64 {
     monotonic_ns() / 1_000_000
 }
+
+/// Time since the machine was booted, in ms. Unlike the monotonic time it goes on while the machine is suspended.
+pub fn boot_ms() -> u64 {
+    let time = nix::time::ClockId::CLOCK_BOOTTIME.now().expect("Linux has had this clock since 2.6.39");
+    std::time::Duration::from(time).as_millis() as u64
+}

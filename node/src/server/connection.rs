@@ -5,7 +5,7 @@
 //! command leaves a hole in its replies, nothing behind the hole is sent and nothing more is
 //! executed until the task behind it is done.
 //!
-//! Replies that have to wait for the disk (`appendfsync always`) hold up nobody: the connection goes on with the client's next
+//! Replies that have to wait for the disk (`appendfsync always`) or for the in-sync set hold up nobody: the connection goes on with the client's next
 //! commands, until [`HELD_BYTES`] of replies wait.
 //!
 //! What a client has sent is carried out also if it does not stay to read the answers: the end of its input comes behind
@@ -96,6 +96,8 @@ struct Holes {
     in_reply: bool,
     /// The command is not answered: the tasks are carried out, and that is all.
     silent: bool,
+    /// What the tasks find out about keys waits for the in-sync set.
+    is_held: bool,
 }
 
 /// A connection between its socket and the engine.
@@ -187,10 +189,13 @@ impl<S: Socket> Connection<S> {
     async fn execute(&mut self) -> Option<usize> {
         loop {
             while self.behind_barrier() > HELD_BYTES {
-                if !Box::pin(self.wait_for_disk()).await {
+                if !Box::pin(self.wait_for_barrier()).await {
                     return None;
                 }
                 self.send();
+            }
+            if self.has_failed() {
+                return None;
             }
             let (turn, fed) = self.turn();
             if fed {
@@ -269,6 +274,7 @@ impl<S: Socket> Connection<S> {
         };
         match mail {
             Poll::Ready(Mail::Bytes) => {
+                work.replies.hold_until_kept(end, self.outbox.hold(), 0);
                 if self.replica.is_some() {
                     self.replica_was_answered();
                     return Poll::Ready(Event::Close(Close::Now));
@@ -280,11 +286,18 @@ impl<S: Socket> Connection<S> {
                 return Poll::Ready(Event::Progress);
             }
             Poll::Ready(Mail::Answer) => {
+                work.replies.hold_until_kept(end, self.outbox.hold(), 1);
                 self.take_answer(end);
                 return Poll::Ready(Event::Answer);
             }
             Poll::Ready(Mail::Unblock(how)) => return Poll::Ready(Event::Unblock(how)),
-            Poll::Ready(Mail::Close(close)) => return Poll::Ready(Event::Close(close)),
+            Poll::Ready(Mail::Close(close)) => {
+                if work.replies.is_barred() {
+                    // A Sentinel closes all clients as it demotes the node. They still learn what became of their commands.
+                    self.send();
+                }
+                return Poll::Ready(Event::Close(close));
+            }
             Poll::Pending => {}
         }
         if let Some(replica) = &self.replica
@@ -292,7 +305,12 @@ impl<S: Socket> Connection<S> {
         {
             return Poll::Ready(Event::Close(Close::Now));
         }
-        self.poll_disk(cx);
+        self.poll_barriers(cx);
+        if self.has_failed() {
+            // One attempt: a client that does not take the errors learns the same from the end of its connection.
+            self.send();
+            return Poll::Ready(Event::Close(Close::Now));
+        }
         if self.has_output() {
             if self.poll_write(cx).is_ready() {
                 return Poll::Ready(Event::Progress);
@@ -307,16 +325,25 @@ impl<S: Socket> Connection<S> {
         self.poll_read(cx, wanted, most)
     }
 
-    /// Lets go the replies whose writes are on disk, and asks to be woken for the next.
-    fn poll_disk(&mut self, cx: &mut Context<'_>) {
+    /// Lets go the replies whose writes are safe, and asks to be woken for the next.
+    fn poll_barriers(&mut self, cx: &mut Context<'_>) {
         let Some(work) = &mut self.work else { return };
         let on_disk = &self.place.shared.on_disk;
-        while let Some(place) = work.replies.barrier() {
-            if on_disk.poll(place, &mut work.disk, cx).is_pending() {
-                break;
+        loop {
+            let is_over = match work.replies.barrier() {
+                Some(place) => on_disk.poll(place, &mut work.disk, cx).is_ready(),
+                None => work.replies.hold().is_some_and(|hold| hold.poll(cx).is_ready()),
+            };
+            if !is_over {
+                return;
             }
             work.replies.lift(on_disk.reached());
         }
+    }
+
+    /// Whether the in-sync set has failed to confirm a reply.
+    fn has_failed(&self) -> bool {
+        self.work.as_ref().is_some_and(|work| work.replies.has_failed())
     }
 
     fn poll_read(&mut self, cx: &mut Context<'_>, wanted: usize, most: usize) -> Poll<Event> {
@@ -370,6 +397,7 @@ impl<S: Socket> Connection<S> {
         self.limit = *batch.output_limit();
         let mut turn = Turn::More;
         let first = replies.position();
+        let mut answered = 0;
         together::load(&mut batch);
         for done in 0..COMMANDS_PER_TURN {
             if pipeline.is_empty() {
@@ -411,11 +439,17 @@ impl<S: Socket> Connection<S> {
                 break;
             }
             input.consume(pipeline.pop());
+            answered += usize::from(replies.position() > start);
             // A client that is to be closed still gets what its last command answers.
             if batch.engine.has_holes() {
                 let list = batch.engine.take_holes();
                 let in_reply = list.first().is_some_and(|hole| hole.at > start);
-                turn = Turn::Holes(Holes { list, in_reply, silent: batch.silent });
+                turn = Turn::Holes(Holes {
+                    list,
+                    in_reply,
+                    silent: batch.silent,
+                    is_held: batch.engine.saw_keys,
+                });
                 break;
             }
             let waiting = replies.charged();
@@ -439,6 +473,9 @@ impl<S: Socket> Connection<S> {
         let replica = batch.session().replica;
         drop(batch);
         let delivered = self.place.shared.deliver(&mut core);
+        if answered > 0 {
+            replies.hold_until_kept(first, delivered.hold, answered);
+        }
         if let Some(place) = delivered.on_disk_at {
             replies.hold_until(first, place);
         }
@@ -502,7 +539,7 @@ impl<S: Socket> Connection<S> {
         self.work.as_ref().map_or(0, |work| work.replies.waiting())
     }
 
-    /// Bytes among them that wait for the disk.
+    /// Bytes among them that a barrier holds back.
     fn behind_barrier(&self) -> usize {
         self.work.as_ref().map_or(0, |work| work.replies.behind_barrier())
     }
@@ -522,7 +559,7 @@ impl<S: Socket> Connection<S> {
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(work) = &mut self.work else { return Poll::Ready(()) };
         let replies = &mut work.replies;
-        if replies.barrier().is_some() {
+        if replies.is_barred() {
             replies.lift(self.place.shared.on_disk.reached());
         }
         let mut result = Poll::Ready(());

@@ -91,7 +91,13 @@ fn serving(core: &Core) -> String {
             } else {
                 ""
             };
-            format!("Ready to accept connections: master, {replicas}{guard}")
+            let status = replication.feed.insync.status();
+            let set = match (status.state, status.set) {
+                (redoubt_insync::State::Off, _) => String::new(),
+                (redoubt_insync::State::Serving, Some(set)) => format!(", {} in sync", set.replicas()),
+                _ => ", refuses commands until the Sentinels settle its in-sync set".into(),
+            };
+            format!("Ready to accept connections: master, {replicas}{guard}{set}")
         }
         Some(link) => {
             let mode = if engine.config.replica_read_only { "read-only" } else { "read-write" };

@@ -15,6 +15,7 @@ pub mod cuts;
 pub mod facts;
 pub mod fault;
 pub mod heart;
+pub mod insync;
 pub mod leftovers;
 pub mod listener;
 pub mod load;

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::{Mutex, MutexGuard};
 
+use super::insync::Hold;
 use crate::config::OutputLimit;
 use crate::engine::request::{EndOfWait, Unblock};
 
@@ -29,6 +30,8 @@ struct State {
     unblock: Option<Unblock>,
     /// Among the bytes is the reply that ends a wait for keys.
     answered: bool,
+    /// What the newest bytes about keys wait for. It stays until it is kept, since it is set before they are appended.
+    hold: Option<Hold>,
     close: Option<Close>,
     waker: Option<Waker>,
 }
@@ -102,6 +105,21 @@ impl Outbox {
         let verdict = state.overrun.judge(waiting, limit, now_ms);
         wake(state);
         verdict
+    }
+
+    /// What is appended next tells of keys, and waits for the in-sync set.
+    pub fn hold_next(&self, hold: &Hold) {
+        let mut state = self.state.lock();
+        if state.hold.as_ref().and_then(Hold::outcome) != Some(false) {
+            state.hold = Some(hold.clone());
+        }
+    }
+
+    /// What the bytes that were just taken have to wait for.
+    pub fn hold(&self) -> Option<Hold> {
+        let mut state = self.state.lock();
+        state.hold.take_if(|hold| hold.outcome() == Some(true));
+        state.hold.clone()
     }
 
     /// The connection says how many bytes it holds that its socket has not taken yet.

@@ -27,12 +27,18 @@
 //! lift(80)              +OK | :2           "+OK" is sendable
 //! lift(90)              +OK :2             all is
 //! ```
+//!
+//! A barrier may also wait for the in-sync set (`insync/`), and that wait can fail. Each reply behind the barrier then becomes the
+//! error UNCOMMITTED, messages are dropped, and the connection ends: its client has to ask again who the master is.
 
 use std::collections::VecDeque;
 
 use redoubt_wire::resp::reply::{Protocol, Reply};
 
+use super::insync::Hold;
 use super::workspace::KEEP_BYTES;
+
+const UNCOMMITTED: &str = "UNCOMMITTED The command was executed, but the in-sync set has not confirmed it: it may be kept or lost. Connect to the master again, and check.";
 
 /// The output of one connection.
 #[derive(Debug)]
@@ -42,19 +48,34 @@ pub struct Replies {
     /// How many of them are.
     sent: usize,
     held: Option<Held>,
-    /// In the order of their positions, which is that of their places as well.
+    /// In the order of their positions.
     barriers: VecDeque<Barrier>,
     /// What stands before this position and is not sent was let go by a barrier, all at once.
     lifted: usize,
+    /// The in-sync set has not confirmed a reply. So many bytes are still to be sent, and nothing behind them.
+    last_bytes: Option<usize>,
 }
 
-/// Replies wait until the append-only file has reached a place.
+/// Replies that wait.
 #[derive(Debug)]
 struct Barrier {
     /// Where in the buffer they begin.
     from: usize,
-    /// The place in the stream.
-    place: u64,
+    until: Until,
+}
+
+#[derive(Debug)]
+enum Until {
+    /// The append-only file has reached this place in the stream.
+    OnDisk(u64),
+    /// The in-sync set has what so many replies tell of.
+    Kept(Hold, usize),
+}
+
+impl Barrier {
+    fn count(&mut self) -> Option<&mut usize> {
+        if let Until::Kept(_, count) = &mut self.until { Some(count) } else { None }
+    }
 }
 
 /// What stands behind a hole.
@@ -77,6 +98,7 @@ impl Default for Replies {
             held: None,
             barriers: VecDeque::new(),
             lifted: 0,
+            last_bytes: None,
         }
     }
 }
@@ -123,7 +145,10 @@ impl Replies {
     /// Whether nothing waits.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.sent == self.reply.buf.len() && self.held.is_none() && self.barriers.is_empty()
+        self.sent == self.reply.buf.len()
+            && self.held.is_none()
+            && self.barriers.is_empty()
+            && !self.has_failed()
     }
 
     /// The size of the buffer.
@@ -135,13 +160,16 @@ impl Replies {
     #[inline]
     pub fn sendable(&self) -> &[u8] {
         let end = self.barriers.front().map_or(self.reply.buf.len(), |barrier| barrier.from);
-        &self.reply.buf[self.sent..end]
+        &self.reply.buf[self.sent..self.last_bytes.map_or(end, |left| self.sent + left)]
     }
 
     /// The socket has taken the first `n` sendable bytes.
     #[inline]
     pub fn advance(&mut self, n: usize) {
         self.sent += n;
+        if let Some(left) = &mut self.last_bytes {
+            *left -= n;
+        }
         let buf = &mut self.reply.buf;
         if self.sent == buf.len() {
             self.barriers.iter_mut().for_each(|barrier| barrier.from -= self.sent);
@@ -177,23 +205,68 @@ impl Replies {
     /// What stands behind position `from`, and all that will, waits until the append-only file has reached `place`.
     pub fn hold_until(&mut self, from: usize, place: u64) {
         debug_assert!(self.sent <= from, "what was sent cannot be held back");
-        if self.barriers.back().is_none_or(|last| last.place < place) {
-            self.barriers.push_back(Barrier { from, place });
+        if !matches!(self.barriers.back(), Some(Barrier { until: Until::OnDisk(last), .. }) if *last >= place)
+        {
+            self.barriers.push_back(Barrier { from, until: Until::OnDisk(place) });
         }
     }
 
-    /// The place that the append-only file has to reach before more may leave.
+    /// Behind position `from` stand `count` replies, and perhaps messages. They wait for the in-sync set if there is a `hold`.
+    #[inline]
+    pub fn hold_until_kept(&mut self, from: usize, hold: Option<Hold>, count: usize) {
+        if let Some(hold) = hold {
+            self.barriers.push_back(Barrier { from, until: Until::Kept(hold, count) });
+        } else if let Some(earlier) = self.barriers.iter_mut().rev().take(2).find_map(Barrier::count) {
+            *earlier += count;
+        }
+    }
+
+    /// Whether a barrier stands.
+    #[inline]
+    pub fn is_barred(&self) -> bool {
+        !self.barriers.is_empty()
+    }
+
+    /// The place that the append-only file has to reach before more may leave, if the first barrier waits for that.
     #[inline]
     pub fn barrier(&self) -> Option<u64> {
-        self.barriers.front().map(|barrier| barrier.place)
+        if let Until::OnDisk(place) = self.barriers.front()?.until { Some(place) } else { None }
     }
 
-    /// The append-only file has reached `place`.
+    /// What the first barrier waits for otherwise.
+    pub fn hold(&mut self) -> Option<&mut Hold> {
+        if let Until::Kept(hold, _) = &mut self.barriers.front_mut()?.until { Some(hold) } else { None }
+    }
+
+    /// Whether the connection has to end when nothing is sendable any more.
+    #[inline]
+    pub fn has_failed(&self) -> bool {
+        self.last_bytes.is_some()
+    }
+
+    /// Lifts the barriers whose wait is over. The append-only file has reached `place`.
     pub fn lift(&mut self, place: u64) {
-        while self.barrier().is_some_and(|first| first <= place) {
-            self.barriers.pop_front();
+        while let Some(first) = self.barriers.front() {
+            let outcome = match &first.until {
+                Until::OnDisk(awaited) => (*awaited <= place).then_some(true),
+                Until::Kept(hold, _) => hold.outcome(),
+            };
+            match outcome {
+                None => return,
+                Some(true) => drop(self.barriers.pop_front()),
+                Some(false) => self.fail(first.from),
+            }
             self.lifted = self.barriers.front().map_or(self.reply.buf.len(), |barrier| barrier.from);
         }
+    }
+
+    /// Puts errors in the place of the replies behind position `from`.
+    fn fail(&mut self, from: usize) {
+        let count: usize = self.barriers.iter_mut().filter_map(Barrier::count).map(|count| *count).sum();
+        self.barriers.clear();
+        self.reply.buf.truncate(from);
+        (0..count).for_each(|_| self.reply.error(UNCOMMITTED));
+        self.last_bytes.get_or_insert(self.reply.buf.len() - self.sent);
     }
 
     /// Something is missing at place `at` of the writer's buffer: what stands behind it waits. `in_reply` says whether the reply

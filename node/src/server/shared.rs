@@ -18,6 +18,7 @@ use super::aof::Aof;
 use super::cluster::ClusterBus;
 use super::cuts::Cuts;
 use super::fault::Vital;
+use super::insync::{Hold, InSync};
 use super::lobby::Lobby;
 use super::outbox::{Close, Outbox, Verdict};
 use super::replication::feeding::Feeding;
@@ -81,6 +82,8 @@ pub struct Core {
     pub cuts: Cuts,
     /// The driver's part in replication.
     pub(super) feeding: Feeding,
+    /// The driver's part in the in-sync set.
+    pub(super) insync: InSync,
 }
 
 /// The engine's lock, held for one batch. It cannot be held across an `.await` of a task, since it must not move to another
@@ -154,6 +157,8 @@ pub struct Delivered {
     pub fed: bool,
     /// The replies of the batch may leave when [`Shared::on_disk`] has reached this place.
     pub on_disk_at: Option<u64>,
+    /// They wait for the in-sync set as well.
+    pub hold: Option<Hold>,
 }
 
 impl Shared {
@@ -216,10 +221,11 @@ impl Shared {
         }
         core.engine.settle_failover();
         core.engine.redirect_idle_clients();
-        if core.engine.has_outputs() {
-            for output in core.engine.take_outputs() {
-                self.route(core, output);
-            }
+        // Taking them serves clients that wait for keys, which the hold has to cover.
+        let outputs = core.engine.has_outputs().then(|| core.engine.take_outputs());
+        let hold = core.take_hold();
+        if let Some(outputs) = outputs {
+            outputs.into_iter().for_each(|output| self.route(core, output, hold.as_ref()));
         }
         let trash = core.engine.take_trash();
         if !trash.is_empty() {
@@ -228,10 +234,16 @@ impl Shared {
         }
         let delivered = self.feed_replicas(core);
         core.engine.settle_cluster();
-        delivered
+        Delivered { hold, ..delivered }
     }
 
-    fn route(&self, core: &mut Core, output: Output) {
+    /// What a client is sent waits for `hold`, as the replies of its batch do.
+    pub(super) fn route(&self, core: &mut Core, output: Output, hold: Option<&Hold>) {
+        if let (Output::Push { client, .. } | Output::Unblock { client, .. }, Some(hold)) = (&output, hold)
+            && let Some(outbox) = core.outboxes.get(client)
+        {
+            outbox.hold_next(hold);
+        }
         match output {
             Output::Push { client, bytes } => {
                 let limits = &core.engine.config.client_output_buffer_limit;
@@ -288,7 +300,13 @@ pub fn warn_of_output(client: &str) {
 
 impl Core {
     pub(super) fn new(engine: Engine) -> Core {
-        Core { engine, outboxes: HashMap::default(), cuts: Cuts::default(), feeding: Feeding::default() }
+        Core {
+            engine,
+            outboxes: HashMap::default(),
+            cuts: Cuts::default(),
+            feeding: Feeding::default(),
+            insync: InSync::default(),
+        }
     }
 
     /// Registers a connection and its outbox.

@@ -1,12 +1,16 @@
 //! The end of a node: SHUTDOWN, SIGTERM and SIGINT.
 //!
-//! A shutdown first waits for replicas that lack writes, at most `shutdown-timeout`, and then saves,
+//! With `failover` a master first has a replica take over (`shutdown/handover.rs`).
+//!
+//! A shutdown waits for replicas that lack writes, at most `shutdown-timeout`, and then saves,
 //! if there are save points or it was asked to. From the beginning of the wait to the exit no write is
 //! taken, so that none is acknowledged that neither a replica nor the file gets. It is called off by
 //! SHUTDOWN ABORT, or if it cannot save, unless it was forced: a node that cannot keep its data does
 //! not throw them away.
 //!
 //! One shutdown goes on at a time, on the control thread; who asks for one meanwhile joins it.
+
+mod handover;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,7 +81,7 @@ fn from_config(options: ShutdownOptions) -> Shutdown {
         (_, true) => Some(false),
         _ => None,
     };
-    Shutdown { save, now: options.now, force: options.force }
+    Shutdown { save, now: options.now, force: options.force, failover: options.failover }
 }
 
 /// Carries out, one after the other, the shutdowns that are asked for.
@@ -170,6 +174,7 @@ impl Attempt<'_> {
         let shared = self.shared;
         let mut core = shared.lock();
         core.engine.facts.process.shutdown = None;
+        core.engine.hands_over = false;
         core.engine.now_ms = clock::unix_ms();
         core.engine.unpause(Reason::Shutdown);
         let _ = shared.deliver(&mut core);
@@ -195,6 +200,9 @@ impl Attempt<'_> {
             while first_base_comes(&self.shared.lock()) {
                 self.sleep(POLL).await?;
             }
+        }
+        if options.failover {
+            self.hand_over().await?;
         }
         let Some(deadline_ms) = self.begin_to_wait(options) else { return Ok(()) };
         loop {
@@ -262,6 +270,9 @@ impl Attempt<'_> {
             let mut core = shared.lock();
             core.engine.now_ms = clock::unix_ms();
             core.engine.facts.process.shutdown = Some(ShutdownPhase::Saves);
+            // The stream stands still from here on, and a replica tells its master not to wait for it.
+            core.engine.replication.feed.insync.stand_down();
+            shared.replication.notify_one();
             core.engine.pause(Reason::Shutdown, Pause::WRITES);
             let _ = shared.deliver(&mut core);
             log_lagging(&core);
@@ -288,13 +299,13 @@ impl Attempt<'_> {
                 && options.save.unwrap_or(!core.engine.config.save.is_empty() && !lost_its_data(&core))
         };
         let file = shared.clone();
-        if let Err(fault) = tokio::task::spawn_blocking(move || file.sync_file(true)).await {
-            std::panic::resume_unwind(fault.into_panic());
-        }
+        let synced = super::tasks::blocking(move || file.sync_file(true)).await;
+        let mut saved = false;
         if wanted {
             notice!("Saving the final RDB snapshot before exiting.");
             shared.tell_status();
-            if shared.final_save().await.is_err() {
+            saved = shared.final_save().await.is_ok();
+            if !saved {
                 if !options.force {
                     warning!("Error trying to save the DB, can't exit.");
                     shared.lock().engine.facts.process.cannot_exit = true;
@@ -304,6 +315,7 @@ impl Attempt<'_> {
                 warning!("Error trying to save the DB. Exit anyway.");
             }
         }
+        shared.lock().leave_insync(synced, saved);
         shared.exit();
     }
 }

@@ -22,7 +22,7 @@ use super::listener;
 use super::load::Dataset;
 use super::shared::Shared;
 use super::worker::Workers;
-use super::{acl, aof, clock, cluster, cron, facts, heart, replication, shutdown};
+use super::{acl, aof, clock, cluster, cron, facts, heart, insync, replication, shutdown};
 use crate::config::{Config, LogFormat};
 use crate::engine::Engine;
 use crate::engine::acl::CATALOG;
@@ -100,10 +100,12 @@ fn start(args: Vec<OsString>) -> Result<ExitCode, String> {
         Some(file) => recover(file).map_err(|e| format!("{}: {e}", file.display()))?,
         None => None,
     };
-    let directives = command_line.load(&mut std::io::stdin().lock()).map_err(|e| format!("\n{e}"))?;
+    let mut directives = defaults_of_unit()?;
+    directives.extend(command_line.load(&mut std::io::stdin().lock()).map_err(|e| format!("\n{e}"))?);
     let loaded = Config::load(&directives).map_err(|e| format!("\n{e}"))?;
     let mut config = loaded.config;
     config.fit_to_cluster(&directives).map_err(|e| format!("\n{e}"))?;
+    config.check_insync(&directives).map_err(|e| format!("\n{e}"))?;
     COMMANDS.call_by(loaded.renames);
     enter(&config.dir, &directives)?;
     config.dir = std::env::current_dir().map_err(|e| format!("The working directory has no name: {e}"))?;
@@ -156,6 +158,19 @@ fn start(args: Vec<OsString>) -> Result<ExitCode, String> {
     })
 }
 
+/// The default of `shutdown-on-sigterm` that a service's unit gives. On its command line it would override the user's file.
+fn defaults_of_unit() -> Result<Vec<Directive>, String> {
+    const NAME: &str = "REDOUBT_SHUTDOWN_ON_SIGTERM";
+    let words = std::env::var(NAME).unwrap_or_default();
+    if words.is_empty() {
+        return Ok(Vec::new());
+    }
+    let args = ["--shutdown-on-sigterm"].into_iter().chain(words.split_whitespace()).map(OsString::from);
+    let directives = CommandLine::parse(args).load(&mut std::io::empty());
+    let checked = directives.and_then(|directives| Config::load(&directives).map(|_| directives));
+    checked.map_err(|error| format!("The environment variable {NAME} is wrong: {}", error.brief()))
+}
+
 /// Goes to the working directory; if that fails, the message is that of the directive that named it.
 fn enter(dir: &Path, directives: &[Directive]) -> Result<(), String> {
     std::env::set_current_dir(dir).map_err(|e| {
@@ -195,13 +210,14 @@ struct Stored {
     dataset: Dataset,
     /// There is the file that says that others know this node's dataset, where the directive asks for it.
     lineage: bool,
+    insync: insync::Memory,
 }
 
 impl Stored {
     fn look(config: &Config) -> Result<Stored, String> {
         let dataset = Dataset::find(config).map_err(|error| error.to_string())?;
         let lineage = config.master_rejoin_guard && replication::lineage_file::exists(config)?;
-        Ok(Stored { dataset, lineage })
+        Ok(Stored { dataset, lineage, insync: insync::Memory::read(config)? })
     }
 }
 
@@ -243,6 +259,8 @@ async fn run(
     engine.facts.cpu = facts::cpu_now;
     engine.facts.persistence.last_save_ms = now_ms;
     engine.memory_used = crate::memory::used;
+    engine.boot_ms = clock::boot_ms;
+    engine.start_insync(stored.as_ref().map(|stored| stored.insync.terms).unwrap_or_default());
     engine.courier = Some(Arc::new(super::migrate::Connections::default()));
     if stored.as_ref().is_ok_and(|stored| stored.lineage) && engine.is_master() {
         engine.replication.feed.set_guard();
@@ -285,6 +303,7 @@ async fn run(
     if let Some(member) = member {
         member.data_loaded(&shared);
     }
+    shared.lock().recall_insync(stored.insync, stored.dataset);
     shared.lock().engine.loading = Loading::No;
     if port != 0 {
         notice!("Ready to accept connections tcp");

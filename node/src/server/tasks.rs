@@ -132,6 +132,9 @@ impl Shared {
         let load = move || -> Result<(), SaveError> {
             {
                 let mut core = shared.lock();
+                if no_save {
+                    core.engine.replication.feed.renew_copy();
+                }
                 if !no_flush {
                     core.engine.flush_all();
                 }

@@ -71,7 +71,7 @@ impl Watermark {
             let rest = waiters.wakers.split_off(&(place.saturating_add(1), 0));
             (std::mem::replace(&mut waiters.wakers, rest), waiters.worker.clone())
         };
-        let Some(worker) = worker.filter(|_| woken.len() > 1) else {
+        let Some(worker) = worker.filter(|_| woken.len() > 1 && !limit.is_zero()) else {
             return woken.into_values().for_each(Waker::wake);
         };
         let waiting = Arc::new(Cancel::default());

@@ -53,6 +53,9 @@ fn set(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         let why = "listening elsewhere needs a restart in this version";
         return Err(CommandError::new(ChangeError::failed(name, why).to_string()));
     }
+    if let Some((name, why)) = change.config.insync_misfit() {
+        return Err(CommandError::new(ChangeError::failed(name, why).to_string()));
+    }
     let previous = cx.engine.adopt(change.config, Some(cx.session));
     if changed.iter().any(|name| needs_the_outside(name)) {
         cx.pend(Task::ConfigApply { changed, previous: Box::new(previous) }, reply);

@@ -31,7 +31,12 @@ const SECTIONS: &[(&str, &str, bool, Section)] = &[
     ("memory", "Memory", true, super::memory::info_section),
     ("persistence", "Persistence", true, persistence),
     ("stats", "Stats", true, stats),
-    ("replication", "Replication", true, |cx, out| cx.engine.replication_info().format(&mut out.text)),
+    ("replication", "Replication", true, |cx, out| {
+        cx.engine.replication_info().format(&mut out.text);
+        if cx.engine.cluster.is_none() {
+            out.text.push_str(&cx.engine.replication.feed.insync.status().to_string());
+        }
+    }),
     ("cpu", "CPU", true, cpu),
     ("modules", "Modules", true, |_, _| {}),
     ("commandstats", "Commandstats", false, command_stats),

@@ -3,12 +3,14 @@
 //! They change the replication state machine in the engine at once; what it then wants done
 //! outside (connections, snapshots, lines to replicas) the driver takes from it after the batch.
 
+use redoubt_insync::{Receipt, Terms};
 use redoubt_wire::resp::reply::Reply;
 
 use super::args::{self, is};
 use super::{Cx, Row, client, persistence, table};
 use crate::engine::Role;
 use crate::engine::error::{CommandError, Handled, SYNTAX};
+use crate::engine::insync::HANDOVER_MS;
 use crate::engine::request::{Output, Task};
 use crate::engine::session::Class;
 use crate::engine::wait::{Done, Wait};
@@ -37,14 +39,18 @@ const NO_FAILOVER: &str = "ERR FAILOVER not allowed in cluster mode. Use CLUSTER
 /// WAITAOF for the file of a node that has none.
 pub const NO_FILE: &str = "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.";
 
-/// REPLICAOF host port, REPLICAOF NO ONE. Both take effect at once, in the midst of EXEC as well.
+/// REPLICAOF host port, REPLICAOF NO ONE, REPLICAOF INSYNC order. All take effect at once, in the midst of EXEC as well.
 fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.engine.not_in_cluster("ERR REPLICAOF not allowed in cluster mode.")?;
     if cx.engine.replication.failover_state() != FailoverState::NoFailover {
         return Err(CommandError::new("ERR REPLICAOF not allowed while failing over."));
     }
     let client = client::line(cx.session, cx.now_ms());
+    if is(args[1], "insync") && args::int(args[2]).is_err() {
+        return cx.engine.obey_insync(args[2], &client).map(|()| reply.ok());
+    }
     if is(args[1], "no") && is(args[2], "one") {
+        cx.engine.not_in_sync_mode()?;
         if cx.engine.promote() {
             let text = format!("MASTER MODE enabled (user request from '{client}')");
             cx.engine.replication.feed.log(Level::Notice, text);
@@ -64,6 +70,11 @@ fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let same = matches!(&cx.engine.role, Role::Replica { host: h, port: p, .. }
         if h.eq_ignore_ascii_case(&host) && *p == port);
     if same {
+        if cx.engine.replication.feed.insync.is_on() {
+            // The master has just been told its set, and its replies wait for us.
+            let now_ms = cx.engine.monotonic_ms();
+            cx.engine.replication.hurry(now_ms);
+        }
         let text = "REPLICAOF would result into synchronization with the master we are already connected with. No operation performed.";
         cx.engine.replication.feed.log(Level::Notice, text.into());
         reply.simple("OK Already connected to specified master");
@@ -81,7 +92,9 @@ fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 fn failover(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.engine.not_in_cluster(NO_FAILOVER)?;
     if args.len() == 2 && is(args[1], "abort") {
-        if !cx.engine.abort_failover() {
+        if cx.engine.replication.feed.insync.status().hands_over {
+            cx.engine.ask_for_successor(None);
+        } else if !cx.engine.abort_failover() {
             return Err(CommandError::new("ERR No failover in progress."));
         }
         reply.ok();
@@ -111,6 +124,22 @@ fn failover(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             }
             _ => return Err(SYNTAX),
         };
+    }
+    if cx.engine.replication.feed.insync.guards_keys() {
+        let chooses = (target.is_some() || request.force)
+            .then_some("they choose the replica, so leave out TO and FORCE");
+        if let Some(why) = chooses.or(cx.engine.lacks_successor()) {
+            return Err(CommandError::new(format!(
+                "ERR With an in-sync set FAILOVER asks the Sentinels, but {why}."
+            )));
+        }
+        cx.engine.ask_for_successor(Some(if request.timeout_ms > 0 {
+            request.timeout_ms
+        } else {
+            HANDOVER_MS
+        }));
+        reply.ok();
+        return Ok(());
     }
     // No replica has a port that is none.
     request.target = target.map(|(host, port)| (host, u16::try_from(port).unwrap_or(0)));
@@ -149,19 +178,30 @@ fn role(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// REPLCONF option value …. A replica's acknowledgements are not answered.
 fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let values = |name| {
+        let pairs = args[1..].chunks_exact(2).filter(move |pair| is(pair[0], name));
+        pairs.filter_map(|pair| std::str::from_utf8(pair[1]).ok())
+    };
     if cx.session.class == Class::Master {
         cx.engine.take_records(args);
+        if let Some(terms) = values("getack").find_map(Terms::parse) {
+            cx.engine.replication.feed.insync.heard(terms);
+        }
     }
+    let terms = cx.engine.replication.feed.insync.terms();
     match cx.session.replica_options.replconf(&args[1..]) {
+        Replconf::Ok if terms.epoch > 0 && values("capa").any(|capa| capa == "insync") => {
+            reply.simple(&format!("OK {terms}"))
+        }
         Replconf::Ok => reply.ok(),
         Replconf::Error(text) => return Err(CommandError::new(text)),
         // Where the stream asks for an acknowledgement, its reader has seen to it.
         Replconf::Silent | Replconf::GetAck => {}
         Replconf::Ack { offset, fsynced } => {
             let now_ms = cx.engine.monotonic_ms();
-            if let Some(replica) = cx.session.replica
-                && cx.engine.replication.feed.handle_ack(now_ms, replica, offset, fsynced)
-            {
+            let Some(replica) = cx.session.replica else { return Ok(()) };
+            cx.engine.replication.feed.handle_receipt(replica, values("copy").find_map(Receipt::parse));
+            if cx.engine.replication.feed.handle_ack(now_ms, replica, offset, fsynced) {
                 cx.engine.output(Output::Acknowledged);
             }
         }
@@ -176,6 +216,7 @@ fn psync(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     }
     if args.len() > 3 && is(args[3], "failover") {
         cx.engine.not_in_cluster(NO_FAILOVER)?;
+        cx.engine.not_in_sync_mode()?;
         // What would stand against the synchronization has to be known before we become a master for it.
         args::int(args[2])?;
         if !reply.buf.is_empty() {

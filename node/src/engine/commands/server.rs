@@ -118,6 +118,7 @@ fn shutdown(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             b"save" if how.save != Some(false) => how.save = Some(true),
             b"now" => how.now = true,
             b"force" => how.force = true,
+            b"failover" => how.failover = true,
             b"abort" => abort = true,
             _ => return Err(SYNTAX),
         }
@@ -197,7 +198,7 @@ mod tests {
         assert_eq!(h.run("SHUTDOWN ABORT"), "-ERR No shutdown in progress.\r\n");
         assert_eq!(h.run("SHUTDOWN NOSAVE FORCE"), "");
         let holes = h.engine.take_holes();
-        let how = Shutdown { save: Some(false), now: false, force: true };
+        let how = Shutdown { save: Some(false), force: true, ..Shutdown::default() };
         assert!(matches!(holes[0].task, Task::Shutdown(asked) if asked == how));
         assert!(h.session().blocked);
         assert_eq!(h.run("SHUTDOWN ABORT"), "+OK\r\n");

@@ -79,6 +79,8 @@ pub struct Aof {
     stamps: AtomicBool,
     /// Nothing is synced for now (`no-appendfsync-on-rewrite`).
     spared: AtomicBool,
+    /// The link to the master acknowledges what is on disk, and has to hear of each sync.
+    pub(super) wakes_link: AtomicBool,
     /// The thread is syncing the file.
     syncing: AtomicBool,
     /// Since when writes have waited for that, in monotonic ms; 0 if none does.
@@ -122,6 +124,7 @@ impl Aof {
             policy: AtomicU8::new(AppendFsync::EverySec as u8),
             stamps: AtomicBool::new(false),
             spared: AtomicBool::new(false),
+            wakes_link: AtomicBool::new(false),
             syncing: AtomicBool::new(false),
             postponed_ms: AtomicU64::new(0),
             unsynced: AtomicBool::new(false),

@@ -88,13 +88,13 @@ impl Shared {
     }
 
     /// Writes all that the stream has to the append-only file and syncs it, for somebody who is going to read it or, if it
-    /// `ends`, for the end of the process. Blocks.
-    pub fn sync_file(&self, ends: bool) {
+    /// `ends`, for the end of the process. Blocks. Returns whether there is a file and the disk has all of it.
+    pub fn sync_file(&self, ends: bool) -> bool {
         let end = self.visit().engine.replication.feed.stream().end();
         loop {
             let (file, written, failed) = {
                 let mut slot = self.aof.writer.lock();
-                let Some(writer) = slot.as_mut() else { return };
+                let Some(writer) = slot.as_mut() else { return false };
                 self.aof.write(writer);
                 if ends && let Err(error) = writer.close() {
                     warning!("Error writing to the AOF file: {error}");
@@ -103,10 +103,13 @@ impl Shared {
             };
             match file.sync_data() {
                 Ok(()) => self.on_disk.raise(written),
-                Err(error) => return warning!("Fail to fsync the AOF file: {error}."),
+                Err(error) => {
+                    warning!("Fail to fsync the AOF file: {error}.");
+                    return false;
+                }
             }
             if failed || written >= end {
-                return;
+                return !failed && self.aof.suspect.load(Ordering::Acquire) == 0;
             }
             // The rest belongs into the increment of a rewrite that has just begun.
             self.aof.take_turn(written, false);

@@ -132,6 +132,9 @@ fn synced(shared: &Shared, written: u64, place: Option<At>, took: Duration) {
         aof.is_held(written, place.map_or(0, |(_, offset)| offset));
     }
     shared.acknowledged.notify_waiters();
+    if aof.wakes_link.load(Ordering::Acquire) {
+        shared.replication.notify_one();
+    }
     shared.on_disk.raise_and_gather(written, LONGEST_GATHERING.min(2 * took));
 }
 

@@ -42,7 +42,7 @@ impl<S: Socket> Connection<S> {
     /// Carries the tasks out in order, and puts what they answer into their places. What stands
     /// before a hole is final and goes out first. Returns whether the connection goes on.
     pub(super) async fn fill(&mut self, holes: Holes) -> bool {
-        let Holes { list, in_reply, silent } = holes;
+        let Holes { list, in_reply, silent, is_held } = holes;
         let mut killed = false;
         if let (Some(work), Some(first)) = (&mut self.work, list.first()) {
             work.replies.hold_back(first.at, in_reply);
@@ -57,6 +57,7 @@ impl<S: Socket> Connection<S> {
                 Task::Wait(wait) => Some(*wait),
                 _ => None,
             };
+            let sees_keys = is_held && matches!(hole.task, Task::Work(_) | Task::Migrate(..));
             let mut done = Box::pin(shared.perform(self.place.id, hole.task, protocol));
             let bytes = match (self.while_waiting(done.as_mut()).await, ends_early) {
                 (Ok(bytes), _) => bytes,
@@ -81,6 +82,9 @@ impl<S: Socket> Connection<S> {
                 }
             };
             if let (Some(work), false) = (&mut self.work, silent) {
+                let hold = sees_keys.then(|| shared.hold_late_answer()).flatten();
+                let count = usize::from(!in_reply && !bytes.is_empty());
+                work.replies.hold_until_kept(work.replies.position(), hold, count);
                 work.replies.fill(&bytes);
             }
         }
@@ -147,12 +151,16 @@ impl<S: Socket> Connection<S> {
         shared.flush_replicas();
     }
 
-    /// Waits until the first of the replies that wait for the disk may leave. Returns whether the connection goes on.
-    pub(super) async fn wait_for_disk(&mut self) -> bool {
-        let Some(place) = self.work.as_ref().and_then(|work| work.replies.barrier()) else { return true };
+    /// Waits until the first barrier may be lifted. Returns whether the connection goes on.
+    pub(super) async fn wait_for_barrier(&mut self) -> bool {
+        let Some(work) = &mut self.work else { return true };
         let shared = self.place.shared.clone();
-        let mut waiting = shared.on_disk.wait_for(place);
-        let mut over = std::pin::pin!(poll_fn(|cx| waiting.poll(cx)));
+        let mut on_disk = shared.on_disk.wait_for(work.replies.barrier().unwrap_or(0));
+        let mut hold = work.replies.hold().cloned();
+        let mut over = std::pin::pin!(poll_fn(|cx| match &mut hold {
+            Some(hold) => hold.poll(cx),
+            None => on_disk.poll(cx),
+        }));
         loop {
             match self.while_waiting(over.as_mut()).await {
                 Ok(()) => return true,

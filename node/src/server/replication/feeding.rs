@@ -85,6 +85,9 @@ impl Shared {
             let fsynced = core.fsynced();
             core.engine.replication.set_fsynced(fsynced);
         }
+        if !core.engine.replication.feed.insync.is_idle() {
+            fed |= self.settle_insync(core);
+        }
         core.tell_busy();
         let mut changed = false;
         while let Some(output) = core.engine.replication.feed.poll_output() {
@@ -96,7 +99,7 @@ impl Shared {
             core.engine.settle_stream();
             self.replication.notify_one();
         }
-        Delivered { fed, on_disk_at: self.wait_for_disk(core) }
+        Delivered { fed, on_disk_at: self.wait_for_disk(core), hold: None }
     }
 
     /// Writes what is new in the stream to where it has to be before anybody is told of it: to the append-only file, and to all

@@ -203,7 +203,12 @@ impl Driver {
         log::set_role(if core.engine.is_master() { log::Role::Master } else { log::Role::Replica });
         let replication = &core.engine.replication;
         self.wants_bytes = !saves_to_end(&core) && replication.link().is_some_and(|link| link.wants_bytes());
-        let due_ms = replication.poll_timeout().into_iter().chain(self.hold_ends_ms(&core, now_ms)).min();
+        let tick_ms =
+            replication.feed.insync.tick_ms((core.engine.boot_ms)()).map(|ms| now_ms.saturating_add(ms));
+        let due_ms = [replication.poll_timeout(), self.hold_ends_ms(&core, now_ms), tick_ms]
+            .into_iter()
+            .flatten()
+            .min();
         (due_ms, std::mem::take(&mut core.feeding.jobs))
     }
 
@@ -217,6 +222,8 @@ impl Driver {
 
     /// Does what the link wants done.
     fn carry_out(&mut self, core: &mut Core) {
+        let receipt = core.receipt();
+        core.engine.replication.set_receipt(receipt);
         while let Some(output) = core.engine.replication.poll_master_output(None) {
             match output {
                 LinkOutput::Connect => {

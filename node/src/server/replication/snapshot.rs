@@ -233,7 +233,12 @@ impl Cut {
 }
 
 /// Repeats `step` with everybody who still takes part, until it has succeeded.
-fn broadcast(shared: &Shared, takers: &mut Vec<Taker>, cancel: &Cancel, step: impl Fn(&ReplicaWriter) -> Pushed) -> Result<(), Failed> {
+fn broadcast(
+    shared: &Shared,
+    takers: &mut Vec<Taker>,
+    cancel: &Cancel,
+    step: impl Fn(&ReplicaWriter) -> Pushed,
+) -> Result<(), Failed> {
     let tell = |replica, stuck| {
         let mut core = shared.lock();
         let now_ms = core.engine.monotonic_ms();

@@ -1,0 +1,42 @@
+//! The three directives of the in-sync set, which have to fit together.
+
+use redoubt_insync::Settings;
+use redoubt_wire::directives::{ConfigError, Directive};
+
+use super::Config;
+
+impl Config {
+    /// The directives as one value.
+    pub fn insync(&self) -> Settings {
+        Settings {
+            target: self.target_sync_replicas,
+            min: self.min_sync_replicas,
+            max_unacknowledged_ms: self.max_unacknowledged_ms,
+        }
+    }
+
+    /// Takes the values that the Sentinels' record has.
+    pub fn set_insync(&mut self, settings: Settings) {
+        self.target_sync_replicas = settings.target;
+        self.min_sync_replicas = settings.min;
+        self.max_unacknowledged_ms = settings.max_unacknowledged_ms;
+    }
+
+    /// The directive that does not fit the others, and why.
+    pub fn insync_misfit(&self) -> Option<(&'static str, &'static str)> {
+        let settings = self.insync();
+        if self.cluster_enabled && settings.is_on() {
+            let name = if settings.target > 0 { "target-sync-replicas" } else { "max-unacknowledged-ms" };
+            return Some((name, "the in-sync set needs Sentinels, and a cluster has none: use WAIT there"));
+        }
+        let why = "min-sync-replicas is above target-sync-replicas, so no write would be taken: change both together";
+        (settings.min > settings.replicas()).then_some(("min-sync-replicas", why))
+    }
+
+    /// Refuses the one of `directives` that does not fit.
+    pub fn check_insync(&self, directives: &[Directive]) -> Result<(), ConfigError> {
+        let blame =
+            |(name, why): (&str, &str)| Some(directives.iter().rfind(|line| line.name == name)?.error(why));
+        self.insync_misfit().and_then(blame).map_or(Ok(()), Err)
+    }
+}

@@ -1,0 +1,66 @@
+//! What a reply waits for until the in-sync set has what it tells of.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
+
+use super::super::watermark::{Ticket, Watermark};
+
+/// A stretch of time in which places mean the same. It ends when the master cannot tell any more what will be kept.
+#[derive(Debug, Default)]
+pub struct Term {
+    kept: AtomicU64,
+    /// Up to where the outcome is known, be it good or bad.
+    decided: Watermark,
+}
+
+impl Term {
+    /// The set has everything up to `place`.
+    pub fn keep(&self, place: u64) {
+        self.kept.fetch_max(place, Ordering::AcqRel);
+        self.decided.raise(place);
+    }
+
+    /// Nothing more will be kept.
+    pub fn end(&self) {
+        self.decided.raise(u64::MAX);
+    }
+
+    /// A hold until `place` is kept.
+    pub fn hold(self: &Arc<Self>, place: u64) -> Hold {
+        Hold { term: self.clone(), place, ticket: Ticket::default() }
+    }
+}
+
+/// One place in one term.
+#[derive(Debug)]
+pub struct Hold {
+    term: Arc<Term>,
+    place: u64,
+    ticket: Ticket,
+}
+
+impl Hold {
+    /// Whether the place was kept; `None` while that is open.
+    pub fn outcome(&self) -> Option<bool> {
+        let is_decided = self.term.decided.reached() >= self.place;
+        is_decided.then(|| self.term.kept.load(Ordering::Acquire) >= self.place)
+    }
+
+    /// Ready when there is an outcome.
+    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.term.decided.poll(self.place, &mut self.ticket, cx)
+    }
+}
+
+impl Clone for Hold {
+    fn clone(&self) -> Hold {
+        self.term.hold(self.place)
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.term.decided.leave(&mut self.ticket);
+    }
+}

@@ -1,0 +1,180 @@
+//! Drives the node's part in the in-sync set (crate `redoubt-insync`), after each batch and under the engine's lock.
+//!
+//! ```text
+//! client    SET k v            the gate notes that the batch saw keys; `take_hold` gives its reply a place, 729
+//! replica   … COPY b:729       `settle_insync`: the machine says Kept(729), and the term wakes the client's connection
+//! client    +OK                had the term ended first, the reply would be UNCOMMITTED (`replies.rs`)
+//! ```
+
+mod file;
+mod hold;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use redoubt_insync::{Output, Receipt, Settings, WAKE};
+use redoubt_wire::{notice, warning};
+
+use super::load::Dataset;
+use super::save::rdb_file;
+use super::shared::{Core, Shared};
+use crate::config::AppendFsync;
+use crate::engine::effects::encode;
+use crate::engine::facts::{FileMode, ShutdownPhase};
+use crate::engine::insync::HELLO_CHANNEL;
+pub use file::Memory;
+use file::{Holder, MemoryFile};
+pub use hold::{Hold, Term};
+
+/// The driver's state.
+#[derive(Debug, Default)]
+pub struct InSync {
+    term: Arc<Term>,
+    /// Absent before the node has loaded its files, and after its last words.
+    file: Option<MemoryFile>,
+    /// From this position of the stream on, nothing is acknowledged before the append-only file has it on disk.
+    durable_from: Option<u64>,
+}
+
+impl Shared {
+    /// Brings the machine up to date and does what it says. Returns whether the stream has become longer.
+    #[inline(never)]
+    pub(super) fn settle_insync(&self, core: &mut Core) -> bool {
+        core.remember_insync();
+        self.aof
+            .wakes_link
+            .store(core.insync.durable_from.is_some() && !core.engine.is_master(), Ordering::Release);
+        let mut fed = false;
+        core.engine.replication.feed.update_insync((core.engine.boot_ms)());
+        while let Some(output) = core.engine.replication.feed.insync.poll_output() {
+            if !matches!(output, Output::Kept(_)) {
+                // The machine's timer may be due sooner now.
+                self.replication.notify_one();
+            }
+            let engine = &mut core.engine;
+            match output {
+                Output::Kept(place) => core.insync.term.keep(place),
+                Output::Void => std::mem::take(&mut core.insync.term).end(),
+                Output::Beat(terms) if engine.is_master() => {
+                    let mut beat = Vec::new();
+                    encode(&mut beat, &[b"REPLCONF", b"GETACK", terms.to_string().as_bytes()]);
+                    let now_ms = engine.monotonic_ms();
+                    engine.replication.feed.append_bare(now_ms, &beat);
+                    engine.settle_stream();
+                    engine.replication.feed.update_insync((engine.boot_ms)());
+                    fed = true;
+                }
+                Output::Beat(_) => {}
+                Output::Wake => {
+                    engine.publish(HELLO_CHANNEL, WAKE.as_bytes());
+                    for push in engine.take_pushes() {
+                        self.route(core, push, None);
+                    }
+                }
+                Output::Adopt(settings) => {
+                    engine.config.set_insync(settings);
+                    let Settings { target, min, max_unacknowledged_ms } = settings;
+                    notice!(
+                        "The in-sync set's directives are now: target-sync-replicas {target}, min-sync-replicas {min}, max-unacknowledged-ms {max_unacknowledged_ms}. CONFIG SET on the master changes them."
+                    );
+                }
+                Output::Notice(text) => notice!("{text}"),
+                Output::Warning(text) => warning!("{text}"),
+            }
+        }
+        fed
+    }
+
+    /// The hold for an answer about keys that was made outside of a batch, and is complete now.
+    pub(super) fn hold_late_answer(&self) -> Option<Hold> {
+        let mut core = self.lock();
+        core.engine.saw_keys = true;
+        let hold = self.deliver(&mut core).hold;
+        drop(core);
+        self.flush_replicas();
+        hold
+    }
+}
+
+impl Core {
+    /// What the replies and messages of the batch that has ended must wait for.
+    #[inline]
+    pub(super) fn take_hold(&mut self) -> Option<Hold> {
+        let engine = &mut self.engine;
+        if !std::mem::take(&mut engine.saw_keys) {
+            return None;
+        }
+        let place =
+            engine.replication.feed.insync.place_of_reply((engine.boot_ms)(), engine.effects.offset());
+        if place == u64::MAX {
+            // The node has ceased to be the master meanwhile.
+            let over = Arc::new(Term::default());
+            over.end();
+            return Some(over.hold(place));
+        }
+        Some(self.insync.term.hold(place))
+    }
+
+    /// What this replica can vouch for. One that must not become the master, or may differ from it, vouches for nothing.
+    pub(super) fn receipt(&self) -> Option<Receipt> {
+        let (config, replication) = (&self.engine.config, &self.engine.replication);
+        let mut receipt = replication.feed.insync.receipt(replication.feed.lineage().offset())?;
+        if self.insync.durable_from.is_some() {
+            receipt.offset = receipt.offset.min(self.fsynced().unwrap_or(0));
+        }
+        let is_fit = config.replica_priority > 0
+            && config.replica_read_only
+            && (config.replica_ignore_maxmemory || config.maxmemory == 0)
+            && replication.link()?.failed_commands() == 0
+            && self.engine.facts.process.shutdown != Some(ShutdownPhase::Saves);
+        is_fit.then_some(receipt)
+    }
+
+    /// The node has loaded `dataset`. It goes on under its old copy id if its `memory` claims that very file.
+    pub(super) fn recall_insync(&mut self, memory: Memory, dataset: Dataset) {
+        let engine = &mut self.engine;
+        let loaded = || match dataset {
+            Dataset::None => None,
+            Dataset::AppendOnly => Some(Holder::AppendOnly),
+            Dataset::Snapshot | Dataset::SnapshotForAppendOnly => Holder::snapshot(&rdb_file(&engine.config)),
+        };
+        if let Some((copy, _)) = memory.claim.filter(|(_, holder)| Some(*holder) == loaded()) {
+            notice!("The disk has all that copy {copy} has acknowledged: this node goes on as that copy");
+            engine.replication.feed.insync.replace_copy(copy);
+        }
+        if engine.replication.feed.insync.is_waiting() {
+            notice!("This master refuses commands about keys until the Sentinels tell it its in-sync set");
+        }
+        self.insync.file = Some(MemoryFile::new(&engine.config, memory));
+        self.remember_insync();
+    }
+
+    /// Keeps the file true.
+    fn remember_insync(&mut self) {
+        let InSync { file: Some(file), durable_from, .. } = &mut self.insync else { return };
+        let (config, feed) = (&self.engine.config, &mut self.engine.replication.feed);
+        let aof = &self.engine.facts.persistence.file;
+        let is_durable = feed.insync.is_on()
+            && (aof.mode, aof.stale) == (FileMode::On, false)
+            && (config.appendfsync, config.no_appendfsync_on_rewrite) == (AppendFsync::Always, false);
+        *durable_from = is_durable.then(|| durable_from.unwrap_or_else(|| feed.stream().end()));
+        let has_all = durable_from.is_some_and(|from| aof.figures.synced.load(Ordering::Acquire) >= from);
+        let claim = has_all.then_some((feed.insync.copy(), Holder::AppendOnly));
+        if !file.set(config, Memory { terms: feed.insync.terms(), claim }) {
+            // The claim stays true if its copy acknowledges nothing more.
+            feed.renew_copy();
+        }
+    }
+
+    /// The process ends. Its data are in the append-only file if that is `synced`, and in the snapshot if it has `saved`.
+    pub(super) fn leave_insync(&mut self, synced: bool, saved: bool) {
+        let Some(file) = self.insync.file.take() else { return };
+        let (aof, insync) = (&self.engine.facts.persistence.file, &self.engine.replication.feed.insync);
+        let holder = match aof.mode {
+            _ if !insync.is_on() => None,
+            FileMode::On if synced && !aof.stale => Some(Holder::AppendOnly),
+            _ => Holder::snapshot(&rdb_file(&self.engine.config)).filter(|_| saved),
+        };
+        file.set_now(Memory { terms: insync.terms(), claim: holder.map(|holder| (insync.copy(), holder)) });
+    }
+}

@@ -1,0 +1,91 @@
+//! The option `failover` of a shutdown: a master first has a replica take over.
+//!
+//! The node only asks, and serves its clients meanwhile. The Sentinels then run a coordinated failover, or in a cluster a replica runs
+//! a manual one. So whoever tells clients where the master is knows of the move.
+
+use std::time::{Duration, Instant};
+
+use redoubt_wire::{notice, warning};
+
+use super::{Aborted, Attempt, POLL};
+use crate::engine::Role;
+use crate::engine::insync::HANDOVER_MS;
+use crate::server::tasks::blocking;
+
+/// In a cluster the next replica is asked after this time.
+const NEXT_REPLICA: Duration = Duration::from_millis(500);
+/// The former master stays at least so long, so that its clients get their last replies and redirections; and at most so long, to
+/// reach its successor and learn under which name its history goes on.
+const LINGER: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+
+impl Attempt<'_> {
+    /// Returns when the node is a replica, or has said why it stays the master.
+    pub(super) async fn hand_over(&mut self) -> Result<(), Aborted> {
+        if !self.shared.lock().engine.is_master() {
+            return Ok(());
+        }
+        let outcome = self.find_successor().await;
+        self.shared.lock().engine.ask_for_successor(None);
+        if let Err(why) = outcome? {
+            warning!("Shutting down as the master, without a failover: {why}");
+            return Ok(());
+        }
+        notice!("A replica has taken over: shutting down as a replica.");
+        let since = Instant::now();
+        let shared = self.shared.clone();
+        let is_linked = || matches!(shared.lock().engine.role, Role::Replica { link_up: true, .. });
+        while since.elapsed() < if is_linked() { LINGER.0 } else { LINGER.1 } {
+            self.sleep(POLL).await?;
+        }
+        // The next start has to find the new role on disk. Who writes it has logged any failure.
+        match shared.cluster.clone() {
+            Some(bus) => drop(bus.saved().await),
+            None => blocking(move || drop(shared.rewriting.lock())).await,
+        }
+        Ok(())
+    }
+
+    async fn find_successor(&mut self) -> Result<Result<(), String>, Aborted> {
+        let (since, limit) = (Instant::now(), Duration::from_millis(HANDOVER_MS));
+        let mut asked = 0;
+        loop {
+            {
+                let mut core = self.shared.lock();
+                let engine = &mut core.engine;
+                if !engine.is_master() {
+                    return Ok(Ok(()));
+                }
+                // During the handover writes are paused, and the successor is no replica any more.
+                let is_under_way = asked > 0 && engine.writes_paused();
+                if let Some(why) = engine.lacks_successor().filter(|_| !is_under_way) {
+                    return Ok(Err(why.into()));
+                }
+                if since.elapsed() >= if is_under_way { 2 * limit } else { limit } {
+                    let who = if engine.cluster.is_some() {
+                        "replicas"
+                    } else {
+                        "redoubt-sentinels (redis-sentinel cannot do it)"
+                    };
+                    return Ok(Err(format!(
+                        "nobody has taken over within {limit:?}. See the logs of the {who}."
+                    )));
+                }
+                if since.elapsed() >= NEXT_REPLICA * asked {
+                    if asked == 0 {
+                        notice!("Asking for a failover before shutting down.");
+                    }
+                    engine.hands_over = true;
+                    if engine
+                        .with_cluster(|cluster, now| cluster.offer_mastership(now, asked as usize))
+                        .is_err()
+                    {
+                        engine.ask_for_successor(Some(HANDOVER_MS));
+                    }
+                    asked += 1;
+                    let _ = self.shared.deliver(&mut core);
+                }
+            }
+            self.sleep(POLL).await?;
+        }
+    }
+}
