@@ -267,9 +267,16 @@ async fn typed() {
         }
     }
     assert!(killed && moved, "the recipe has both failovers");
-    site.settled().await;
+    let holder = site.settled().await;
     site.beats().await;
     let outages = site.outages_ms();
     println!("outages: {outages:?}");
     assert!(outages.len() <= 2 && outages.iter().all(|ms| *ms <= OUTAGE_MS), "{outages:?}");
+
+    // The unit has a master hand over before it is restarted.
+    site.machines[holder].run(&["systemctl", "restart", "redoubt-node@6379"]);
+    assert_ne!(site.settled().await, holder);
+    let journal = site.machines[holder].run(&["journalctl", "--no-pager", "-u", "redoubt-node@6379"]);
+    assert!(journal.contains("A replica has taken over"), "{journal}");
+    site.beats().await;
 }

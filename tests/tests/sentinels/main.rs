@@ -7,6 +7,7 @@ mod writers;
 
 mod clients;
 mod failover;
+mod insync;
 mod mixed_quorum;
 mod rejoin;
 mod rejoin_guard;

@@ -1,0 +1,37 @@
+//! The in-sync set and planned restarts, with real processes.
+
+mod deployed;
+mod played;
+
+use std::time::Duration;
+
+use redoubt_lab::server::Server;
+use redoubt_lab::wait;
+
+const LIMIT: Duration = Duration::from_secs(30);
+
+/// A field of INFO replication; empty if it is not there.
+async fn field(node: &Server, name: &str) -> String {
+    node.info("replication").await.unwrap().remove(name).unwrap_or_default()
+}
+
+async fn shows(node: &Server, name: &str, wanted: &str) {
+    let probe = async || Some(field(node, name).await).filter(|value| value != wanted).map_or(Ok(()), Err);
+    wait::until(&format!("{} shows {name}:{wanted}", node.name()), LIMIT, probe).await.unwrap();
+}
+
+async fn logs(server: &Server, text: &str) {
+    let probe = async || if server.log().contains(text) { Ok(()) } else { Err(server.log()) };
+    wait::until(&format!("{} logs '{text}'", server.name()), LIMIT, probe).await.unwrap();
+}
+
+/// The reply to a command line, or its error.
+async fn say(server: &Server, line: &str) -> String {
+    let reply = server.ask::<Option<String>>(&line.split(' ').collect::<Vec<_>>()).await;
+    reply.map_or_else(|error| error.to_string(), Option::unwrap_or_default)
+}
+
+async fn refuses(server: &Server, line: &str, why: &str) {
+    let reply = say(server, line).await;
+    assert!(reply.contains(why), "{line}: {reply}");
+}

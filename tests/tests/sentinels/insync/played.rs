@@ -1,0 +1,188 @@
+//! Two nodes, with the test in the Sentinels' place: what clients are told, and when a copy outlives its process.
+
+use redoubt_lab::binaries::Binaries;
+use redoubt_lab::scratch::Scratch;
+use redoubt_lab::server::{Server, ServerSpec};
+use redoubt_lab::wait;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::{LIMIT, field, logs, refuses, say, shows};
+
+struct Pair {
+    master: Server,
+    replica: Server,
+    _scratch: Scratch,
+}
+
+/// Makes the first of `set` its master.
+async fn appoint(epoch: u64, set: &[&Server], settings: &str) {
+    let mut copies = Vec::new();
+    for node in set {
+        copies.push(field(node, "insync_copy").await);
+    }
+    let (copy, copies) = (&copies[0], copies.join(","));
+    for step in [format!("ask {copies}"), format!("tell {copies} {settings} 1000 0")] {
+        let () = set[0].ask(&["SLAVEOF", "INSYNC", &format!("{epoch} {copy} {step}")]).await.unwrap();
+    }
+}
+
+async fn pair(settings: &str, lines: &[&str]) -> Pair {
+    let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let program = Binaries::locate(None, None).unwrap().node;
+    let lines = [&["save \"\"", "repl-diskless-sync-delay 0", "notify-keyspace-events KA"], lines].concat();
+    let master = ServerSpec::with_file("master", &program, &lines).start(&scratch).await.unwrap();
+    let spec = ServerSpec::with_file("replica", &program, &lines)
+        .line(format!("replicaof 127.0.0.1 {}", master.port()));
+    let replica = spec.start(&scratch).await.unwrap();
+    replica.follows(&master, LIMIT).await.unwrap();
+    appoint(1, &[&master, &replica], settings).await;
+    shows(&master, "insync_unacknowledged_bytes", "0").await;
+    Pair { master, replica, _scratch: scratch }
+}
+
+/// Sends `text` on a new connection, and waits until the node has run the `last` command of it.
+async fn send(node: &Server, text: &str, last: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(node.addr()).await.unwrap();
+    stream.write_all(text.as_bytes()).await.unwrap();
+    let has_run = async || say(node, "CLIENT LIST").await.find(&format!(" cmd={last} ")).ok_or("not yet");
+    wait::until(last, LIMIT, has_run).await.unwrap();
+    stream
+}
+
+/// All that comes until the node closes the connection.
+async fn rest(mut stream: TcpStream) -> String {
+    let mut text = String::new();
+    timeout(LIMIT, stream.read_to_string(&mut text)).await.unwrap().unwrap();
+    text
+}
+
+#[tokio::test]
+async fn nobody_learns_of_a_write_that_the_set_does_not_confirm() {
+    let Pair { master, replica, _scratch } = pair("1,0,0", &["io-threads 2"]).await;
+    let listener = send(&master, "PSUBSCRIBE __keyspace*\r\n", "psubscribe").await;
+    let waiter = send(&master, "BLPOP list 0\r\n", "blpop").await;
+    replica.freeze().unwrap();
+    let writer = send(&master, "SET secret 1\r\nRPUSH list secret\r\n", "rpush").await;
+    let reader = send(&master, "KEYS *\r\n", "keys").await;
+    assert_eq!((&*say(&master, "PING").await, &*say(&master, "PUBLISH news 1").await), ("PONG", "0"));
+    for (stream, count) in [(writer, 2), (waiter, 1), (reader, 1), (listener, 0)] {
+        let text = rest(stream).await;
+        assert!(text.matches("-UNCOMMITTED").count() == count && !text.contains("secret"), "{text}");
+    }
+    refuses(&master, "GET secret", "reaches neither its in-sync set").await;
+    replica.thaw().unwrap();
+    shows(&master, "insync_state", "serving").await;
+    assert_eq!(say(&master, "GET secret").await, "1");
+}
+
+#[tokio::test]
+async fn held_replies_leave_when_the_master_is_told_and_fail_when_it_is_demoted() {
+    let Pair { master, replica, _scratch } = pair("1,0,0", &[]).await;
+    assert_eq!(say(&replica, "CLIENT PAUSE 60000 WRITE").await, "OK");
+    let writer = send(&master, "SET k 1\r\nINCR k\r\nQUIT\r\n", "quit").await;
+    appoint(2, &[&master], "1,0,0").await;
+    assert_eq!(rest(writer).await, "+OK\r\n:2\r\n+OK\r\n");
+
+    appoint(3, &[&master, &replica], "1,0,0").await;
+    let writer = send(&master, "DECR k\r\n", "decr").await;
+    let demotion = format!(
+        "MULTI\r\nSLAVEOF 127.0.0.1 {}\r\nCLIENT KILL TYPE normal\r\nEXEC\r\nQUIT\r\n",
+        replica.port()
+    );
+    let mut sentinel = TcpStream::connect(master.addr()).await.unwrap();
+    sentinel.write_all(demotion.as_bytes()).await.unwrap();
+    assert!(!rest(sentinel).await.contains('-'));
+    assert!(rest(writer).await.starts_with("-UNCOMMITTED"));
+}
+
+#[tokio::test]
+async fn a_long_pipeline_of_large_replies_passes_the_barriers() {
+    let Pair { master, replica: _replica, _scratch } = pair("1,0,0", &[]).await;
+    let mut stream = TcpStream::connect(master.addr()).await.unwrap();
+    let text = "SETRANGE k 9999 x\r\nGET k\r\n".repeat(600) + "QUIT\r\n";
+    stream.write_all(text.as_bytes()).await.unwrap();
+    assert_eq!(rest(stream).await.matches(":10000\r\n$10000\r\n").count(), 600);
+}
+
+#[tokio::test]
+async fn bounded_loss_answers_at_once_and_then_refuses() {
+    let Pair { master, replica, _scratch } = pair("0,0,1500", &[]).await;
+    replica.freeze().unwrap();
+    assert_eq!(say(&master, "SET k 1").await, "OK");
+    let is_refused = async || say(&master, "SET k 1").await.find("max-unacknowledged-ms").ok_or("taken");
+    wait::until("writes are refused", LIMIT, is_refused).await.unwrap();
+    refuses(&master, "EVAL redis.call('del','k') 0", "max-unacknowledged-ms").await;
+    assert_eq!(say(&master, "GET k").await, "1");
+}
+
+/// Waits until the node's file has `text`.
+async fn remembers(node: &Server, text: &str) {
+    let read = || std::fs::read_to_string(node.dir().join("dump.rdb.insync")).unwrap_or_default();
+    wait::until(text, LIMIT, async || read().find(text).ok_or_else(read)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_master_that_restarts_empty_serves_nobody_and_wipes_nobody() {
+    let Pair { mut master, replica, _scratch } = pair("1,0,0", &[]).await;
+    assert_eq!(say(&master, "SET k 1").await, "OK");
+    remembers(&master, "terms 1/").await;
+    master.restart().await.unwrap();
+    refuses(&master, "GET k", "waits for the Sentinels").await;
+    for node in [&master, &replica] {
+        refuses(node, "REPLICAOF NO ONE", "only the Sentinels make a master").await;
+    }
+    assert_eq!(say(&master, "REPLICAOF INSYNC FORGET").await, "OK");
+    assert_eq!(say(&master, "GET k").await, "");
+    logs(&replica, "This replica keeps its data").await;
+    assert_eq!(say(&replica, "GET k").await, "1");
+}
+
+/// Starts the node again, and tells whether it holds `copy`.
+async fn returns_as(node: &mut Server, copy: &str) -> bool {
+    node.restart().await.unwrap();
+    let has_loaded = async || say(node, "INFO persistence").await.find("\nloading:0").ok_or("it loads");
+    wait::until("it has loaded", LIMIT, has_loaded).await.unwrap();
+    field(node, "insync_copy").await == copy
+}
+
+#[tokio::test]
+async fn a_copy_outlives_a_shutdown_with_a_save_but_not_the_next_kill() {
+    let Pair { mut master, replica: _replica, _scratch } = pair("1,0,0", &["save 3600 1"]).await;
+    let copy = field(&master, "insync_copy").await;
+    master.terminate().await.unwrap();
+    assert!(returns_as(&mut master, &copy).await);
+    assert!(!returns_as(&mut master, &copy).await);
+}
+
+#[tokio::test]
+async fn a_copy_outlives_a_kill_only_while_each_write_is_synced() {
+    let Pair { mut master, mut replica, _scratch } =
+        pair("1,0,0", &["appendonly yes", "appendfsync always"]).await;
+    remembers(&replica, "appendonly").await;
+    assert_eq!(say(&master, "SET k 1").await, "OK");
+    master.kill().unwrap();
+    let copy = field(&replica, "insync_copy").await;
+    assert!(returns_as(&mut replica, &copy).await);
+    assert_eq!(say(&replica, "GET k").await, "1");
+    assert_eq!(say(&replica, "CONFIG SET appendfsync everysec").await, "OK");
+    assert!(!returns_as(&mut replica, &copy).await);
+}
+
+#[tokio::test]
+async fn a_replica_that_must_not_be_promoted_is_wished_away() {
+    let Pair { master, replica, _scratch } = pair("1,0,0", &[]).await;
+    assert_eq!(say(&replica, "CONFIG SET replica-priority 0").await, "OK");
+    shows(&master, "insync_wanted", &field(&master, "insync_copy").await).await;
+    refuses(&master, "CONFIG SET min-sync-replicas 2", "above target-sync-replicas").await;
+}
+
+#[tokio::test]
+async fn without_sentinels_a_master_shuts_down_as_before_and_says_so() {
+    let Pair { mut master, replica: _replica, _scratch } =
+        pair("1,0,0", &["shutdown-on-sigterm failover"]).await;
+    refuses(&master, "FAILOVER", "no Sentinel watches").await;
+    master.terminate().await.unwrap();
+    logs(&master, "without a failover: no Sentinel watches this node").await;
+}
