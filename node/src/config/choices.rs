@@ -57,8 +57,28 @@ choices! {
         Disabled = "disabled",
         /// Straight from the socket if the replica holds no keys, else through a file.
         OnEmptyDb = "on-empty-db",
-        /// The old dataset serves until the new one has arrived: here as on-empty-db, through a file.
+        /// The old dataset serves until the new one has arrived straight from the socket.
         SwapDb = "swapdb",
+    }
+
+    /// Whether a full synchronisation uses a second connection where the other side can.
+    RdbChannel {
+        /// As yes, unless this node as a master keeps any amount of the stream for its replicas.
+        Auto = "auto",
+        /// It does.
+        Yes = "yes",
+        /// It does not.
+        No = "no",
+    }
+
+    /// What follows when a command of the master or of the append-only file fails.
+    PropagationErrors {
+        /// A line in the log.
+        Ignore = "ignore",
+        /// A read-only replica ends, and a node does not start from such a file.
+        Panic = "panic",
+        /// A read-only replica ends.
+        PanicOnReplicas = "panic-on-replicas",
     }
 
     /// What happens at `maxmemory`.

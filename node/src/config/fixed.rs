@@ -71,8 +71,8 @@ fixed! {
     Refuse "sockets are not marked in this version" {
         "socket-mark-id" = "0",
     }
-    Warn "a replica does not write a log of its own here that could fail" {
-        "replica-ignore-disk-write-errors" = "no",
+    Warn "a replica goes on following its master while its disk fails" {
+        "replica-ignore-disk-write-errors" = "yes",
     }
     Warn "tables always go on rehashing when the node has nothing else to do" {
         "activerehashing" = "yes",
@@ -100,9 +100,6 @@ fixed! {
         "lazyfree-lazy-user-flush" = "yes",
         "replica-lazy-flush" | "slave-lazy-flush" = "yes",
     }
-    Warn "an effect that a replica cannot apply is logged, and the replica goes on" {
-        "propagation-error-behavior" = "ignore",
-    }
     Warn "every payload is checked in depth before it is used" {
         "sanitize-dump-payload" = "yes",
     }
@@ -126,7 +123,6 @@ fixed! {
         "oom-score-adj-values" [MULTI_ARG] = "0 200 800",
     }
     Warn "a panic is logged with its backtrace by the runtime, and memory is not tested after it" {
-        "crash-log-enabled" = "no",
         "crash-memcheck-enabled" = "no",
         "use-exit-on-panic" [HIDDEN] = "no",
     }

@@ -121,6 +121,8 @@ directives! {
     "loglevel" loglevel: LogLevel = LogLevel::Notice, OneOf;
     /// File to log to; empty for standard output.
     "logfile" [IMMUTABLE] logfile: PathBuf = PathBuf::new(), Text;
+    /// Whether a signal that ends the process leaves a line in the log.
+    "crash-log-enabled" crash_log_enabled: bool = true, YesNo;
     /// Form of log lines: redis, json. Redoubt's own.
     "log-format" [IMMUTABLE] log_format: LogFormat = LogFormat::Redis, OneOf;
     /// Seconds that a shutdown waits for replicas that lack writes; 0 does not wait.
@@ -235,6 +237,14 @@ directives! {
     "repl-diskless-sync-max-replicas" repl_diskless_sync_max_replicas: u32 = 0, int(0, INT_MAX);
     /// How a replica loads its master's snapshot: disabled (through a file), on-empty-db, swapdb.
     "repl-diskless-load" [DENY_LOADING] repl_diskless_load: DisklessLoad = DisklessLoad::Disabled, OneOf;
+    /// Whether snapshot and stream of a full synchronisation take two connections where the other side can: yes, no, or Redoubt's own auto.
+    "repl-rdb-channel" | "dual-channel-replication-enabled" repl_rdb_channel: RdbChannel = RdbChannel::Auto, OneOf;
+    /// Bytes of the stream that a replica holds meanwhile; 0 for the hard limit of `client-output-buffer-limit replica`.
+    "replica-full-sync-buffer-limit" replica_full_sync_buffer_limit: u64 = 0, mem(0, LONG_MAX);
+    /// The most by which a batch of writes is slowed while a replica nears its output buffer limit; 0 slows nobody. Redoubt's own.
+    "repl-max-write-delay-ms" repl_max_write_delay_ms: u32 = 50, int(0, 1000);
+    /// What follows when a command of the master or of the append-only file fails: ignore, panic, panic-on-replicas.
+    "propagation-error-behavior" propagation_error_behavior: PropagationErrors = PropagationErrors::Ignore, OneOf;
     /// Seconds between the pings that a master puts into its stream.
     "repl-ping-replica-period" | "repl-ping-slave-period" repl_ping_replica_period_secs: u32 = 10, int(1, INT_MAX);
     /// Seconds of silence after which a replication link counts as lost.

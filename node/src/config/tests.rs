@@ -123,6 +123,7 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("supervised", "systemd"),
     ("loglevel", "verbose"),
     ("logfile", "\"node log\""),
+    ("crash-log-enabled", "no"),
     ("log-format", "json"),
     ("shutdown-timeout", "0"),
     ("shutdown-on-sigint", "nosave now force"),
@@ -174,6 +175,10 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("repl-diskless-sync-delay", "0"),
     ("repl-diskless-sync-max-replicas", "3"),
     ("repl-diskless-load", "swapdb"),
+    ("repl-rdb-channel", "no"),
+    ("replica-full-sync-buffer-limit", "1000"),
+    ("repl-max-write-delay-ms", "0"),
+    ("propagation-error-behavior", "panic"),
     ("repl-ping-replica-period", "1"),
     ("repl-timeout", "5"),
     ("repl-disable-tcp-nodelay", "yes"),
@@ -367,7 +372,7 @@ fn load_errors_say_what_redis_says() {
         ("shutdown-on-sigterm save nosave", "shutdown options SAVE and NOSAVE can't be used simultaneously"),
         (
             "shutdown-on-sigint later",
-            "argument(s) must be one of the following: default, save, nosave, now, force",
+            "argument(s) must be one of the following: default, save, nosave, now, force, failover",
         ),
         ("bind 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17", "Too many bind addresses specified."),
         ("bind \"127.0.0.1 \" ::1", "a bind address can't contain a space"),
@@ -498,7 +503,7 @@ fn an_empty_value_is_no_argument_where_there_may_be_several() {
         .config;
     assert!(config.save.is_empty() && config.bind.is_empty());
     assert_eq!(config.client_output_buffer_limit, OutputLimits::default());
-    assert!(set_error(&["shutdown-on-sigterm", ""]).ends_with("default, save, nosave, now, force"));
+    assert!(set_error(&["shutdown-on-sigterm", ""]).ends_with("default, save, nosave, now, force, failover"));
 }
 
 #[test]

@@ -303,6 +303,10 @@ impl Engine {
             let Some(mut session) = self.clients.take(*client) else { continue };
             if let Some(wait) = session.wait.take() {
                 let mut reply = Reply::new(session.protocol);
+                let stats = &mut self.stats.by_command[wait.command.command.index];
+                stats.calls += 1;
+                stats.failed += 1;
+                self.stats.commands += 1;
                 self.stats.count_error(error.code());
                 reply.error(&error.0);
                 self.end_with(&mut session, &wait, reply);

@@ -90,7 +90,9 @@ impl Engine {
     /// Bytes in use that `maxmemory` does not bound: what slow readers keep of the stream beyond the backlog's size,
     /// and what a slow snapshot keeps of old values. An eviction adds to both, so evicting for them would empty the dataset.
     pub fn not_counted_for_evict(&self) -> usize {
-        self.replication.feed.stream().surplus_bytes() + self.keyspace.held_by_cut()
+        self.replication.feed.stream().surplus_bytes()
+            + self.keyspace.held_by_cut()
+            + self.replication.ahead_bytes as usize
     }
 
     /// Evicts one key and tells its bytes; `None` if the policy finds no key.

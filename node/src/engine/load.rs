@@ -96,7 +96,8 @@ impl Engine {
     /// them, and so does who may become one; a master leaves them out, and tells the stream if there is one that somebody may
     /// continue.
     pub fn load_key(&mut self, key: RdbKey, now_ms: i64) -> Loaded {
-        let expires = self.is_master() && !self.replication.feed.is_guarded();
+        let feed = &self.replication.feed;
+        let expires = self.is_master() && !feed.is_guarded() && !feed.insync.is_waiting();
         self.load(key, now_ms, expires)
     }
 

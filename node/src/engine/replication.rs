@@ -9,7 +9,7 @@ use super::load::Loading;
 use super::pause::{Pause, Reason};
 use super::request::Output;
 use super::{Engine, Role};
-use crate::config::{Config, DisklessLoad, MasterAddress};
+use crate::config::{Config, DisklessLoad, MasterAddress, RdbChannel};
 use crate::replication::Level;
 use crate::replication::backlog::OutputLimit;
 use crate::replication::failover::{FailoverRequest, FailoverStep};
@@ -294,6 +294,14 @@ fn link(config: &Config, host: &str, port: u16, diskless_load: bool) -> LinkConf
         announce_ip: config.replica_announce_ip.clone(),
         timeout_ms: u64::from(config.repl_timeout_secs) * 1000,
         diskless_load,
+        two_channels: config.repl_rdb_channel != RdbChannel::No,
+        ahead_bytes: [
+            config.replica_full_sync_buffer_limit,
+            config.client_output_buffer_limit.replica.hard_bytes,
+        ]
+        .into_iter()
+        .find(|limit| *limit > 0)
+        .unwrap_or(u64::MAX),
     }
 }
 
@@ -317,6 +325,11 @@ fn feeding(config: &Config) -> FeedConfig {
             soft_ms: limit.soft_secs * 1000,
         },
         save_points: !config.save.is_empty(),
+        two_channels: match config.repl_rdb_channel {
+            RdbChannel::Auto => limit.hard_bytes > 0 || limit.soft_bytes > 0,
+            choice => choice == RdbChannel::Yes,
+        },
+        max_write_delay_ms: config.repl_max_write_delay_ms.into(),
     }
 }
 

@@ -86,6 +86,8 @@ pub enum Task {
         /// In microseconds.
         us: u64,
     },
+    /// DEBUG SEGFAULT.
+    Crash,
     /// DEBUG LOADAOF: empty, load the append-only file.
     LoadFile,
     /// DEBUG RELOAD and the like: save, empty, load.

@@ -143,6 +143,8 @@ pub struct Buffers {
     pub input_free: usize,
     /// Replies not written yet.
     pub output: usize,
+    /// Those among them that the socket did not take, which count against the client's limit.
+    pub unsent: usize,
 }
 
 impl Session {

@@ -36,6 +36,7 @@ impl Feed {
                 replica.state = other;
             }
         }
+        self.snapshot_is_through(now_ms, id);
         advanced
     }
 
@@ -90,6 +91,6 @@ impl Feed {
             let behind = offset as i64 - ack_offset as i64;
             format!("{} reported offset {behind} behind master, lag={lag_seconds}, state={state}", r.name())
         };
-        self.replicas.values().filter(lags).map(describe).collect()
+        self.distinct_replicas().filter(lags).map(describe).collect()
     }
 }

@@ -16,6 +16,7 @@ impl Feed {
     /// `poll_output`. An error is its full text without the leading `-`.
     pub fn handle_sync(&mut self, now_ms: u64, request: &SyncRequest<'_>) -> Result<ReplicaId, String> {
         self.refuse_sync(request)?;
+        self.refuse_second(request.options)?;
         let mut replica = Replica {
             options: request.options.clone(),
             peer_ip: request.peer_ip.to_owned(),
@@ -43,7 +44,7 @@ impl Feed {
                 );
                 return Err("ERR value is not an integer or out of range".into());
             };
-            if let Some(reader) = self.try_partial(&replica, replid, offset) {
+            if let Some(reader) = self.try_partial(&replica.name(), replid, offset) {
                 self.stats.partial_ok += 1;
                 self.next_id += 1;
                 let bytes = match replica.options.capabilities.psync2 {
@@ -55,6 +56,7 @@ impl Feed {
                 replica.state = State::Online;
                 replica.probe = Some(reader.probe());
                 self.join(now_ms, id, replica);
+                self.redeem_ticket(id);
                 self.outputs.push_back(FeedOutput::Send { replica: id, bytes });
                 self.outputs.push_back(FeedOutput::StartStream { replica: id, reader });
                 self.refresh_good_replicas(now_ms);
@@ -62,11 +64,10 @@ impl Feed {
             }
             self.stats.partial_err += u64::from(!replid.starts_with(b"?"));
         }
-        if self.guarded && !request.options.rdb_only {
+        if self.guarded && !request.options.is_tool() {
             // It may hold more than we do, which a snapshot of ours would destroy.
             return Err("NOMASTERLINK Can't SYNC while this former master waits to be confirmed (master-rejoin-guard)".into());
         }
-        self.stats.full += 1;
         self.next_id += 1;
         self.join(now_ms, id, replica);
         if self.replicas.len() == 1 && self.backlog.is_none() {
@@ -78,7 +79,10 @@ impl Feed {
                 format!("Replication backlog created, my new replication IDs are '{ours}' and '{second}'"),
             );
         }
-        self.schedule_full_sync(now_ms, id);
+        if !self.invite_second(id) {
+            self.stats.full += 1;
+            self.schedule_full_sync(now_ms, id);
+        }
         Ok(id)
     }
 
@@ -91,12 +95,12 @@ impl Feed {
         self.replicas.insert(id, replica);
     }
 
-    fn refuse_sync(&self, request: &SyncRequest<'_>) -> Result<(), String> {
+    pub(super) fn refuse_sync(&self, request: &SyncRequest<'_>) -> Result<(), String> {
         let text = if self.failing_over {
             "NOMASTERLINK Can't SYNC while failing over"
         } else if self.upstream == Upstream::Down {
             "NOMASTERLINK Can't SYNC while not connected with my master"
-        } else if self.insync.is_waiting() && !request.options.rdb_only {
+        } else if self.insync.is_waiting() && !request.options.is_tool() {
             "NOMASTERLINK Can't SYNC while this master waits to be told its in-sync set"
         } else if request.pending_output {
             "ERR SYNC and PSYNC are invalid with pending output"
@@ -108,8 +112,7 @@ impl Feed {
         Err(text.into())
     }
 
-    fn try_partial(&mut self, replica: &Replica, id: &[u8], offset: i64) -> Option<Reader> {
-        let name = replica.name();
+    pub(super) fn try_partial(&mut self, name: &str, id: &[u8], offset: i64) -> Option<Reader> {
         let decision = self.lineage.can_continue(id, offset, self.backlog.as_deref());
         let wanted = String::from_utf8_lossy(id);
         let (ours, second) = (self.lineage.replid(), self.lineage.replid2());
@@ -139,6 +142,13 @@ impl Feed {
                     self.log(Level::Warning, format!(
                         "Warning: replica {name} tried to PSYNC with an offset that is greater than the master replication offset."
                     ));
+                } else if let Ok(offset @ 1..) = u64::try_from(offset) {
+                    let (missed, size) = (self.lineage.offset() + 1 - offset, self.config.backlog_size);
+                    if missed > size {
+                        self.log(Level::Notice, format!(
+                            "Replica {name} has missed {missed} bytes. To let it continue after such a break, raise repl-backlog-size from {size} to more than that."
+                        ));
+                    }
                 }
             }
         }
@@ -147,19 +157,29 @@ impl Feed {
 
     /// Gives a replica its place in the snapshot that was cut at `position`: FULLRESYNC, and a
     /// reader that holds everything after the cut.
-    pub(super) fn join_snapshot(&mut self, id: ReplicaId, replid: ReplId, position: u64) -> bool {
+    pub(super) fn join_snapshot(
+        &mut self,
+        now_ms: u64,
+        id: ReplicaId,
+        replid: ReplId,
+        position: u64,
+    ) -> bool {
         let Some(replica) = self.replicas.get_mut(&id) else { return false };
         let Some(reader) = self.backlog.as_ref().and_then(|backlog| backlog.reader(position)) else {
             return false;
         };
         // A client that wants no stream must neither hold the backlog nor be dropped for not reading it.
-        let reader = (!replica.options.rdb_only).then_some(reader);
+        let mut reader = Some(reader);
+        let beside = reader.take_if(|_| replica.options.rdb_only).filter(|_| replica.options.is_second());
         replica.probe = reader.as_ref().map(Reader::probe);
         replica.state = State::WaitEnd(reader);
         self.lineage.tell();
         if !replica.pre_psync {
             let bytes = format!("+FULLRESYNC {replid} {position}\r\n").into_bytes();
             self.outputs.push_back(FeedOutput::Send { replica: id, bytes });
+        }
+        if let Some(reader) = beside {
+            self.stream_beside(now_ms, id, replid, reader);
         }
         true
     }

@@ -88,7 +88,14 @@ impl Feed {
                     State::Online | State::OnlineHeld(_) if !replica.pre_psync && late(replica.ack_ms) => {
                         "streaming sync"
                     }
-                    State::WaitEnd(_) if replica.stuck_since.is_some_and(late) => "full sync",
+                    State::WaitEnd(_) | State::SendBulk(_) if replica.stuck_since.is_some_and(late) => {
+                        "full sync"
+                    }
+                    State::WaitSecond | State::Beside
+                        if late(replica.ack_ms) && self.partner(*id).is_none() =>
+                    {
+                        "full sync"
+                    }
                     _ => return None,
                 };
                 Some((*id, phase, replica.name()))
@@ -98,18 +105,6 @@ impl Feed {
             self.log(Level::Warning, format!("Disconnecting timedout replica ({phase}): {name}"));
             self.drop_replica(now_ms, id, CloseReason::Timeout);
         }
-    }
-
-    /// Drops the replicas that have left too much unread of the stream up to `end`.
-    pub(super) fn check_output_limits(&mut self, now_ms: u64, end: u64) {
-        let (limit, backlog_size) = (self.config.output_limit, self.config.backlog_size);
-        let over = |replica: &mut Replica| {
-            let pending = replica.probe.as_ref().map_or(0, |probe| probe.lag(end));
-            limit.exceeded(now_ms, pending, backlog_size, &mut replica.soft_limit_since)
-        };
-        let lagging: Vec<ReplicaId> =
-            self.replicas.iter_mut().filter_map(|(id, replica)| over(replica).then_some(*id)).collect();
-        lagging.into_iter().for_each(|id| self.drop_replica(now_ms, id, CloseReason::OutputLimit));
     }
 
     /// Without a backlog the offset no longer counts what is written, so that the history must not

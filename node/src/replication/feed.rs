@@ -53,6 +53,10 @@ pub struct FeedConfig {
     pub output_limit: OutputLimit,
     /// Whether there are save points (`save`), so that a snapshot in a file is of use without replicas.
     pub save_points: bool,
+    /// `repl-rdb-channel`: replicas that can are given their snapshot on a second connection.
+    pub two_channels: bool,
+    /// `repl-max-write-delay-ms`.
+    pub max_write_delay_ms: u64,
 }
 
 impl Default for FeedConfig {
@@ -69,6 +73,8 @@ impl Default for FeedConfig {
             min_replicas_max_lag_ms: 10_000,
             output_limit: OutputLimit::default(),
             save_points: true,
+            two_channels: true,
+            max_write_delay_ms: 50,
         }
     }
 }
@@ -184,6 +190,10 @@ pub(super) enum State {
     SendBulk(Option<Reader>),
     /// The payload is sent, its end was marked: the stream is held until the first acknowledgement.
     OnlineHeld(Reader),
+    /// Was told to open a second connection, and waits for the cut of the snapshot on that.
+    WaitSecond,
+    /// Takes the stream while its second connection takes the snapshot.
+    Beside,
     /// Takes the stream.
     Online,
 }
@@ -226,7 +236,8 @@ impl Replica {
             ip: self.ip().to_owned(),
             port: self.options.listening_port,
             state: match self.state {
-                State::WaitStart | State::WaitEnd(_) => "wait_bgsave",
+                State::WaitStart | State::WaitEnd(_) | State::WaitSecond => "wait_bgsave",
+                State::Beside => "send_bulk_and_stream",
                 State::SendBulk(_) => "send_bulk",
                 State::OnlineHeld(_) | State::Online => "online",
             },
@@ -280,6 +291,8 @@ pub struct Feed {
     pub(super) paused: bool,
     pub(super) replicas: BTreeMap<ReplicaId, Replica>,
     pub(super) next_id: u64,
+    pub(super) reserved: Vec<super::channels::Reserved>,
+    pub(super) brake: super::limits::Brake,
     pub(super) snapshot: super::schedule::Snapshot,
     /// The next effect must be preceded by SELECT.
     pub(super) select_needed: bool,
@@ -312,6 +325,8 @@ impl Feed {
             paused: false,
             replicas: BTreeMap::new(),
             next_id: 0,
+            reserved: Vec::new(),
+            brake: Default::default(),
             snapshot: super::schedule::Snapshot::default(),
             select_needed: true,
             ack_wanted: false,
@@ -420,6 +435,10 @@ impl Feed {
         let stream_now = !held || replica.early_ack;
         replica.ack_ms = now_ms;
         let Some(reader) = reader else {
+            if let Some(first) = self.partner(id) {
+                self.handle_newline(now_ms, first);
+                self.snapshot_is_through(now_ms, first);
+            }
             self.log(
                 Level::Notice,
                 format!("RDB transfer completed, rdb only replica ({name}) should be disconnected asap"),
@@ -450,7 +469,10 @@ impl Feed {
     /// The replica's connection is gone.
     pub fn detached(&mut self, now_ms: u64, id: ReplicaId) {
         let Some(replica) = self.replicas.remove(&id) else { return };
-        self.log(Level::Notice, format!("Connection with replica {} lost.", replica.name()));
+        let which = if replica.options.is_second() { " (rdbchannel)" } else { "" };
+        self.log(Level::Notice, format!("Connection with replica{which} {} lost.", replica.name()));
+        self.part_from(now_ms, &replica);
+        self.set_brake(now_ms, self.lineage.offset());
         if self.replicas.is_empty() {
             self.no_replicas_since = now_ms;
         }
@@ -459,12 +481,18 @@ impl Feed {
     }
 
     pub(super) fn drop_replica(&mut self, now_ms: u64, id: ReplicaId, reason: CloseReason) {
+        let Some(replica) = self.replicas.get(&id) else { return };
+        let partner = self.partner_of(replica).filter(|_| reason != CloseReason::RdbOnlyDone);
         self.outputs.push_back(FeedOutput::Close { replica: id, reason });
         self.detached(now_ms, id);
+        if let Some(partner) = partner {
+            self.drop_replica(now_ms, partner, reason);
+        }
     }
 
     /// Closes all replicas' connections: they come back, and learn of the new history.
     pub fn disconnect_replicas(&mut self, now_ms: u64) {
+        self.reserved.clear();
         let ids: Vec<ReplicaId> = self.replicas.keys().copied().collect();
         ids.into_iter().for_each(|id| self.drop_replica(now_ms, id, CloseReason::LineageChanged));
     }
@@ -561,9 +589,14 @@ impl Feed {
         self.stats
     }
 
+    /// CONFIG RESETSTAT.
+    pub fn reset_stats(&mut self) {
+        self.stats = SyncStats::default();
+    }
+
     /// The replica that is known by this address and port.
     pub(super) fn replica_at(&self, host: &str, port: u16) -> Option<ReplicaInfo> {
-        let mut replicas = self.replicas.values();
+        let mut replicas = self.distinct_replicas();
         let place = |r: &&Replica| {
             port > 0 && r.options.listening_port == i64::from(port) && r.ip().eq_ignore_ascii_case(host)
         };
@@ -572,12 +605,12 @@ impl Feed {
 
     /// Number of attached replicas in any state.
     pub fn replica_count(&self) -> usize {
-        self.replicas.len()
+        self.distinct_replicas().count()
     }
 
     /// The `slaveN` lines of INFO.
     pub fn replica_infos(&self, now_ms: u64) -> Vec<ReplicaInfo> {
-        self.replicas.values().map(|replica| replica.info(now_ms)).collect()
+        self.distinct_replicas().map(|replica| replica.info(now_ms)).collect()
     }
 
     /// `min_slaves_good_slaves`, if the check is in force.

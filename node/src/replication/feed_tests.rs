@@ -382,3 +382,57 @@ fn a_replica_that_asks_with_sync_and_never_acknowledges_gets_the_stream_after_a_
         assert_eq!(bench.outputs().contains(&"stream from 0".into()), streams);
     }
 }
+
+impl Bench {
+    /// The first connection of a replica that was told to open a second, and what it will say on that.
+    fn invited(&mut self) -> (ReplicaId, ReplicaOptions) {
+        let plain = ReplicaOptions { capabilities: EOF, ..ReplicaOptions::default() };
+        let first = self.sync_with(0, &ReplicaOptions { speaks_rdb_channel: true, ..plain.clone() }).unwrap();
+        let ticket = self.outputs()[0].strip_prefix("+RDBCHANNELSYNC ").unwrap().trim().parse().ok();
+        (first, ReplicaOptions { rdb_only: true, rdb_channel: true, ticket, ..plain })
+    }
+}
+
+#[test]
+fn a_second_connection_needs_its_ticket_and_ends_with_the_first() {
+    let mut bench = Bench::new(|config| config.diskless_sync_delay_ms = 0);
+    let (first, second) = bench.invited();
+    let stranger = ReplicaOptions { ticket: Some(5), ..second.clone() };
+    assert_eq!(bench.sync_with(0, &stranger).unwrap_err(), "ERR Unrecognized RDB client id: 5");
+    bench.feed.set_guard();
+    assert!(bench.sync_with(0, &second).unwrap_err().contains("master-rejoin-guard"));
+    bench.feed.lift_guard("a test");
+    bench.sync_with(0, &second).unwrap();
+    assert!(bench.sync_with(0, &second).is_err(), "a ticket is for one");
+    bench.feed.snapshot_started(0).unwrap();
+    assert_eq!(bench.outputs().last().unwrap(), "stream from 0");
+    assert_eq!((bench.feed.replica_count(), bench.feed.count_acks(0), bench.feed.stats().full), (1, 0, 1));
+    bench.feed.detached(0, first);
+    assert_eq!(bench.outputs(), ["close SnapshotFailed", "abort"]);
+}
+
+#[test]
+fn a_replica_whose_second_connection_never_comes_is_dropped() {
+    let mut bench = Bench::new(|config| config.timeout_ms = 2_000);
+    bench.invited();
+    bench.feed.handle_timeout(2_000);
+    assert!(bench.outputs().is_empty(), "a newline would count as a part of the stream");
+    bench.feed.handle_timeout(3_000);
+    assert_eq!(bench.outputs(), ["close Timeout"]);
+}
+
+#[test]
+fn nobody_is_slowed_for_a_replica_that_hangs_or_is_gone() {
+    let mut bench = Bench::new(|config| config.output_limit.hard_bytes = 4 << 20);
+    let id = bench.online(0);
+    bench.feed.append(0, &vec![b'x'; 3 << 20]);
+    for (now_ms, speaks, delay_ms) in [(6_000, true, 13), (9_000, false, 0), (10_000, true, 13)] {
+        if speaks {
+            bench.feed.handle_ack(now_ms, id, 0, None);
+        }
+        bench.feed.handle_timeout(now_ms);
+        assert_eq!(bench.feed.write_delay_ms(), delay_ms, "at {now_ms}");
+    }
+    bench.feed.detached(10_000, id);
+    assert_eq!(bench.feed.write_delay_ms(), 0);
+}

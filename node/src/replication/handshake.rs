@@ -9,8 +9,9 @@ use redoubt_wire::REDIS_VERSION;
 
 use super::Level;
 use super::lineage::ReplId;
-use super::link::{LinkConfig, LinkEvent, LinkOutput, Queued, ReplicaLink, State, Step, Takeover};
+use super::link::{LinkConfig, LinkEvent, LinkOutput, Queued, ReplicaLink, State, Step, Takeover, command};
 use super::payload::{Framing, Payload};
+use super::second::{Dialect, parse_place};
 
 /// The longest line taken, in bytes. Redis's explanation of its protected mode, the longest reply that a
 /// master is known to give, has about 900.
@@ -55,6 +56,7 @@ impl ReplicaLink {
                 self.retry_later(now_ms);
             }
             State::Handshake(Step::Psync) => return self.handle_psync_reply(now_ms, line),
+            State::Handshake(Step::Second(step)) => self.handle_second_line(now_ms, step, &text),
             State::Handshake(step) => {
                 if is_error {
                     let option = step.option();
@@ -83,18 +85,19 @@ impl ReplicaLink {
             return self.retry_later(now_ms);
         }
         self.log(Level::Notice, "Master replied to PING, replication can continue...".into());
-        let LinkConfig { user, password, listening_port, announce_ip, .. } = self.config.clone();
-        if let Some(password) = &password {
-            match &user {
-                Some(user) => self.send(&[b"AUTH", user.as_bytes(), &password.0]),
-                None => self.send(&[b"AUTH", &password.0]),
-            }
+        let LinkConfig { password, listening_port, announce_ip, .. } = self.config.clone();
+        if let Some(login) = self.config.login() {
+            self.put(LinkOutput::Send(login));
         }
         self.send(&[b"REPLCONF", b"listening-port", listening_port.to_string().as_bytes()]);
         if let Some(ip) = &announce_ip {
             self.send(&[b"REPLCONF", b"ip-address", ip.as_bytes()]);
         }
-        self.send(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"insync"]);
+        let mut can: Vec<&[u8]> = vec![b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"insync"];
+        if self.asks_for_two() {
+            can.extend([&b"capa"[..], b"rdb-channel-repl", b"capa", b"dual-channel"]);
+        }
+        self.send(&can);
         // By default Valkey 9 sends a snapshot that only itself can read. A replica that says to be older gets
         // one in a common format.
         self.send(&[b"REPLCONF", b"version", REDIS_VERSION.as_bytes()]);
@@ -107,7 +110,7 @@ impl ReplicaLink {
             Step::Port if self.config.announce_ip.is_some() => Step::Ip,
             Step::Port | Step::Ip => Step::Capa,
             Step::Capa => Step::Version,
-            Step::Version | Step::Psync => {
+            Step::Version | Step::Psync | Step::Second(_) => {
                 self.outputs.push_back(Queued::Psync);
                 Step::Psync
             }
@@ -130,6 +133,9 @@ impl ReplicaLink {
                 None => self.log(Level::Warning, "Master replied with wrong +FULLRESYNC syntax.".into()),
             }
             self.state = State::Announce { lineage };
+        } else if let Some(dialect) = Dialect::of(&text) {
+            self.granted();
+            self.open_second(dialect);
         } else if let (Some(rest), true) = (line.strip_prefix(b"+CONTINUE"), self.is_resumable()) {
             self.granted();
             self.log(Level::Notice, "Successful partial resynchronization with master.".into());
@@ -221,6 +227,17 @@ impl ReplicaLink {
     }
 }
 
+impl LinkConfig {
+    /// The AUTH command, if there is a password.
+    pub(super) fn login(&self) -> Option<Vec<u8>> {
+        let password = &self.password.as_ref()?.0;
+        Some(match &self.user {
+            Some(user) => command(&[b"AUTH", user.as_bytes(), password]),
+            None => command(&[b"AUTH", password]),
+        })
+    }
+}
+
 impl Step {
     /// The option that the reply answers, in log lines.
     fn option(self) -> &'static str {
@@ -229,15 +246,13 @@ impl Step {
             Step::Ip => "ip-address",
             Step::Capa => "capa",
             Step::Version => "version",
-            Step::Pong | Step::Auth | Step::Psync => "",
+            Step::Pong | Step::Auth | Step::Psync | Step::Second(_) => "",
         }
     }
 }
 
 /// Reads ` <id> <offset>`.
 fn parse_fullresync(rest: &[u8]) -> Option<(ReplId, u64)> {
-    let mut words = rest.strip_prefix(b" ")?.splitn(2, |byte| *byte == b' ');
-    let replid = ReplId::parse(words.next()?)?;
-    let offset = std::str::from_utf8(words.next()?).ok()?.trim().parse().ok()?;
-    Some((replid, offset))
+    let (replid, offset) = std::str::from_utf8(rest).ok()?.strip_prefix(' ')?.split_once(' ')?;
+    parse_place(replid, offset.trim())
 }

@@ -96,6 +96,8 @@ pub struct UpstreamInfo {
     pub announced: bool,
     /// Commands of the master that failed here since its dataset was copied: the two differ if there are any.
     pub failed_commands: u64,
+    /// Bytes of the stream that wait here for the end of a full synchronisation.
+    pub ahead_bytes: u64,
 }
 
 /// One line of our replicas.
@@ -133,6 +135,8 @@ pub struct BacklogInfo {
 pub struct ReplicationInfo {
     /// A former master that waits to be confirmed.
     pub guarded: bool,
+    /// By how many ms writers are slowed for a replica that is far behind.
+    pub write_delay_ms: u64,
     /// Set on a replica.
     pub upstream: Option<UpstreamInfo>,
     /// Number of replicas, those without a line of their own included.
@@ -178,6 +182,9 @@ impl ReplicationInfo {
             let line = format!("ip={ip},port={port},state={state},offset={ack_offset},lag={lag_seconds}");
             field(&format!("slave{i}"), &line);
         }
+        if self.write_delay_ms > 0 {
+            field("repl_write_delay_ms", &self.write_delay_ms);
+        }
         field("master_failover_state", &self.failover.as_str());
         field("master_replid", &self.replid);
         field("master_replid2", &self.replid2);
@@ -210,6 +217,9 @@ impl UpstreamInfo {
         field("slave_priority", &self.priority);
         field("slave_read_only", &u8::from(self.read_only));
         field("replica_announced", &u8::from(self.announced));
+        if self.ahead_bytes > 0 {
+            field("replica_full_sync_buffer_size", &self.ahead_bytes);
+        }
         if self.failed_commands > 0 {
             field("master_failed_commands", &self.failed_commands);
         }
@@ -258,6 +268,7 @@ mod tests {
     fn master() -> ReplicationInfo {
         ReplicationInfo {
             guarded: false,
+            write_delay_ms: 0,
             upstream: None,
             connected_replicas: 2,
             good_replicas: Some(1),
@@ -314,6 +325,7 @@ mod tests {
             read_only: true,
             announced: true,
             failed_commands: 0,
+            ahead_bytes: 0,
         };
         let mut text = String::new();
         ReplicationInfo { upstream: Some(upstream), ..master() }.format(&mut text);

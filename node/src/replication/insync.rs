@@ -40,7 +40,7 @@ impl Feed {
     /// Shows the in-sync set's machine the stream and the replicas. The time is of that machine's clock.
     pub fn update_insync(&mut self, now_ms: u64) {
         let mut links = SmallVec::<[Link<'_>; 4]>::new();
-        for replica in self.replicas.values_mut() {
+        for replica in self.replicas.values_mut().filter(|replica| !replica.options.is_second()) {
             if replica.address.is_none() && !replica.is_online() {
                 replica.address = Some(replica.name());
             }

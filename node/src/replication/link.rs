@@ -20,11 +20,12 @@ use super::info::{LinkState, TransferInfo};
 use super::lineage::ReplId;
 use super::payload::{Framing, Payload};
 use super::retry::Retry;
+use super::second::{Dialect, SecondStep};
 use super::{Level, LogLine};
 use crate::config::Secret;
 
 /// The master to follow, and the directives that concern the link.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LinkConfig {
     /// Host name or address of the master.
     pub host: String,
@@ -42,6 +43,10 @@ pub struct LinkConfig {
     pub timeout_ms: u64,
     /// Payloads are parsed as they arrive instead of being put in a file first; only for log lines.
     pub diskless_load: bool,
+    /// `repl-rdb-channel`: we offer to take a snapshot on a second connection.
+    pub two_channels: bool,
+    /// So many bytes of the stream wait here meanwhile, at most.
+    pub ahead_bytes: u64,
 }
 
 /// What the replica has at this moment: what it acknowledges, and what it continues from.
@@ -84,7 +89,11 @@ pub enum LinkOutput {
     Connect,
     /// Write this to the master.
     Send(Vec<u8>),
-    /// Close the connection (or give up making it). A payload under way is void.
+    /// Make a second connection to the same master; call `closed` if that fails.
+    ConnectSecond,
+    /// Write this to it, once it is made.
+    SendSecond(Vec<u8>),
+    /// Close the connections (or give up making them). A payload under way is void.
     Close,
     /// Log this.
     Log(LogLine),
@@ -144,6 +153,7 @@ pub(super) enum Step {
     Capa,
     Version,
     Psync,
+    Second(SecondStep),
 }
 
 /// An output that is worded only when it is taken.
@@ -169,6 +179,9 @@ pub struct ReplicaLink {
     /// The master numbers its stream, so that acknowledging makes sense.
     numbered: bool,
     failed: Failed,
+    /// This attempt has a second connection.
+    pub(super) second: Option<Dialect>,
+    pub(super) second_failed: bool,
     /// How long to wait before the next connection.
     pub(super) retry: Retry,
     /// A line that has not arrived whole, and when it began.
@@ -215,6 +228,8 @@ impl ReplicaLink {
             greeting: None,
             numbered: true,
             failed: Failed::default(),
+            second: None,
+            second_failed: false,
             retry: Retry::default(),
             line: Vec::new(),
             line_since: now_ms,
@@ -266,6 +281,7 @@ impl ReplicaLink {
         }
         self.last_io = now_ms;
         self.log(Level::Notice, "Non blocking connect for SYNC fired the event.".into());
+        self.retry.hung_connects = 0;
         self.send(&[b"PING"]);
         self.state = State::Handshake(Step::Pong);
     }
@@ -303,10 +319,11 @@ impl ReplicaLink {
         if !input.is_empty() && self.wants_bytes() {
             self.last_io = now_ms;
         }
+        let channel = self.listens_to();
         while matches!(self.state, State::Handshake(_) | State::Announce { .. }) {
             let line = self.take_line(now_ms, input)?;
             let event = self.handle_line(now_ms, &line);
-            if event.is_some() {
+            if event.is_some() || self.listens_to() != channel {
                 return event;
             }
         }
@@ -350,7 +367,7 @@ impl ReplicaLink {
         self.follow(now_ms, true);
         self.numbered = lineage.is_some();
         self.resumable = self.numbered;
-        if matches!(framing, Framing::EofMarked(_)) {
+        if matches!(framing, Framing::EofMarked(_)) || self.second.is_some() {
             // The master holds the stream until it hears from us, also one that numbers nothing.
             self.outputs.push_back(Queued::Ack);
         }
@@ -391,7 +408,7 @@ impl ReplicaLink {
 
     /// When `handle_timeout` wants to be called next. Bytes that have arrived are to be handed in first.
     pub fn poll_timeout(&self) -> Option<u64> {
-        let silence = self.last_io + self.config.timeout_ms;
+        let silence = self.last_io + self.patience_ms();
         let line = if self.line.is_empty() { u64::MAX } else { self.line_since + LINE_TIMEOUT_MS };
         Some(match self.state {
             State::Connect { retry_at: u64::MAX } => return None,
@@ -405,7 +422,7 @@ impl ReplicaLink {
 
     /// Does what is due.
     pub fn handle_timeout(&mut self, now_ms: u64) {
-        let silent = now_ms >= self.last_io + self.config.timeout_ms;
+        let silent = now_ms >= self.last_io + self.patience_ms();
         let cut_line = !self.line.is_empty() && now_ms >= self.line_since + LINE_TIMEOUT_MS;
         match self.state {
             State::Connect { retry_at } if now_ms >= retry_at => {
@@ -413,6 +430,7 @@ impl ReplicaLink {
                 self.connect(now_ms);
             }
             State::Connecting | State::Handshake(_) if silent => {
+                self.retry.hung_connects += u32::from(matches!(self.state, State::Connecting));
                 self.log(Level::Warning, "Timeout connecting to the MASTER...".into());
                 self.reconnect_after(now_ms, 0);
             }
@@ -557,6 +575,7 @@ impl ReplicaLink {
     /// The stream follows, after a snapshot if `took_snapshot`.
     pub(super) fn follow(&mut self, now_ms: u64, took_snapshot: bool) {
         self.state = State::Connected;
+        self.second_failed = false;
         self.retry.link_up(now_ms, took_snapshot);
         self.last_io = now_ms;
         self.down_since = None;
@@ -572,6 +591,7 @@ impl ReplicaLink {
         self.last_io = now_ms;
         self.line.clear();
         self.state = State::Connecting;
+        self.second = None;
         self.put(LinkOutput::Connect);
         self.log(Level::Notice, "MASTER <-> REPLICA sync started".into());
     }
@@ -590,7 +610,7 @@ impl ReplicaLink {
 }
 
 /// A command as RESP writes it.
-fn command(words: &[&[u8]]) -> Vec<u8> {
+pub(super) fn command(words: &[&[u8]]) -> Vec<u8> {
     let mut out = format!("*{}\r\n", words.len()).into_bytes();
     for word in words {
         out.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());

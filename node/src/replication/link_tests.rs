@@ -22,7 +22,7 @@ impl Bench {
             listening_port: 6380,
             announce_ip: None,
             timeout_ms: 60_000,
-            diskless_load: false,
+            ..LinkConfig::default()
         };
         change(&mut config);
         Bench { link: ReplicaLink::new(0, config, resumable), log: Vec::new() }
@@ -239,6 +239,21 @@ fn silence_and_cut_lines_time_out() {
     bench.link.handle_timeout(66_010);
     assert_eq!(bench.outputs(), ["Connect", "Close", "Connect"]);
     assert!(bench.log.contains(&"Timeout connecting to the MASTER...".into()));
+}
+
+#[test]
+fn a_connection_that_hangs_is_soon_tried_anew() {
+    for (host, limits_s) in [("10.0.0.1", [1, 2, 4, 8, 8]), ("master", [1, 2, 4, 8, 16])] {
+        let mut bench = Bench::new(true, |config| config.host = host.into());
+        bench.outputs();
+        let mut now_ms = 0;
+        for limit_s in limits_s {
+            now_ms += limit_s * 1_000;
+            assert_eq!(bench.link.poll_timeout(), Some(now_ms));
+            bench.link.handle_timeout(now_ms);
+            assert_eq!(bench.outputs(), ["Close", "Connect"]);
+        }
+    }
 }
 
 #[test]

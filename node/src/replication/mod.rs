@@ -32,12 +32,15 @@
 //! - **Bytes from the master.** `handle_master_bytes` until it gives nothing more; what it left is
 //!   offered again after loading. On `Stream`: `next_command`, execute, and `finish_unit` if it ends a
 //!   unit, until there is no command. A link that breaks inside MULTI voids what was queued.
+//! - **A second connection.** After `ConnectSecond` the bytes to hand in are those of the connection that
+//!   `link.listens_to()` names, which may change with any call. `Close` ends both.
 //! - **Loading.** `load_starting` when the old data go (at `StartLoad` if parsed from the socket, at
 //!   `PayloadEnd` if from a file, with `replaces: false` for swapdb), then `load_succeeded` or `load_failed`,
 //!   both after `PayloadEnd` or, if the loader fails earlier, at once.
 mod acks;
 mod attach;
 pub mod backlog;
+mod channels;
 mod cron;
 pub mod failover;
 pub mod feed;
@@ -46,6 +49,7 @@ mod feed_tests;
 mod handshake;
 pub mod info;
 mod insync;
+mod limits;
 pub mod lineage;
 pub mod link;
 #[cfg(test)]
@@ -55,6 +59,7 @@ pub mod payload;
 pub mod retry;
 pub mod role;
 mod schedule;
+pub mod second;
 #[cfg(test)]
 mod sim;
 pub mod stream;

@@ -56,6 +56,14 @@ pub struct ReplicaOptions {
     pub rdb_only: bool,
     /// What it wants left out of the snapshot.
     pub filter: RdbFilter,
+    /// `capa rdb-channel-repl`: it can open a second connection for a snapshot, as Redis 8 does.
+    pub speaks_rdb_channel: bool,
+    /// `capa dual-channel`: likewise, as Valkey 8 does.
+    pub speaks_dual_channel: bool,
+    /// `rdb-channel`: this is such a connection.
+    pub rdb_channel: bool,
+    /// What the two connections of a replica have in common.
+    pub ticket: Option<i64>,
 }
 
 /// Whether a replica's version has the form `major.minor.patch`. Replicas say theirs (Valkey since 8.0) so
@@ -107,11 +115,15 @@ impl ReplicaOptions {
                 b"capa" => {
                     self.capabilities.eof |= value.eq_ignore_ascii_case(b"eof");
                     self.capabilities.psync2 |= value.eq_ignore_ascii_case(b"psync2");
+                    self.speaks_rdb_channel |= value.eq_ignore_ascii_case(b"rdb-channel-repl");
+                    self.speaks_dual_channel |= value.eq_ignore_ascii_case(b"dual-channel");
                     Ok(())
                 }
                 b"ack" => return acknowledgement(&args[2 * i..]),
                 b"getack" => return Replconf::GetAck,
-                b"rdb-only" => self.set_rdb_only(value),
+                b"rdb-only" => switch(value).map(|on| self.rdb_only = on),
+                b"rdb-channel" => switch(value).map(|on| self.rdb_channel = on),
+                b"main-ch-client-id" | b"set-rdb-client-id" => self.set_ticket(value),
                 b"rdb-filter-only" => self.set_filter(value),
                 b"version" if is_version(value) => Ok(()),
                 b"version" => {
@@ -124,6 +136,16 @@ impl ReplicaOptions {
             }
         }
         Replconf::Ok
+    }
+
+    /// Whether this connection takes the snapshot for a replica that takes the stream on another.
+    pub fn is_second(&self) -> bool {
+        self.rdb_only && self.rdb_channel
+    }
+
+    /// Whether it wants a snapshot that will replace no replica's data.
+    pub fn is_tool(&self) -> bool {
+        self.rdb_only && !self.rdb_channel
     }
 
     fn set_listening_port(&mut self, value: &[u8]) -> Result<(), String> {
@@ -142,13 +164,8 @@ impl ReplicaOptions {
         Ok(())
     }
 
-    fn set_rdb_only(&mut self, value: &[u8]) -> Result<(), String> {
-        self.rdb_only = match integer(value) {
-            Some(0) => false,
-            Some(1) => true,
-            Some(_) => return Err("ERR value is out of range, value must between 0 and 1".into()),
-            None => return Err(NOT_AN_INTEGER.into()),
-        };
+    fn set_ticket(&mut self, value: &[u8]) -> Result<(), String> {
+        self.ticket = Some(integer(value).ok_or(NOT_AN_INTEGER)?);
         Ok(())
     }
 
@@ -163,6 +180,14 @@ impl ReplicaOptions {
             self.filter.without_functions = false;
         }
         Ok(())
+    }
+}
+
+fn switch(value: &[u8]) -> Result<bool, String> {
+    match integer(value).ok_or(NOT_AN_INTEGER)? {
+        0 => Ok(false),
+        1 => Ok(true),
+        _ => Err("ERR value is out of range, value must between 0 and 1".into()),
     }
 }
 

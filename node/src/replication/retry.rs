@@ -26,6 +26,8 @@ const FIRST_MS: u64 = 1_000;
 const LONGEST_MS: u64 = 60_000;
 /// The longest pause between two attempts that get nowhere, in milliseconds.
 const LONGEST_ATTEMPT_MS: u64 = 5_000;
+/// The longest wait for a connection to an address, in milliseconds.
+const LONGEST_CONNECT_MS: u64 = 8_000;
 /// A link that was up for this long, in milliseconds, has proved itself.
 const STEADY_MS: u64 = 10_000;
 /// All times are so many times shorter for a link that took no snapshot.
@@ -48,6 +50,8 @@ pub(super) struct Retry {
     short_links: u32,
     /// Likewise those that took none.
     short_continuations: u32,
+    /// Attempts in a row in which no connection was made in time.
+    pub(super) hung_connects: u32,
     up_since: u64,
     /// The link came up with a snapshot.
     took_snapshot: bool,
@@ -95,6 +99,19 @@ impl Retry {
 }
 
 impl ReplicaLink {
+    /// For how many ms the master may be silent now. A connection that hangs is soon tried anew, since the system's own
+    /// attempts come ever more seldom. A name may take long to resolve, so for one the limit grows further.
+    pub(super) fn patience_ms(&self) -> u64 {
+        let limit_ms = pause_ms(self.retry.hung_connects.saturating_add(1));
+        self.config.timeout_ms.min(match self.state {
+            State::Connecting if self.config.host.parse::<std::net::IpAddr>().is_ok() => {
+                limit_ms.min(LONGEST_CONNECT_MS)
+            }
+            State::Connecting => limit_ms,
+            _ => u64::MAX,
+        })
+    }
+
     /// The reply that the handshake waits for will not come.
     pub(super) fn no_reply(&mut self, now_ms: u64, reason: &str) {
         self.log(Level::Warning, format!("Failed to read response from the server: {reason}"));

@@ -46,6 +46,8 @@ pub enum MasterEvent<'a> {
 pub struct Replication {
     /// The stream that we write or pass on, and those who take it.
     pub feed: Feed,
+    /// Bytes of the master's stream that the driver holds beside a snapshot.
+    pub ahead_bytes: u64,
     link: Option<ReplicaLink>,
     /// What a link that was given up still wants done.
     parting: VecDeque<LinkOutput>,
@@ -127,6 +129,7 @@ impl Replication {
             feed: Feed::new(now_ms, feed, rng),
             link: link.map(|config| ReplicaLink::waiting(now_ms, config, false)),
             parting: VecDeque::new(),
+            ahead_bytes: 0,
             stream: StreamReader::default(),
             ack_after_unit: false,
             unit: Unit::default(),
@@ -496,6 +499,7 @@ impl Replication {
         let lineage = self.feed.lineage();
         ReplicationInfo {
             guarded: self.feed.is_guarded(),
+            write_delay_ms: self.feed.write_delay_ms(),
             upstream: self.link.as_ref().map(|link| self.upstream_info(now_ms, link, settings)),
             connected_replicas: self.feed.replica_count(),
             good_replicas: self.feed.good_replicas(),
@@ -528,6 +532,7 @@ impl Replication {
             read_only: settings.read_only,
             announced: settings.announced,
             failed_commands: link.failed_commands(),
+            ahead_bytes: self.ahead_bytes,
         }
     }
 

@@ -86,7 +86,7 @@ impl Feed {
             }
             Phase::Running(running) => {
                 let (replid, position) = (running.replid, running.position);
-                if self.can_join(id) && self.join_snapshot(id, replid, position) {
+                if self.can_join(id) && self.join_snapshot(now_ms, id, replid, position) {
                     Some("Waiting for end of BGSAVE for SYNC")
                 } else {
                     Some("Can't attach the replica to the current BGSAVE. Waiting for next BGSAVE for SYNC")
@@ -186,7 +186,7 @@ impl Feed {
             .map(|(id, _)| *id)
             .collect();
         let (replicas, homeless): (Vec<_>, Vec<_>) =
-            takers.into_iter().partition(|id| self.join_snapshot(*id, replid, position));
+            takers.into_iter().partition(|id| self.join_snapshot(now_ms, *id, replid, position));
         homeless.into_iter().for_each(|id| self.drop_replica(now_ms, id, CloseReason::SnapshotFailed));
         let target = match to_sockets {
             true => SnapshotTarget::Sockets { eof_mark: random_hex(&mut self.rng) },

@@ -66,6 +66,7 @@ impl Shared {
         if changed.contains(&"dir") {
             self.move_file(&mut self.lock());
         }
+        super::crash::set_enabled(config.crash_log_enabled);
         if changed.contains(&"loglevel") {
             log::set_level(log_level(config.loglevel));
         }

@@ -203,6 +203,9 @@ impl<S: Socket> Connection<S> {
                 // serves all; what is acknowledged below is in the replicas' sockets by then.
                 tokio::task::yield_now().await;
                 self.place.shared.flush_replicas();
+                if let (Some(delay), None) = (self.place.shared.write_delay(), &self.replica) {
+                    Box::pin(sleep(delay)).await;
+                }
             }
             if self.replica.is_some() && self.waiting() > 0 {
                 self.replica_was_answered();
@@ -391,8 +394,12 @@ impl<S: Socket> Connection<S> {
             return (Turn::Kill, false);
         }
         let mut limits = Limits { max_bulk_len, authenticated: true, ..Limits::default() };
-        batch.session().buffers =
-            Buffers { input: input.pending().len(), input_free: input.free(), output: replies.waiting() };
+        batch.session().buffers = Buffers {
+            input: input.pending().len(),
+            input_free: input.free(),
+            output: replies.waiting(),
+            unsent: self.unsent,
+        };
         batch.session().blocked = false;
         self.limit = *batch.output_limit();
         let mut turn = Turn::More;
@@ -589,10 +596,9 @@ impl<S: Socket> Connection<S> {
             self.unsent = unsent;
             self.outbox.set_unsent(unsent);
             // CLIENT LIST and INFO would show the old figure until the client's next command.
-            if unsent == 0
-                && let Some(session) = self.place.shared.visit().engine.clients.get_mut(self.place.id)
-            {
+            if let Some(session) = self.place.shared.visit().engine.clients.get_mut(self.place.id) {
                 session.buffers.output = replies.waiting();
+                session.buffers.unsent = unsent;
             }
         }
         result

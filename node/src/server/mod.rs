@@ -10,6 +10,7 @@ pub mod clock;
 pub mod cluster;
 pub mod config;
 pub mod connection;
+mod crash;
 pub mod cron;
 pub mod cuts;
 pub mod facts;

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::Notify;
@@ -66,6 +67,8 @@ pub struct Shared {
     pub cluster: Option<Arc<ClusterBus>>,
     /// Up to which place of the stream the append-only file is as durable as `appendfsync` asks for.
     pub on_disk: Watermark,
+    /// What the feed last said of slowing writers, to be read without the engine's lock.
+    pub(super) write_delay_ms: AtomicU64,
     /// The output sides of all replicas, to be written to without the engine's lock.
     pub(super) writers: RwLock<Vec<Arc<ReplicaWriter>>>,
     /// Garbage for the pool.
@@ -191,6 +194,7 @@ impl Shared {
             cluster: None,
             on_disk: Watermark::default(),
             writers: RwLock::default(),
+            write_delay_ms: AtomicU64::new(0),
             trash,
         }
     }

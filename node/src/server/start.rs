@@ -117,6 +117,8 @@ fn start(args: Vec<OsString>) -> Result<ExitCode, String> {
     if background {
         daemonize()?;
     }
+    super::crash::set_enabled(config.crash_log_enabled);
+    super::crash::log_signals(&config.logfile);
     // A thread, so it comes after the fork.
     let purges = crate::memory::set_background_purging(true);
     notice!("Redoubt node {} starting, PID: {}", env!("CARGO_PKG_VERSION"), std::process::id());

@@ -20,6 +20,10 @@ impl Shared {
     pub async fn perform(self: &Arc<Self>, client: ClientId, task: Task, protocol: Protocol) -> Vec<u8> {
         let mut reply = Reply::new(protocol);
         match task {
+            Task::Crash => {
+                let outcome = nix::sys::signal::raise(nix::sys::signal::SIGSEGV);
+                reply.error(&format!("ERR SIGSEGV did not end the process: {outcome:?}"));
+            }
             Task::Freeze { us } => {
                 // Everything stands still: the lock keeps the commands away, and the control
                 // thread waits for the lock as soon as it looks at the engine.

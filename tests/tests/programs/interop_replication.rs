@@ -1,27 +1,37 @@
-//! Replication between our nodes and Redis's, in both directions: full and partial
+//! Replication between our nodes and Redis's or Valkey's, in both directions: full and partial
 //! resynchronisation, chains, and the oldest form of SYNC; contents are compared through
 //! commands.
 
+use std::cell::Cell;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+use redoubt_lab::bench::peers;
 use redoubt_lab::binaries::Binaries;
 use redoubt_lab::client::PATIENT;
 use redoubt_lab::dataset;
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::server::{Server, ServerSpec};
 
+use crate::relay::Relay;
+
 const LINK_LIMIT: Duration = Duration::from_secs(20);
 const LINES: [&str; 3] = ["save \"\"", "appendonly no", "repl-diskless-sync-delay 0"];
 
-fn ours() -> PathBuf {
+pub(crate) fn ours() -> PathBuf {
     Binaries::locate(None, None).unwrap().node
 }
 
 fn redis() -> PathBuf {
     Binaries::redis().unwrap().node
+}
+
+pub(crate) fn peer(name: &str) -> PathBuf {
+    peers::installed().into_iter().find(|peer| peer.name == name).expect(peers::HINT).program
 }
 
 fn scratch() -> Scratch {
@@ -40,7 +50,7 @@ async fn start_replica(scratch: &Scratch, name: &str, program: &Path, master: &S
 }
 
 /// A counter of INFO stats, e.g. `sync_full`.
-async fn count(server: &Server, counter: &str) -> u64 {
+pub(crate) async fn count(server: &Server, counter: &str) -> u64 {
     let stats = server.info("stats").await.unwrap();
     stats.get(counter).unwrap_or_else(|| panic!("INFO stats has no {counter}")).parse().unwrap()
 }
@@ -78,6 +88,50 @@ async fn partial_resync_after_a_cut_link(master: PathBuf, replica: PathBuf) {
         dataset::assert_same(&master, &replica).await.unwrap();
     }
     assert_eq!(count(&master, "sync_full").await, 1);
+}
+
+/// `REDOUBT_LINK_CUTS=200` is the long form.
+async fn continues_after_cuts_at_random_bytes_under_load(master: PathBuf, replica: PathBuf) {
+    let cuts: u64 = std::env::var("REDOUBT_LINK_CUTS").map_or(4, |text| text.parse().expect("a number"));
+    let scratch = scratch();
+    let spec = ServerSpec::with_file("master", &master, &LINES).line("repl-backlog-size 16mb");
+    let master = spec.start(&scratch).await.unwrap();
+    dataset::fill(master.addr()).await.unwrap();
+    let relay = Relay::to(master.addr()).await;
+    let replica = start(&scratch, "replica", &replica).await;
+    let () = replica.ask(&["REPLICAOF", "127.0.0.1", &relay.port().to_string()]).await.unwrap();
+    dataset::assert_same(&master, &replica).await.unwrap();
+
+    let over = Cell::new(false);
+    let write = async {
+        for seed in (0..).take_while(|_| !over.get()) {
+            dataset::churn(master.addr(), 50, seed).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let cut = async {
+        let mut random = SmallRng::seed_from_u64(cuts);
+        for _ in 0..cuts {
+            let cut = relay.cut_after(random.random_range(0..20_000));
+            tokio::time::timeout(LINK_LIMIT, cut).await.expect("the stream flows");
+            replica.catches_up(&master, LINK_LIMIT).await.unwrap();
+        }
+        over.set(true);
+    };
+    tokio::join!(write, cut);
+    dataset::assert_same(&master, &replica).await.unwrap();
+    let (full, partial) = (count(&master, "sync_full").await - 1, count(&master, "sync_partial_ok").await);
+    println!("{cuts} cuts: {partial} partial and {full} full synchronisations");
+    assert_eq!((full, partial), (0, cuts));
+}
+
+async fn a_saved_file_is_loaded(saver: PathBuf, loader: PathBuf) {
+    let scratch = scratch();
+    let saver = start(&scratch, "saver", &saver).await;
+    dataset::fill(saver.addr()).await.unwrap();
+    let () = saver.ask(&["SAVE"]).await.unwrap();
+    std::fs::copy(saver.dir().join("dump.rdb"), scratch.subdir("loader").unwrap().join("dump.rdb")).unwrap();
+    dataset::assert_same(&saver, &start(&scratch, "loader", &loader).await).await.unwrap();
 }
 
 async fn full_resync_when_the_backlog_no_longer_reaches(master: PathBuf, replica: PathBuf) {
@@ -124,7 +178,8 @@ async fn sync_with_a_size(master: PathBuf, loader: PathBuf) {
     let master = start(&scratch, "master", &master).await;
     dataset::fill(master.addr()).await.unwrap();
     let snapshot = old_sync(&master);
-    assert!(snapshot.starts_with(b"REDIS00"), "{:?}", String::from_utf8_lossy(&snapshot[..20]));
+    let signature: &[u8] = if master.program().ends_with("valkey-9.1") { b"VALKEY" } else { b"REDIS00" };
+    assert!(snapshot.starts_with(signature), "{:?}", String::from_utf8_lossy(&snapshot[..20]));
     let dir = scratch.subdir("loader").unwrap();
     std::fs::write(dir.join("dump.rdb"), snapshot).unwrap();
     let loader = start(&scratch, "loader", &loader).await;
@@ -186,6 +241,16 @@ macro_rules! replication_tests {
             }
 
             #[tokio::test]
+            async fn continues_after_cuts_at_random_bytes_under_load() {
+                super::continues_after_cuts_at_random_bytes_under_load($master, $replica).await;
+            }
+
+            #[tokio::test]
+            async fn a_saved_file_is_loaded() {
+                super::a_saved_file_is_loaded($master, $replica).await;
+            }
+
+            #[tokio::test]
             async fn resumes_after_its_own_restart() {
                 super::resumes_after_its_own_restart($master, $replica).await;
             }
@@ -206,3 +271,5 @@ macro_rules! replication_tests {
 replication_tests!(among_ours, master: ours(), replica: ours());
 replication_tests!(with_redis_server_as_replica, master: ours(), replica: redis());
 replication_tests!(with_redis_server_as_master, master: redis(), replica: ours());
+replication_tests!(with_peers_valkey_as_replica, master: ours(), replica: peer("valkey-9.1"));
+replication_tests!(with_peers_valkey_as_master, master: peer("valkey-9.1"), replica: ours());

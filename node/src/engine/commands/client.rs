@@ -171,7 +171,7 @@ pub fn line(session: &Session, now_ms: i64) -> String {
         input: s.buffers.input,
         input_free: s.buffers.input_free,
         replies: s.buffers.output,
-        pushes: 0,
+        pushes: s.buffers.unsent,
         total: size_of::<Session>() + buffers + queued_bytes,
         command: s.last_command.map(|command| command.full_name.as_str()),
         user: &user,

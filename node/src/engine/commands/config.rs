@@ -106,6 +106,7 @@ fn needs_the_outside(name: &str) -> bool {
 /// CONFIG RESETSTAT.
 fn resetstat(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.engine.stats.reset();
+    cx.engine.replication.feed.reset_stats();
     if let Some(member) = &mut cx.engine.cluster {
         member.stats = Default::default();
     }

@@ -58,6 +58,8 @@ const HELP: &[&str] = &[
     "    Save, empty and load the dataset.",
     "REPLICATE <argument> [<argument> ...]",
     "    Send a command to the replicas alone.",
+    "SEGFAULT",
+    "    End the process by SIGSEGV.",
     "SET-ACTIVE-EXPIRE (0|1)",
     "    Stop the search for expired keys, or let it go on.",
     "SET-DISABLE-DENY-SCRIPTS (0|1)",
@@ -130,6 +132,7 @@ fn debug(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         (b"set-active-expire", [on]) => switch(&mut cx.engine.active_expire, on, reply),
         (b"set-disable-deny-scripts", [on]) => switch(&mut cx.engine.scripts.may_call_all, on, reply),
         (b"set-skip-checksum-validation", [on]) => switch(&mut cx.engine.skip_checksums, on, reply),
+        (b"segfault", []) => cx.pend(Task::Crash, reply),
         (b"sleep", [seconds]) => {
             let seconds = args::float(seconds).unwrap_or(0.0);
             cx.pend(Task::Freeze { us: (seconds * 1e6) as u64 }, reply);

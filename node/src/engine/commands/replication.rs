@@ -251,6 +251,10 @@ fn attach(cx: &mut Cx<'_>, psync: Option<(&[u8], &[u8])>, reply: &mut Reply) -> 
         peer_ip: peer_ip.trim_start_matches('[').trim_end_matches(']'),
         pending_output: !reply.buf.is_empty(),
     };
+    if cx.engine.replication.feed.offers_dual_channel(&request) {
+        reply.simple("DUALCHANNELSYNC");
+        return Ok(());
+    }
     let now_ms = cx.engine.monotonic_ms();
     let replica = cx.engine.replication.feed.handle_sync(now_ms, &request).map_err(CommandError::new)?;
     session.class = Class::Replica;

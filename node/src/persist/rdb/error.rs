@@ -33,7 +33,7 @@ pub enum RdbError {
         key: InKey,
     },
     /// The checksum at the end disagrees with the bytes before it.
-    #[error("Wrong RDB checksum expected: ({expected:x}) but got ({found:x}). Aborting now.")]
+    #[error("Wrong RDB checksum expected: ({expected:x}) but got ({found:x}). Aborting now. RDB CRC error")]
     Checksum {
         /// What the bytes sum to.
         expected: u64,

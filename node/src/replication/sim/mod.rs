@@ -91,7 +91,17 @@ impl Default for Weather {
     }
 }
 
+/// How a node asks for a snapshot on a second connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Dialect {
+    Redis,
+    Valkey,
+}
+
+const DIALECTS: [Option<Dialect>; 3] = [None, Some(Dialect::Redis), Some(Dialect::Valkey)];
+
 struct World {
+    dialects: Vec<Option<Dialect>>,
     now: u64,
     rng: StdRng,
     nodes: Vec<Node>,
@@ -108,8 +118,10 @@ struct World {
 impl World {
     fn new(seed: u64, nodes: usize, config: &FeedConfig) -> World {
         let mut rng = StdRng::seed_from_u64(seed);
+        let dialects = (0..nodes).map(|who| DIALECTS[(seed as usize + who) % 3]).collect();
         let nodes = (0..nodes).map(|_| Node::new(config.clone(), StdRng::from_rng(&mut rng))).collect();
         let mut world = World {
+            dialects,
             now: 0,
             rng,
             nodes,
@@ -142,7 +154,14 @@ impl World {
         let (established_at, broken_at) = if reachable { (Some(at), None) } else { (None, Some(at)) };
         self.conns.insert(
             id,
-            Conn { replica, master, up: Pipe::default(), down: Pipe::default(), established_at, broken_at },
+            Conn {
+                replica,
+                master,
+                up: Pipe { last_delivery: at, ..Pipe::default() },
+                down: Pipe::default(),
+                established_at,
+                broken_at,
+            },
         );
         id
     }

@@ -1,5 +1,7 @@
 //! One node of the simulation: a driver around [`Replication`] and a data set.
 
+mod following;
+
 use std::collections::HashMap;
 
 use rand::rngs::StdRng;
@@ -7,14 +9,15 @@ use rand::{Rng, RngCore};
 use redoubt_wire::resp::number::parse_integer;
 use redoubt_wire::resp::request::{Limits, Parsed, RequestParser};
 
-use super::{ConnId, World};
+use super::{ConnId, Dialect, World};
 use crate::replication::backlog::Reader;
 use crate::replication::failover::{FailoverRequest, FailoverStep};
 use crate::replication::feed::{FeedConfig, FeedOutput, ReplicaId, SnapshotTarget, SyncRequest};
 use crate::replication::info::LinkState;
-use crate::replication::link::{LinkConfig, LinkOutput};
+use crate::replication::link::{LinkConfig, LinkOutput, command};
 use crate::replication::options::{Replconf, ReplicaOptions};
 use crate::replication::role::{Directives, MasterEvent, Replication};
+use crate::replication::second::Channel;
 
 /// A data set, reduced to what tells two of them apart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -72,6 +75,10 @@ pub(super) struct Node {
     master_conn: Option<ConnId>,
     /// Read from the master and not taken yet.
     master_input: Vec<u8>,
+    second_conn: Option<ConnId>,
+    second_input: Vec<u8>,
+    /// The second connection has ended behind `second_input`.
+    second_ended: bool,
     queued: Vec<(u32, Vec<u8>)>,
     sessions: HashMap<ConnId, Session>,
     saving: Option<Saving>,
@@ -95,6 +102,9 @@ impl Node {
             rng,
             selected_db: None,
             master_conn: None,
+            second_conn: None,
+            second_input: Vec::new(),
+            second_ended: false,
             master_input: Vec::new(),
             queued: Vec::new(),
             sessions: HashMap::new(),
@@ -127,6 +137,13 @@ impl Node {
         self.log.iter().any(|line| line.contains(part))
     }
 
+    fn input_of(&mut self, channel: Channel) -> &mut Vec<u8> {
+        match channel {
+            Channel::First => &mut self.master_input,
+            Channel::Second => &mut self.second_input,
+        }
+    }
+
     /// A snapshot: database, digest, and filler that looks like the beginning of a mark.
     fn snapshot(&mut self, mark: Option<&[u8]>) -> Vec<u8> {
         let db = if self.is_master() { self.selected_db.unwrap_or(0) } else { self.repl.stream_db() };
@@ -137,16 +154,6 @@ impl Node {
         }
         payload
     }
-}
-
-fn command(words: &[&[u8]]) -> Vec<u8> {
-    let mut out = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        out.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-        out.extend_from_slice(word);
-        out.extend_from_slice(b"\r\n");
-    }
-    out
 }
 
 impl World {
@@ -161,6 +168,8 @@ impl World {
             announce_ip: None,
             timeout_ms: 10_000,
             diskless_load: true,
+            two_channels: self.dialects[who].is_some(),
+            ahead_bytes: u64::MAX,
         };
         self.nodes[who].queued.clear();
         self.nodes[who].repl.follow(self.now, config);
@@ -383,36 +392,13 @@ impl World {
         self.nodes[who].repl.feed.snapshot_finished(self.now, succeeded);
     }
 
-    fn carry_out_link(&mut self, who: usize, output: LinkOutput) {
-        match output {
-            LinkOutput::Log(line) => self.nodes[who].log.push(line.text),
-            LinkOutput::Connect => {
-                let port = self.nodes[who].repl.link().map_or(0, |link| link.config().port);
-                let id = self.connect(who, port);
-                let node = &mut self.nodes[who];
-                node.master_conn = Some(id);
-                node.master_input.clear();
-            }
-            LinkOutput::Send(bytes) => {
-                if let Some(id) = self.nodes[who].master_conn {
-                    self.send(id, true, &bytes);
-                }
-            }
-            LinkOutput::Close => {
-                self.nodes[who].loading = None;
-                self.nodes[who].queued.clear();
-                if let Some(id) = self.nodes[who].master_conn.take() {
-                    self.close(id, true);
-                }
-            }
-        }
-    }
-
     pub(super) fn established(&mut self, id: ConnId, replica: usize, master: usize) {
         if self.nodes[replica].master_conn == Some(id) {
             self.nodes[master].sessions.insert(id, Session::default());
             self.nodes[replica].repl.master_connected(self.now);
             self.settle(replica);
+        } else if self.nodes[replica].second_conn == Some(id) {
+            self.nodes[master].sessions.insert(id, Session::default());
         }
     }
 
@@ -428,6 +414,9 @@ impl World {
             self.nodes[replica].loading = None;
             self.nodes[replica].queued.clear();
             self.nodes[replica].repl.master_closed(now, "connection lost");
+        } else if self.nodes[replica].second_conn == Some(id) {
+            self.nodes[replica].second_ended = true;
+            self.take_master_input(replica);
         }
     }
 
@@ -435,6 +424,8 @@ impl World {
     pub(super) fn take_from_replica(&mut self, who: usize, id: ConnId, bytes: &[u8]) {
         let Some(mut session) = self.nodes[who].sessions.remove(&id) else { return };
         session.input.extend_from_slice(bytes);
+        // Our link offers both dialects, a Valkey only its own.
+        session.options.speaks_rdb_channel &= self.dialects[self.conns[&id].replica] == Some(Dialect::Redis);
         let mut taken = 0;
         let mut replies = Vec::new();
         loop {
@@ -486,6 +477,9 @@ impl World {
                 let before = feed.stats();
                 let options = &session.options;
                 let request = SyncRequest { psync, options, peer_ip: "127.0.0.1", pending_output: false };
+                if feed.offers_dual_channel(&request) {
+                    return b"+DUALCHANNELSYNC\r\n".to_vec();
+                }
                 let outcome = feed.handle_sync(now, &request);
                 if feed.stats().partial_ok > before.partial_ok {
                     assert!(wanted.is_some_and(|wanted| wanted as u64 <= feed.lineage().offset() + 1));
@@ -519,86 +513,6 @@ impl World {
     fn note_if_master(&mut self, who: usize) {
         if self.nodes[who].is_master() {
             self.note(who);
-        }
-    }
-
-    /// Bytes from a master to its replica.
-    pub(super) fn take_from_master(&mut self, who: usize, id: ConnId, bytes: &[u8]) {
-        let node = &mut self.nodes[who];
-        if node.master_conn == Some(id) {
-            node.master_input.extend_from_slice(bytes);
-            self.take_master_input(who);
-        }
-    }
-
-    fn take_master_input(&mut self, who: usize) {
-        let now = self.now;
-        let bytes = std::mem::take(&mut self.nodes[who].master_input);
-        let mut input = &bytes[..];
-        while let Some(event) = self.nodes[who].repl.handle_master_bytes(now, &mut input) {
-            let node = &mut self.nodes[who];
-            match event {
-                MasterEvent::Continued => {
-                    let lineage = node.repl.feed.lineage();
-                    self.truth.check(who, lineage.replid(), lineage.offset(), node.data.digest);
-                }
-                MasterEvent::StartLoad { .. } => node.loading = Some(Loading::default()),
-                MasterEvent::Payload(part) => {
-                    node.loading.as_mut().expect("a load has started").payload.extend_from_slice(&part);
-                }
-                MasterEvent::PayloadEnd => {
-                    let ends_at = now + node.rng.random_range(0..3_000);
-                    node.loading.as_mut().expect("a load has started").ends_at = Some(ends_at);
-                    node.repl.load_starting(now, true);
-                }
-                MasterEvent::Stream => self.apply_stream(who),
-            }
-            // Closing drops what is left of the connection; a new one may have begun.
-            if self.nodes[who].link_state().is_none_or(|state| state == LinkState::Connecting) {
-                input = &[];
-            }
-        }
-        self.nodes[who].master_input = input.to_vec();
-    }
-
-    fn apply_stream(&mut self, who: usize) {
-        let now = self.now;
-        let node = &mut self.nodes[who];
-        loop {
-            let Some(command) = node.repl.next_command(now) else { return };
-            if command.args[0] == b"W" {
-                let write = (command.db, command.args[1].to_vec());
-                node.queued.push(write);
-            }
-            let ends_unit = command.ends_unit;
-            drop(command);
-            if ends_unit {
-                for (db, value) in std::mem::take(&mut node.queued) {
-                    node.data.apply(db, &value);
-                }
-                let offset = node.repl.finish_unit(now);
-                let replid = node.repl.feed.lineage().replid();
-                self.truth.check(who, replid, offset, node.data.digest);
-            }
-        }
-    }
-
-    fn finish_loading(&mut self, who: usize) {
-        let now = self.now;
-        let Some(loading) = self.nodes[who].loading.take() else { return };
-        let node = &mut self.nodes[who];
-        if node.broken_disk || loading.payload.len() < 12 {
-            node.data = DataSet::default();
-            return node.repl.load_failed(now);
-        }
-        let (db, digest) = loading.payload.split_at(4);
-        let db = u32::from_le_bytes(db.try_into().expect("four bytes"));
-        let digest = u64::from_le_bytes(digest[..8].try_into().expect("eight bytes"));
-        if node.repl.load_succeeded(now, db) {
-            node.data.digest = digest;
-            let lineage = node.repl.feed.lineage();
-            self.truth.check(who, lineage.replid(), lineage.offset(), digest);
-            self.take_master_input(who);
         }
     }
 }

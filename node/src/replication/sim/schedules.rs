@@ -76,7 +76,13 @@ impl World {
                     self.write(*master, 1, 600);
                 }
             }
-            64..74 => {
+            64..67 => {
+                // One of two, if a replica has just opened its second.
+                if let Some(&newest) = self.conns.keys().max() {
+                    self.break_conn(newest);
+                }
+            }
+            67..74 => {
                 let who = self.some_node();
                 self.break_link_of(who);
             }
@@ -173,17 +179,58 @@ fn thousands_of_schedules_end_in_agreement() {
 }
 
 #[test]
+fn on_two_connections_a_replica_outlasts_more_writes_than_its_limit() {
+    let output_limit = OutputLimit { hard_bytes: 20_000, soft_bytes: 0, soft_ms: 0 };
+    for dialect in DIALECTS {
+        let mut world = World::new(13, 2, &FeedConfig { output_limit, ..config() });
+        world.dialects[1] = dialect;
+        world.follow(1, 0);
+        for _ in 0..700 {
+            world.write(0, 1, 600);
+            world.run_for(10);
+            assert!(dialect.is_none() || world.nodes[0].repl.feed.replica_count() <= 1);
+        }
+        world.run_until_in_sync_with(0);
+        assert_eq!(world.full_syncs(0) == 1, dialect.is_some(), "{dialect:?}");
+        assert_eq!(world.nodes[0].logged("is dropped"), dialect.is_none(), "{dialect:?}");
+    }
+}
+
+#[test]
+fn slowed_writers_keep_a_replica_behind_a_narrow_network() {
+    let hard = OutputLimit { hard_bytes: 200_000, soft_bytes: 0, soft_ms: 0 };
+    let soft = OutputLimit { hard_bytes: 0, soft_bytes: 50_000, soft_ms: 10_000 };
+    for (output_limit, max_write_delay_ms) in [(hard, 0), (hard, 50), (soft, 0), (soft, 200)] {
+        let mut world = World::new(14, 2, &FeedConfig { output_limit, max_write_delay_ms, ..config() });
+        world.follow(1, 0);
+        world.run_until_in_sync_with(0);
+        world.weather.window = 700;
+        while world.now < 30_000 {
+            world.write(0, 1, 600);
+            world.run_for(10 + world.nodes[0].repl.feed.write_delay_ms());
+        }
+        let master = &world.nodes[0];
+        assert_eq!(master.logged("is dropped"), max_write_delay_ms == 0, "{output_limit:?}");
+        assert_eq!(master.logged("writers are slowed"), max_write_delay_ms > 0, "{output_limit:?}");
+        world.run_until_in_sync_with(0);
+        world.run_for(1_000);
+        assert_eq!(world.nodes[0].repl.feed.write_delay_ms(), 0);
+    }
+}
+
+#[test]
 fn a_short_break_costs_no_full_synchronization() {
     let mut world = World::new(1, 2, &config());
     world.follow(1, 0);
     world.run_until_in_sync_with(0);
     assert!(world.nodes[1].logged("MASTER <-> REPLICA sync: Finished with success"));
+    world.nodes[0].repl.feed.reset_stats();
     for _ in 0..5 {
         world.break_link_of(1);
         world.write(0, 1, 50);
         world.run_until_in_sync_with(0);
     }
-    assert_eq!(world.full_syncs(0), 1);
+    assert_eq!(world.full_syncs(0), 0);
     assert_eq!(world.nodes[0].repl.feed.stats().partial_ok, 5);
     assert!(world.nodes[1].logged("Successful partial resynchronization with master."));
 }
@@ -202,6 +249,7 @@ fn a_break_longer_than_the_backlog_costs_a_full_synchronization() {
     world.run_until_in_sync_with(0);
     assert_eq!(world.full_syncs(0), 2);
     assert!(world.nodes[0].logged("for lack of backlog"));
+    assert!(world.nodes[0].logged("raise repl-backlog-size from 16384"));
 }
 
 #[test]

@@ -15,6 +15,7 @@ use super::super::clock;
 use super::super::pace::{Cancel, Delay};
 use super::super::shared::Shared;
 use super::{Keys, Put, Report, read_options};
+use crate::config::PropagationErrors;
 use crate::engine::load::{ReplayError, Replayer};
 use crate::engine::replication::Restored;
 use crate::persist::aof::scan::{Damage, Ending, Scanner, Step};
@@ -309,7 +310,9 @@ impl Load<'_> {
             let args = scanner.args();
             match core.engine.replay(&mut self.replayer, &args, now_ms) {
                 Ok(()) => {}
-                Err(ReplayError::Failed(error)) => {
+                Err(ReplayError::Failed(error))
+                    if core.engine.config.propagation_error_behavior != PropagationErrors::Panic =>
+                {
                     self.failures += 1;
                     if self.failures <= FAILURES_SHOWN {
                         warning!(
@@ -327,7 +330,11 @@ impl Load<'_> {
                             "Database {} does not exist (set the directive 'databases' to the number that the file was written with)",
                             args.get(1).copied().unwrap_or_default().escape_ascii()
                         ),
-                        ReplayError::Failed(error) => error.0.into_owned(),
+                        ReplayError::Failed(error) => format!(
+                            "Command '{}' fails with '{}' ('propagation-error-behavior ignore' would go on)",
+                            args[0].escape_ascii(),
+                            error.0
+                        ),
                     };
                     let path = path.to_path_buf();
                     return Err(Stop::Command(AofError::Command { what, path, offset }));

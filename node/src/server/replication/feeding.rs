@@ -6,6 +6,8 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use redoubt_wire::warning;
 
@@ -95,11 +97,21 @@ impl Shared {
             fed |= matches!(output, FeedOutput::Append(_));
             core.carry_out(output);
         }
+        let delay_ms = core.engine.replication.feed.write_delay_ms();
+        if self.write_delay_ms.load(Ordering::Relaxed) != delay_ms {
+            self.write_delay_ms.store(delay_ms, Ordering::Relaxed);
+        }
         if changed {
             core.engine.settle_stream();
             self.replication.notify_one();
         }
         Delivered { fed, on_disk_at: self.wait_for_disk(core), hold: None }
+    }
+
+    /// How long a client that has written is to wait, while a replica is far behind.
+    pub fn write_delay(&self) -> Option<Duration> {
+        let delay_ms = self.write_delay_ms.load(Ordering::Relaxed);
+        (delay_ms > 0).then(|| Duration::from_millis(delay_ms))
     }
 
     /// Writes what is new in the stream to where it has to be before anybody is told of it: to the append-only file, and to all

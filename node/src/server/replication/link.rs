@@ -4,12 +4,10 @@
 //! the engine's lock for a bounded number of commands: it first carries out what the machine
 //! has decided meanwhile (so that a connection that was given up is not listened to), hands in
 //! what has arrived, and only then lets the timers act. Bytes are read outside of the lock, and
-//! not at all while the machine takes none.
+//! while the machine takes none only as far ahead as it allows.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::io;
-use std::net::IpAddr;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -17,28 +15,28 @@ use std::time::Duration;
 use redoubt_wire::resp::reply::{Protocol, Reply};
 use redoubt_wire::{log, warning};
 use smallvec::SmallVec;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 
 use super::super::clock;
 use super::super::fault::Vital;
 use super::super::outbox::{Mail, Outbox};
 use super::super::shared::{Core, Shared};
+use super::connection::{Connection, Event};
 use super::feeding::Job;
 use super::lineage_file::LineageFile;
 use super::load::{Loader, check_beginning};
 use super::repeats::Told;
 use super::snapshot;
+use crate::config::PropagationErrors;
 use crate::engine::execute::Executed;
 use crate::engine::facts::ShutdownPhase;
 use crate::engine::session::ClientId;
 use crate::replication::info::LinkState;
 use crate::replication::link::LinkOutput;
 use crate::replication::role::MasterEvent;
+use crate::replication::second::Channel;
 
 /// A turn ends after this many commands of the stream, so that clients get theirs.
 const COMMANDS_PER_TURN: usize = 256;
-const READ_BYTES: usize = 64 * 1024;
 
 /// Drives replication for ever; follows the configured master first of all.
 pub async fn run(shared: Arc<Shared>) {
@@ -54,31 +52,13 @@ pub async fn run(shared: Arc<Shared>) {
     }
 }
 
-type Connecting = Pin<Box<dyn Future<Output = io::Result<TcpStream>> + Send>>;
-
-/// The connection to the master.
-enum Connection {
-    None,
-    Connecting(Connecting),
-    Up(TcpStream),
-}
-
-/// What the connection has to tell.
-enum Event {
-    Connected(io::Result<TcpStream>),
-    Read,
-    Lost(String),
-    /// CLIENT KILL of the master's client.
-    Killed,
-}
-
 struct Driver {
     shared: Arc<Shared>,
-    connection: Connection,
-    /// Read and not yet taken by the machine.
-    input: Vec<u8>,
-    /// To be written to the master.
-    output: Vec<u8>,
+    first: Connection,
+    /// For a snapshot, while the stream comes on the first.
+    second: Connection,
+    /// The snapshot is through: the master closes the second connection.
+    second_is_spent: bool,
     loader: Option<Loader>,
     /// The beginning of a payload that is not yet known to be readable.
     beginning: Option<Vec<u8>>,
@@ -90,8 +70,10 @@ struct Driver {
     client: Option<(ClientId, Arc<Outbox>)>,
     /// What has happened since the last turn.
     event: Option<Event>,
-    /// The machine takes bytes.
-    wants_bytes: bool,
+    /// Whose bytes the machine takes.
+    listens_to: Option<Channel>,
+    /// How many bytes of the first connection may wait for it.
+    reads_ahead: u64,
     /// There are more commands in the stream that arrived.
     more: bool,
     command: Command,
@@ -130,16 +112,17 @@ impl Driver {
     fn new(shared: Arc<Shared>) -> Driver {
         Driver {
             shared,
-            connection: Connection::None,
-            input: Vec::new(),
-            output: Vec::new(),
+            first: Connection::default(),
+            second: Connection::default(),
+            second_is_spent: false,
             loader: None,
             beginning: None,
             same_history: false,
             abandoned: None,
             client: None,
             event: None,
-            wants_bytes: false,
+            listens_to: None,
+            reads_ahead: 0,
             more: false,
             command: Command::default(),
             held: None,
@@ -162,6 +145,10 @@ impl Driver {
         }
         if self.more {
             return tokio::task::yield_now().await;
+        }
+        if self.first.ahead_bytes() > 0 {
+            // What was read ahead is always ready.
+            tokio::task::yield_now().await;
         }
         let wait_ms = deadline_ms.map_or(u64::MAX, |at| at.saturating_sub(clock::monotonic_ms()));
         let shared = self.shared.clone();
@@ -201,8 +188,11 @@ impl Driver {
         self.told.settle(now_ms, core.engine.replication.link().map(|link| link.state()));
         self.lineage_file.update(&core);
         log::set_role(if core.engine.is_master() { log::Role::Master } else { log::Role::Replica });
+        core.engine.replication.ahead_bytes = self.first.ahead_bytes();
         let replication = &core.engine.replication;
-        self.wants_bytes = !saves_to_end(&core) && replication.link().is_some_and(|link| link.wants_bytes());
+        let link = replication.link().filter(|_| !saves_to_end(&core));
+        self.listens_to = link.filter(|link| link.wants_bytes()).map(|link| link.listens_to());
+        self.reads_ahead = link.map_or(0, |link| link.reads_ahead());
         let tick_ms =
             replication.feed.insync.tick_ms((core.engine.boot_ms)()).map(|ms| now_ms.saturating_add(ms));
         let due_ms = [replication.poll_timeout(), self.hold_ends_ms(&core, now_ms), tick_ms]
@@ -230,10 +220,14 @@ impl Driver {
                     if let Some(link) = core.engine.replication.link() {
                         let (host, port) = (link.config().host.clone(), link.config().port);
                         let source = core.engine.config.bind_source_addr;
-                        self.connection = Connection::Connecting(Box::pin(connect(host, port, source)));
+                        self.first = Connection::to(host, port, source);
                     }
                 }
-                LinkOutput::Send(bytes) => self.output.extend_from_slice(&bytes),
+                LinkOutput::Send(bytes) => self.first.output.extend_from_slice(&bytes),
+                LinkOutput::ConnectSecond => {
+                    self.second = self.first.another(core.engine.config.bind_source_addr)
+                }
+                LinkOutput::SendSecond(bytes) => self.second.output.extend_from_slice(&bytes),
                 LinkOutput::Close => self.close(core),
                 LinkOutput::Log(line) => self.told.log(core.engine.monotonic_ms(), line),
             }
@@ -242,10 +236,8 @@ impl Driver {
 
     /// Nothing of the connection counts any more.
     fn close(&mut self, core: &mut Core) {
-        self.connection = Connection::None;
+        (self.first, self.second, self.second_is_spent) = Default::default();
         self.event = None;
-        self.input.clear();
-        self.output.clear();
         self.more = false;
         self.held = None;
         self.beginning = None;
@@ -263,14 +255,7 @@ impl Driver {
         let replication = &mut core.engine.replication;
         match self.event.take() {
             None | Some(Event::Read) => {}
-            Some(Event::Connected(Ok(stream))) => {
-                self.connection = Connection::Up(stream);
-                replication.master_connected(now_ms);
-            }
-            Some(Event::Connected(Err(error))) => {
-                self.connection = Connection::None;
-                replication.master_connect_failed(now_ms, &reason(&error));
-            }
+            Some(Event::Connected) => replication.master_connected(now_ms),
             Some(Event::Lost(reason)) => {
                 // What arrived before the end counts.
                 self.take_bytes(core, now_ms);
@@ -292,7 +277,19 @@ impl Driver {
         if saves_to_end(core) {
             return;
         }
-        let bytes = std::mem::take(&mut self.input);
+        let mut last = None;
+        while let Some(link) = core.engine.replication.link()
+            && last != Some(link.listens_to())
+        {
+            let channel = *last.insert(link.listens_to());
+            self.take_input(core, now_ms, channel);
+        }
+        self.more = self.apply(core, now_ms);
+    }
+
+    /// Hands in the bytes of one connection, for as long as the link listens to it.
+    fn take_input(&mut self, core: &mut Core, now_ms: u64, channel: Channel) {
+        let mut bytes = std::mem::take(self.input_of(channel));
         let mut input = bytes.as_slice();
         while let Some(event) = core.engine.replication.handle_master_bytes(now_ms, &mut input) {
             match event {
@@ -310,6 +307,7 @@ impl Driver {
                     }
                 }
                 MasterEvent::PayloadEnd => {
+                    self.second_is_spent = true;
                     self.start_loader(core, now_ms, true);
                     if let Some(loader) = &self.loader {
                         loader.end();
@@ -320,9 +318,8 @@ impl Driver {
         }
         core.engine.stats.net_repl_input_bytes += (bytes.len() - input.len()) as u64;
         let taken = bytes.len() - input.len();
-        self.input = bytes;
-        self.input.drain(..taken);
-        self.more = self.apply(core, now_ms);
+        bytes.drain(..taken);
+        *self.input_of(channel) = bytes;
     }
 
     /// Begins to take a payload in once its beginning shows that it can be read; until then nothing is dropped or written
@@ -356,9 +353,9 @@ impl Driver {
     /// The stream's commands run as a client of their own for as long as the link is up.
     fn keep_client(&mut self, core: &mut Core) {
         let up = core.engine.replication.link().is_some_and(|link| link.state() == LinkState::Connected);
-        match (up, &self.connection) {
+        match (up, self.first.stream()) {
             (false, _) => self.drop_client(core),
-            (true, Connection::Up(stream)) if self.client.is_none() => {
+            (true, Some(stream)) if self.client.is_none() => {
                 let address =
                     |addr: io::Result<std::net::SocketAddr>| addr.map_or(String::new(), |a| a.to_string());
                 let fd = std::os::fd::AsRawFd::as_raw_fd(stream);
@@ -389,6 +386,7 @@ impl Driver {
                     command.ends_unit
                 }
             };
+            let errors = core.engine.stats.error_replies;
             let Some(mut batch) = core.engine.begin(client, unix_ms) else { return false };
             let executed = batch.execute(&self.command.args(), &mut self.reply);
             batch.session().blocked = executed == Executed::Paused;
@@ -397,7 +395,10 @@ impl Driver {
                 self.held = Some(ends_unit);
                 return false;
             }
-            self.check_reply(core, now_ms);
+            if core.engine.stats.error_replies != errors || self.reply.buf.starts_with(b"-") {
+                self.check_reply(core, now_ms);
+            }
+            self.reply.buf.clear();
             // Nobody waits for what would fill a hole.
             drop(core.engine.take_holes());
             if ends_unit {
@@ -409,8 +410,10 @@ impl Driver {
 
     /// Replies to the master are dropped; an error among them means that the two differ from now on.
     fn check_reply(&mut self, core: &Core, now_ms: u64) {
-        if self.reply.buf.first() == Some(&b'-') {
-            let error = String::from_utf8_lossy(&self.reply.buf[1..]).trim_end().to_owned();
+        // That of a transaction stands among its other replies.
+        if let Some(error) =
+            String::from_utf8_lossy(&self.reply.buf).lines().find_map(|line| line.strip_prefix('-'))
+        {
             let name = self.command.args().first().copied().unwrap_or_default();
             let name = String::from_utf8_lossy(name).into_owned();
             let is_unknown = error.starts_with("ERR unknown");
@@ -433,8 +436,14 @@ impl Driver {
             if let Some(text) = self.told.failures.tell(now_ms, 1, &format!("{kind} {name}"), &text) {
                 warning!("{text}");
             }
+            let config = &core.engine.config;
+            if config.propagation_error_behavior != PropagationErrors::Ignore && config.replica_read_only {
+                warning!(
+                    "This replica panicked sending an error to its master after processing the command '{name}' (propagation-error-behavior). Start it without its data files, so that it copies the master's data anew."
+                );
+                std::process::abort();
+            }
         }
-        self.reply.buf.clear();
     }
 
     /// Waits for the connection: to be made, for bytes from it, for room for bytes to it.
@@ -451,40 +460,26 @@ impl Driver {
                 }
             }
         }
-        let stream = match &mut self.connection {
-            Connection::None => return Poll::Pending,
-            Connection::Connecting(connecting) => return connecting.as_mut().poll(cx).map(Event::Connected),
-            Connection::Up(stream) => stream,
-        };
-        let mut broken = None;
-        while !self.output.is_empty() {
-            match Pin::new(&mut *stream).poll_write(cx, &self.output) {
-                Poll::Pending => break,
-                Poll::Ready(Ok(n)) => drop(self.output.drain(..n)),
-                // The master may have said why it closes the connection, so that what has arrived is read first.
-                Poll::Ready(Err(error)) => {
-                    self.output.clear();
-                    broken = Some(reason(&error));
-                }
-            }
+        let reads = self.listens_to.filter(|_| self.loader.as_ref().is_none_or(Loader::has_room));
+        let read_ahead = self.first.read_ahead(cx, self.reads_ahead);
+        if let Poll::Ready(event) = self.first.poll(cx, reads == Some(Channel::First)) {
+            return Poll::Ready(event);
         }
-        if !self.wants_bytes || self.loader.as_ref().is_some_and(|loader| !loader.has_room()) {
-            return Poll::Pending;
-        }
-        let filled = self.input.len();
-        self.input.resize(filled + READ_BYTES, 0);
-        let mut buf = ReadBuf::new(&mut self.input[filled..]);
-        let result = Pin::new(stream).poll_read(cx, &mut buf);
-        let n = buf.filled().len();
-        self.input.truncate(filled + n);
-        match result {
-            Poll::Pending => broken.map_or(Poll::Pending, |reason| Poll::Ready(Event::Lost(reason))),
-            Poll::Ready(Ok(())) if n == 0 => {
-                let reason = broken.unwrap_or_else(|| "Connection closed by the master".into());
-                Poll::Ready(Event::Lost(reason))
+        match self.second.poll(cx, reads == Some(Channel::Second) || self.second_is_spent) {
+            Poll::Ready(_) if self.second_is_spent => self.second = Connection::default(),
+            Poll::Ready(Event::Lost(reason)) => {
+                return Poll::Ready(Event::Lost(format!("{reason} (second connection)")));
             }
-            Poll::Ready(Ok(())) => Poll::Ready(Event::Read),
-            Poll::Ready(Err(error)) => Poll::Ready(Event::Lost(reason(&error))),
+            Poll::Pending if !read_ahead => return Poll::Pending,
+            _ => {}
+        }
+        Poll::Ready(Event::Read)
+    }
+
+    fn input_of(&mut self, channel: Channel) -> &mut Vec<u8> {
+        match channel {
+            Channel::First => &mut self.first.input,
+            Channel::Second => &mut self.second.input,
         }
     }
 }
@@ -492,18 +487,6 @@ impl Driver {
 /// The node is saving its dataset for the last time: what the master sends must not take its place now.
 pub(super) fn saves_to_end(core: &Core) -> bool {
     core.engine.facts.process.shutdown == Some(ShutdownPhase::Saves)
-}
-
-async fn connect(host: String, port: u16, source: Option<IpAddr>) -> io::Result<TcpStream> {
-    redoubt_net::dial::to_host(&host, port, source).await
-}
-
-/// What the system calls the error, without its number.
-fn reason(error: &io::Error) -> String {
-    match error.raw_os_error() {
-        Some(code) => nix::errno::Errno::from_raw(code).desc().to_owned(),
-        None => error.to_string(),
-    }
 }
 
 #[cfg(test)]
@@ -527,10 +510,11 @@ mod tests {
             core.engine.replication.master_connected(clock::monotonic_ms());
             empty_rdb(&core, clock::unix_ms(), false)
         };
-        driver.input = b"+PONG\r\n+OK\r\n+OK\r\n+OK\r\n".to_vec();
+        driver.first.input = b"+PONG\r\n+OK\r\n+OK\r\n+OK\r\n".to_vec();
         driver.turn();
-        driver.input = format!("+FULLRESYNC {} 1\r\n${}\r\n", "a".repeat(40), snapshot.len()).into_bytes();
-        driver.input.extend_from_slice(&snapshot);
+        driver.first.input =
+            format!("+FULLRESYNC {} 1\r\n${}\r\n", "a".repeat(40), snapshot.len()).into_bytes();
+        driver.first.input.extend_from_slice(&snapshot);
         driver.turn();
         driver.loader.take().expect("the snapshot came").abandon().await;
         assert_eq!(stage.run("EXISTS kept"), ":1\r\n");

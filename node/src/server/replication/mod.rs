@@ -7,6 +7,7 @@
 //! link to the master and all timers are one task of the control thread (`link.rs`), and a
 //! master's snapshot is loaded by a thread of its own (`load.rs`).
 
+mod connection;
 pub mod feeding;
 pub mod lineage_file;
 mod link;

@@ -233,7 +233,10 @@ fn checksums_count_unless_disabled() {
     let error = read(&bytes).expect_err("a wrong checksum").to_string();
     assert_eq!(
         error,
-        format!("Wrong RDB checksum expected: ({sum:x}) but got ({:x}). Aborting now.", sum ^ 1)
+        format!(
+            "Wrong RDB checksum expected: ({sum:x}) but got ({:x}). Aborting now. RDB CRC error",
+            sum ^ 1
+        )
     );
     for chunk in 1..bytes.len() {
         assert!(matches!(read_in_chunks(&bytes, chunk), Err(RdbError::Checksum { .. })));

@@ -1,0 +1,162 @@
+//! One connection to the master: its socket, and the bytes that wait on either side of it.
+//!
+//! During a full synchronisation on two connections the first is read *ahead*. Those bytes come before the socket's when it is
+//! read again, a piece at a time, so that no turn of the link is longer for them.
+
+use std::collections::VecDeque;
+use std::future::Future;
+use std::io;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+const READ_BYTES: usize = 64 * 1024;
+
+#[derive(Default)]
+enum Socket {
+    #[default]
+    None,
+    Connecting(Pin<Box<dyn Future<Output = io::Result<TcpStream>> + Send>>),
+    Up(TcpStream),
+}
+
+/// What a connection has to tell.
+pub(super) enum Event {
+    Connected,
+    Read,
+    /// It has ended, or could not be made, for this reason.
+    Lost(String),
+    /// CLIENT KILL of the master's client.
+    Killed,
+}
+
+/// By default there is no socket, and nothing ever happens.
+#[derive(Default)]
+pub(super) struct Connection {
+    socket: Socket,
+    /// Read and not yet taken by the machine.
+    pub(super) input: Vec<u8>,
+    /// To be written to the master.
+    pub(super) output: Vec<u8>,
+    ahead: VecDeque<Vec<u8>>,
+    ahead_bytes: u64,
+    /// Why it has ended. That is told behind all that arrived before.
+    broken: Option<String>,
+}
+
+impl Connection {
+    pub(super) fn to(host: String, port: u16, source: Option<IpAddr>) -> Connection {
+        let dial = async move { redoubt_net::dial::to_host(&host, port, source).await };
+        Connection { socket: Socket::Connecting(Box::pin(dial)), ..Connection::default() }
+    }
+
+    /// One more connection to the same address: a name may lead to another host each time.
+    pub(super) fn another(&self, source: Option<IpAddr>) -> Connection {
+        match self.stream().and_then(|stream| stream.peer_addr().ok()) {
+            Some(peer) => Connection::to(peer.ip().to_string(), peer.port(), source),
+            None => Connection { broken: Some(CLOSED.into()), ..Connection::default() },
+        }
+    }
+
+    pub(super) fn stream(&self) -> Option<&TcpStream> {
+        match &self.socket {
+            Socket::Up(stream) => Some(stream),
+            _ => None,
+        }
+    }
+
+    /// Bytes that were read ahead and wait.
+    pub(super) fn ahead_bytes(&self) -> u64 {
+        self.ahead_bytes
+    }
+
+    /// Connects and writes; adds to `input` if it `reads`.
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>, reads: bool) -> Poll<Event> {
+        if let Socket::Connecting(dial) = &mut self.socket {
+            let event;
+            (self.socket, event) = match ready!(dial.as_mut().poll(cx)) {
+                Ok(stream) => (Socket::Up(stream), Event::Connected),
+                Err(error) => (Socket::None, Event::Lost(reason(&error))),
+            };
+            return Poll::Ready(event);
+        }
+        self.write(cx);
+        if !reads {
+            return Poll::Pending;
+        }
+        if let Some(piece) = self.ahead.pop_front() {
+            self.ahead_bytes -= piece.len() as u64;
+            self.input.extend_from_slice(&piece);
+            return Poll::Ready(Event::Read);
+        }
+        match self.socket.read(cx, &mut self.input, READ_BYTES) {
+            Poll::Ready(Ok(_)) => Poll::Ready(Event::Read),
+            Poll::Ready(Err(reason)) => Poll::Ready(Event::Lost(self.broken.take().unwrap_or(reason))),
+            Poll::Pending => {
+                self.broken.take().map_or(Poll::Pending, |reason| Poll::Ready(Event::Lost(reason)))
+            }
+        }
+    }
+
+    /// Reads what is there, until `most` bytes wait. Returns whether there was something.
+    pub(super) fn read_ahead(&mut self, cx: &mut Context<'_>, most: u64) -> bool {
+        let before = self.ahead_bytes;
+        while self.ahead_bytes < most && self.broken.is_none() {
+            if self.ahead.back().is_none_or(|piece| piece.len() == READ_BYTES) {
+                self.ahead.push_back(Vec::with_capacity(READ_BYTES));
+            }
+            let Some(piece) = self.ahead.back_mut() else { break };
+            let room = (most - self.ahead_bytes).min((READ_BYTES - piece.len()) as u64);
+            match self.socket.read(cx, piece, room as usize) {
+                Poll::Ready(Ok(n)) => self.ahead_bytes += n as u64,
+                Poll::Ready(Err(reason)) => self.broken = Some(reason),
+                Poll::Pending => break,
+            }
+        }
+        self.ahead_bytes > before
+    }
+
+    fn write(&mut self, cx: &mut Context<'_>) {
+        let Socket::Up(stream) = &mut self.socket else { return };
+        while !self.output.is_empty() {
+            match Pin::new(&mut *stream).poll_write(cx, &self.output) {
+                Poll::Pending => break,
+                Poll::Ready(Ok(n)) => drop(self.output.drain(..n)),
+                Poll::Ready(Err(error)) => {
+                    self.output.clear();
+                    self.broken = Some(reason(&error));
+                }
+            }
+        }
+    }
+}
+
+const CLOSED: &str = "Connection closed by the master";
+
+impl Socket {
+    /// Adds at most `room` bytes to `into`. The error says why there will be no more.
+    fn read(&mut self, cx: &mut Context<'_>, into: &mut Vec<u8>, room: usize) -> Poll<Result<usize, String>> {
+        let Socket::Up(stream) = self else { return Poll::Pending };
+        // Making room costs more than asking.
+        ready!(stream.poll_read_ready(cx)).map_err(|error| reason(&error))?;
+        let filled = into.len();
+        into.resize(filled + room, 0);
+        let mut buf = ReadBuf::new(&mut into[filled..]);
+        let result = Pin::new(stream).poll_read(cx, &mut buf);
+        let n = buf.filled().len();
+        into.truncate(filled + n);
+        ready!(result).map_err(|error| reason(&error))?;
+        Poll::Ready(if n == 0 { Err(CLOSED.into()) } else { Ok(n) })
+    }
+}
+
+/// What the system calls the error, without its number.
+fn reason(error: &io::Error) -> String {
+    match error.raw_os_error() {
+        Some(code) => nix::errno::Errno::from_raw(code).desc().to_owned(),
+        None => error.to_string(),
+    }
+}
