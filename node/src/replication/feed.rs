@@ -22,7 +22,7 @@ use redoubt_insync::{CopyId, Member, Receipt, Settings, Terms};
 
 use super::acks::GETACK;
 use super::backlog::{Backlog, OutputLimit, Reader, ReaderProbe};
-use super::info::{BacklogInfo, ReplicaInfo};
+use super::info::ReplicaInfo;
 use super::lineage::{Lineage, REPLID_LEN};
 use super::options::ReplicaOptions;
 use super::{Level, LogLine};
@@ -299,7 +299,7 @@ pub struct Feed {
     pub(super) ack_wanted: bool,
     /// The stream's offset after the last GETACK.
     pub(super) getack_end: u64,
-    good_replicas: usize,
+    pub(super) good_replicas: usize,
     pub(super) no_replicas_since: u64,
     pub(super) next_tick: u64,
     pub(super) next_ping: u64,
@@ -582,54 +582,6 @@ impl Feed {
     /// The backlog, if there is one.
     pub fn backlog(&self) -> Option<&Arc<Backlog>> {
         self.backlog.as_ref()
-    }
-
-    /// Figures for INFO stats.
-    pub fn stats(&self) -> SyncStats {
-        self.stats
-    }
-
-    /// CONFIG RESETSTAT.
-    pub fn reset_stats(&mut self) {
-        self.stats = SyncStats::default();
-    }
-
-    /// The replica that is known by this address and port.
-    pub(super) fn replica_at(&self, host: &str, port: u16) -> Option<ReplicaInfo> {
-        let mut replicas = self.distinct_replicas();
-        let place = |r: &&Replica| {
-            port > 0 && r.options.listening_port == i64::from(port) && r.ip().eq_ignore_ascii_case(host)
-        };
-        replicas.find(place).map(|r| r.info(0))
-    }
-
-    /// Number of attached replicas in any state.
-    pub fn replica_count(&self) -> usize {
-        self.distinct_replicas().count()
-    }
-
-    /// The `slaveN` lines of INFO.
-    pub fn replica_infos(&self, now_ms: u64) -> Vec<ReplicaInfo> {
-        self.distinct_replicas().map(|replica| replica.info(now_ms)).collect()
-    }
-
-    /// `min_slaves_good_slaves`, if the check is in force.
-    pub fn good_replicas(&self) -> Option<usize> {
-        self.checks_good_replicas().then_some(self.good_replicas)
-    }
-
-    /// The backlog's fields of INFO.
-    pub fn backlog_info(&self) -> BacklogInfo {
-        let size = self.config.backlog_size.max(super::backlog::BACKLOG_MIN_SIZE);
-        let Some(backlog) = &self.backlog else { return BacklogInfo { size, ..BacklogInfo::default() } };
-        let span = backlog.span();
-        BacklogInfo {
-            active: true,
-            size,
-            first_byte_offset: span.start + 1,
-            histlen: span.end - span.start,
-            memory_bytes: backlog.memory_bytes(),
-        }
     }
 
     /// Puts a line out for the log.

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use redoubt_insync::{Receipt, Terms};
 
-use super::info::{LinkState, TransferInfo};
+use super::info::LinkState;
 use super::lineage::ReplId;
 use super::payload::{Framing, Payload};
 use super::retry::Retry;
@@ -536,40 +536,6 @@ impl ReplicaLink {
     /// Whether the master numbers its stream; one from before PSYNC does not.
     pub fn is_numbered(&self) -> bool {
         self.numbered
-    }
-
-    /// Seconds since the master was heard, while connected.
-    pub fn last_io_seconds_ago(&self, now_ms: u64) -> Option<u64> {
-        matches!(self.state, State::Connected).then(|| now_ms.saturating_sub(self.last_io) / 1000)
-    }
-
-    /// When the master was last known to feed us, if this link has been up and we still hold what it brought.
-    pub fn in_sync_until(&self) -> Option<u64> {
-        match self.state {
-            State::Connected => Some(self.last_io),
-            _ => self.fed_until.filter(|_| self.is_resumable()),
-        }
-    }
-
-    /// Seconds since the link was lost, if there was one and it is still lost.
-    pub fn down_since_seconds(&self, now_ms: u64) -> Option<u64> {
-        self.down_since.map(|since| now_ms.saturating_sub(since) / 1000)
-    }
-
-    /// Progress of the payload under way.
-    pub fn transfer(&self, now_ms: u64) -> Option<TransferInfo> {
-        let total = |framing| match framing {
-            Framing::Sized(bytes) => bytes as i64,
-            Framing::EofMarked(_) => 0,
-        };
-        let (total_bytes, read_bytes) = match &self.state {
-            State::Announce { .. } => (-1, 0),
-            State::Transfer { payload, .. } => (total(payload.framing()), payload.received()),
-            State::Loading { framing, received, .. } => (total(*framing), *received),
-            _ => return None,
-        };
-        let last_io_seconds_ago = now_ms.saturating_sub(self.last_io) / 1000;
-        Some(TransferInfo { total_bytes, read_bytes, last_io_seconds_ago })
     }
 
     /// The stream follows, after a snapshot if `took_snapshot`.

@@ -228,7 +228,7 @@ fn a_master_that_continues_what_we_do_not_have_is_asked_with_sync() {
 #[test]
 fn silence_and_cut_lines_time_out() {
     let mut bench = Bench::new(true, |_| {});
-    assert_eq!(bench.link.poll_timeout(), Some(60_000));
+    assert_eq!(bench.link.poll_timeout(), Some(1_000));
     bench.link.connected(1);
     bench.receive(10, "+PO");
     assert_eq!(bench.link.poll_timeout(), Some(5_010));

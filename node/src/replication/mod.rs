@@ -46,6 +46,7 @@ pub mod failover;
 pub mod feed;
 #[cfg(test)]
 mod feed_tests;
+mod figures;
 mod handshake;
 pub mod info;
 mod insync;
