@@ -328,6 +328,10 @@ impl Member {
             // A successor that does not wait must not cut our own wait short.
             (Step::Yield, Role::Reigning(reign)) if now >= reign.hush_until => reign.has_yielded = true,
             (Step::Yield, _) => return Err("this node does not serve an in-sync set yet".into()),
+            // Sentinels that have not met may both win this epoch. Only one of them gets to write a first record.
+            (Step::Ask(_), _) if epoch == self.promised => {
+                return Err(format!("this node was asked in epoch {epoch} already"));
+            }
             (Step::Ask(set), Role::Reigning(reign)) => reign.name(set),
             (Step::Ask(set), Role::Plain) if set.replicas() == 0 => self.agreed = Some(epoch),
             (Step::Ask(_), _) => (self.role, self.agreed) = (Role::Waiting, Some(epoch)),

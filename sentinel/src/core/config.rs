@@ -10,6 +10,7 @@ use std::ops::RangeInclusive;
 
 use redoubt_wire::directives::meant;
 
+use super::insync::Record;
 use super::scripts::ScriptCall;
 use super::timers::{Ms, Timers};
 use super::{forms, vip};
@@ -88,6 +89,10 @@ pub struct MasterEntry {
     pub replicas: Vec<(String, u16)>,
     /// Address and id of the other Sentinels.
     pub sentinels: Vec<(String, u16, String)>,
+    /// The id under which records of its in-sync set name us.
+    pub insync_id: Option<u64>,
+    /// The newest of these records.
+    pub insync_record: Option<Record>,
 }
 
 /// What concerns all masters.
@@ -147,9 +152,18 @@ pub enum Planted {
     PromoteAgain,
     /// Whom a Sentinel vouched for is not remembered.
     ForgetVouches,
+    /// In-sync rule 2: a leader goes by the record that it had before the votes.
+    VoteWithoutRecord,
+    /// In-sync rule 3: any majority of the known Sentinels will do.
+    CountsByHearsay,
+    /// In-sync rule 4: a node outside of the set may take over.
+    PromotesOutsider,
+    /// In-sync rule 5: the master is told before a majority has the record.
+    TellsBeforeWrite,
 }
 
 const NO_MASTER: &str = "No such master with specified name.";
+const DAMAGED_RECORD: &str = "This line of the in-sync set is damaged.\nRemove both 'insync-id' and 'insync-record' of this master: the other Sentinels bring the record back.";
 const PRE_MONITOR: [&str; 8] = [
     "announce-ip",
     "announce-port",
@@ -162,7 +176,7 @@ const PRE_MONITOR: [&str; 8] = [
 ];
 
 /// The options of one master, and how many values follow its name.
-const OF_MASTERS: [(&str, RangeInclusive<usize>); 16] = [
+const OF_MASTERS: [(&str, RangeInclusive<usize>); 18] = [
     ("down-after-milliseconds", 1..=1),
     ("failover-timeout", 1..=1),
     ("parallel-syncs", 1..=1),
@@ -179,6 +193,8 @@ const OF_MASTERS: [(&str, RangeInclusive<usize>); 16] = [
     ("known-slave", 2..=2),
     ("rename-command", 2..=2),
     ("known-sentinel", 2..=3),
+    ("insync-id", 1..=1),
+    ("insync-record", 1..=usize::MAX),
 ];
 
 /// The error of an option that there is not, or that has other arguments.
@@ -340,6 +356,8 @@ impl Config {
             leader_epoch: 0,
             replicas: Vec::new(),
             sentinels: Vec::new(),
+            insync_id: None,
+            insync_record: None,
         });
         Ok(())
     }
@@ -396,6 +414,8 @@ fn apply_to_master(
         }
         "config-epoch" => entry.config_epoch = number(rest[0])?,
         "leader-epoch" => entry.leader_epoch = number(rest[0])?,
+        "insync-id" => entry.insync_id = Some(u64::from_str_radix(rest[0], 16).map_err(|_| DAMAGED_RECORD)?),
+        "insync-record" => entry.insync_record = Some(Record::parse(&rest.join(" ")).ok_or(DAMAGED_RECORD)?),
         "rename-command" => {
             let old = rest[0].to_ascii_lowercase();
             if cfg.renames.insert(old, rest[1].to_string()).is_some() {

@@ -79,15 +79,24 @@ impl Core {
         self.publish_to_all(m, now);
     }
 
-    /// What another told takes effect: our clients are told, and the others, who may not have heard of it.
+    /// What another Sentinel or a record told takes effect: our clients are told, and the others, who may not have heard of it.
     fn adopt_configuration(&mut self, m: usize, coming: &Coming, from: &str, now: Ms) {
         let told = self.masters[m].current_addr().clone();
         let addr = &coming.addr;
         let is_news = !told.same(addr);
         self.masters[m].config_epoch = coming.epoch;
+        let led = self.led_to(m, coming.epoch);
         if is_news {
-            let sender = Target::Peer(from.to_string());
-            self.event(Level::Warning, "+config-update-from", m, &sender, "");
+            if led.is_some() {
+                let promoted = Target::Replica(addr.name(self.globals.announce_hostnames));
+                self.event(Level::Warning, "+promoted-slave", m, &promoted, "");
+                if self.crash_after_promotion {
+                    self.crash();
+                }
+                self.event(Level::Warning, "+failover-end", m, &Target::Master, "");
+            } else if from != self.id {
+                self.event(Level::Warning, "+config-update-from", m, &Target::Peer(from.to_string()), "");
+            }
             self.announce_switch(m, &told, addr);
         }
         if !self.masters[m].me.addr.same(addr) {
@@ -101,7 +110,7 @@ impl Core {
             self.clear_verdicts(m, now);
         }
         if is_news {
-            self.reconfigure_clients(m, None, &told, addr, now);
+            self.reconfigure_clients(m, led, &told, addr, now);
             self.publish_to_all(m, now);
         }
     }

@@ -133,6 +133,9 @@ impl Core {
     /// A Sentinel was heard of: nodes that are masters and should not be may be demoted now, if they still are, or else
     /// it is time to ask.
     pub(super) fn look_at_strays(&mut self, m: usize, now: Ms) {
+        if self.has_set(m) {
+            return;
+        }
         let strays: Vec<(String, Ms)> = self.masters[m]
             .replicas
             .iter()
@@ -170,7 +173,7 @@ impl Core {
 
     /// Confirms a guarded master when a majority stands by it and no replica holds more.
     pub(super) fn confirm_guarded(&mut self, m: usize, now: Ms, due: &mut Due) {
-        let Some(guard) = self.masters[m].guard.clone() else { return };
+        let Some(guard) = self.masters[m].guard.clone().filter(|_| !self.has_set(m)) else { return };
         if self.objection(m, now, due) != Objection::None {
             return;
         }

@@ -13,7 +13,7 @@
 use super::info::Info;
 use super::link::Pending;
 use super::links::words;
-use super::model::{Cause, FailoverState, Handover, MasterId, Target};
+use super::model::{FailoverState, Handover, MasterId, Target};
 use super::refusals::as_one_line;
 use super::timers::{Due, Ms};
 use super::value::Value;
@@ -31,7 +31,7 @@ impl Core {
     }
 
     /// How long writes are paused at most.
-    fn pause_ms(&self, m: usize) -> Ms {
+    pub(super) fn pause_ms(&self, m: usize) -> Ms {
         (self.masters[m].cfg.down_after_ms / 2).clamp(1, PAUSE_MS)
     }
 
@@ -46,6 +46,7 @@ impl Core {
     /// Whether the master's writes are paused by us.
     pub(super) fn writes_are_paused(&self, m: usize) -> bool {
         self.masters[m].failover.as_ref().is_some_and(|f| f.handover.is_some())
+            || self.masters[m].insync.pauses_writes()
     }
 
     /// Whether the chosen replica has all that the master ever acknowledged; if not, does what brings that about.
@@ -121,7 +122,7 @@ impl Core {
             return;
         }
         let f = self.masters[m].failover.as_mut();
-        let Some(f) = f.filter(|f| f.cause == Cause::Coordinated) else { return };
+        let Some(f) = f.filter(|f| f.cause.is_coordinated()) else { return };
         if let (Some(Handover::Pausing(since)), Some(offset)) = (f.handover, info.master_offset)
             && f.state == FailoverState::SendSlaveofNoOne
         {
@@ -136,7 +137,11 @@ impl Core {
     pub(super) fn end_handover(&mut self, m: usize) {
         let paused = self.masters[m].failover.as_mut().and_then(|f| f.handover.take()).is_some();
         if paused {
-            self.send_to(m, &Target::Master, &["CLIENT", "UNPAUSE"], Pending::Ignored("CLIENT"));
+            self.unpause(m, &Target::Master);
         }
+    }
+
+    pub(super) fn unpause(&mut self, m: usize, target: &Target) {
+        self.send_to(m, target, &["CLIENT", "UNPAUSE"], Pending::Ignored("CLIENT"));
     }
 }

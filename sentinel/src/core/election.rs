@@ -8,7 +8,8 @@
 //! rarely split. A vote for another bars an own candidacy for 1 s and up to 500 ms more, and as long as that
 //! leader is in reach and has had less than 10 s; a lost or split election is tried again after the same
 //! pause, in a new epoch. Each election that brings no new master doubles the pause, up to twice the
-//! failover timeout, which is what Redis waits from the start.
+//! failover timeout, which is what Redis waits from the start. Only if all have voted for themselves does the first
+//! of them stand again at once, one time.
 //!
 //! The same pause damps masters that flap. One that goes down before it has answered for down-after since
 //! it was promoted, or since it was down last, is replaced only after the pause, doubled each time it
@@ -44,7 +45,7 @@ impl Core {
         // A vote is free in an epoch above all that this master has seen, be the current epoch higher: another
         // master's election may have raised it.
         let fresh = epoch > self.masters[m].leader_epoch.max(self.masters[m].newest_config_epoch());
-        if fresh && !self.other_at_work(m, candidate, now) {
+        if fresh && !self.has_set(m) && !self.other_at_work(m, candidate, now) {
             let id = self.masters[m].id;
             if candidate != self.id {
                 self.withdraw(m);
@@ -119,7 +120,7 @@ impl Core {
     /// How long our turn to stand comes after the first one's: 25 ms for each that comes before us. Who stands
     /// before us is heard of only when its candidacy is on disk, and its disk is taken to be as slow as ours:
     /// where writes take longer than that, turns do.
-    fn turn_delay(&self, m: usize) -> Ms {
+    pub(super) fn turn_delay(&self, m: usize) -> Ms {
         let write_ms = self.persist.usual_ms.min(MAX_WRITE_MS);
         self.rank(m) * CANDIDACY_STEP_MS.max(write_ms + REQUEST_MS)
     }
@@ -144,7 +145,7 @@ impl Core {
     /// nothing bars it.
     pub(super) fn stand_if_due(&mut self, m: usize, now: Ms, due: &mut Due) {
         let master = &self.masters[m];
-        if master.failover.is_some() || master.coming.is_some() {
+        if master.failover.is_some() || master.coming.is_some() || self.has_set(m) {
             return;
         }
         let (cause, turns_from) = if master.o_down_since.is_some() {
@@ -314,7 +315,8 @@ impl Core {
         let Some(f) = master.failover.as_ref() else { return false };
         let (epoch, forced, started_at, ends_at) = (f.epoch, f.forced(), f.started_at, f.election_ends_at);
         let overtaken = f.cause == Cause::Overtaken && master.guard.is_some();
-        if !forced && !overtaken && master.o_down_since.is_none() {
+        let is_asked_for = f.cause == Cause::Handover && self.is_leaving(m);
+        if !forced && !overtaken && !is_asked_for && master.o_down_since.is_none() {
             self.withdraw(m);
             return false;
         }
@@ -348,8 +350,17 @@ impl Core {
             }
             return false;
         }
+        // Each one in reach has voted for itself, so there is no leader to wait for.
+        let stood_too = |(id, p): (&String, &Peer)| {
+            !self.in_reach(m, id) || (p.leader_epoch == epoch && p.leader.as_ref() == Some(id))
+        };
+        let is_first_tie = outvoted && master.candidacy.failures == 0 && master.peers.iter().all(stood_too);
         if (complete && outvoted) || due.passed(now, ends_at) {
             self.lose_election(m, now);
+            if is_first_tie && self.rank(m) == 0 {
+                self.masters[m].candidacy.not_before = now + CANDIDACY_STEP_MS;
+                due.at(now + CANDIDACY_STEP_MS);
+            }
         } else if complete && self.epoch > epoch {
             self.stand_again(m, now);
         }
@@ -365,10 +376,13 @@ impl Core {
         self.end_handover(m);
         self.event(Level::Warning, event, m, &Target::Master, "");
         let master = &mut self.masters[m];
-        master.failover = None;
+        let cause = master.failover.take().map(|f| f.cause);
         for replica in master.replicas.values_mut() {
             replica.promoted = false;
             replica.reconf = super::model::Reconf::None;
+        }
+        if cause == Some(Cause::Handover) {
+            return self.relieve_later(m, now);
         }
         let failures = master.candidacy.failures;
         let next = now + self.limited_pause(m, failures) + self.turn_delay(m);

@@ -116,7 +116,7 @@ impl Core {
             return false;
         };
         let target = Target::Replica(name);
-        if cause == Cause::Coordinated && !self.writes_handed_over(m, now, due) {
+        if cause.is_coordinated() && !self.writes_handed_over(m, now, due) {
             return false;
         }
         if self.send_slaveof(m, &target, None) {

@@ -71,6 +71,7 @@ impl Core {
             addr.port,
             master.config_epoch,
         );
+        self.report_to(m, target);
         self.send_to(m, target, &["PUBLISH", HELLO_CHANNEL, &text], Pending::Ignored("PUBLISH"));
         if let Some(i) = self.masters[m].instance_mut(target) {
             i.published_at = Some(now);
@@ -117,7 +118,9 @@ impl Core {
             self.adopt_epoch(m, hello.epoch, now);
             news = true;
         }
-        if hello.config_epoch > self.masters[m].newest_config_epoch() {
+        if self.masters[m].insync.in_force().is_some() {
+            self.hear_config_epoch(m, hello.config_epoch, hello.run_id, now);
+        } else if hello.config_epoch > self.masters[m].newest_config_epoch() {
             let addr = match self.resolve(hello.master_host, hello.master_port) {
                 Ok(addr) => addr,
                 Err(Unresolved::Pending) => {

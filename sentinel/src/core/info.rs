@@ -1,5 +1,7 @@
 //! Reads what a Sentinel wants to know out of an INFO reply.
 
+use redoubt_insync::Status;
+
 use super::model::{Place, Role};
 use super::timers::Ms;
 
@@ -47,12 +49,14 @@ pub struct Info {
     pub second_offset: Option<u64>,
     /// `master_rejoin_guard:waiting`, a redoubt-node's: it refuses writes until a majority confirms it.
     pub guarded: bool,
+    /// The `insync_` fields, a redoubt-node's.
+    pub insync: Option<Status>,
 }
 
 impl Info {
     /// Parses the text of INFO; lines that are not understood are skipped.
     pub fn parse(text: &str) -> Info {
-        let mut info = Info::default();
+        let mut info = Info { insync: Status::parse(text), ..Info::default() };
         for line in text.split("\r\n") {
             if let Some((field, value)) = line.split_once(':') {
                 info.field(field, value);

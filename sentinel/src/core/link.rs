@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 
+use super::insync::Seen;
 use super::model::{Addr, MasterId, Target};
 use super::orders::Orders;
 use super::refusals::Refusals;
@@ -90,6 +91,17 @@ pub enum Pending {
         /// The epoch in which it asked for a vote; 0 if it did not.
         epoch: u64,
     },
+    /// INFO for that step of a change of the in-sync set.
+    Survey(u64),
+    /// An order in such a step: the command's name, and the step.
+    Step(&'static str, u64),
+    /// SENTINEL INSYNC about that master.
+    Report {
+        /// The master.
+        master: MasterId,
+        /// The step that waits for the answer, or 0.
+        step: u64,
+    },
     /// SENTINEL EPOCHS about that master.
     Epochs {
         /// The master.
@@ -136,6 +148,10 @@ pub struct Link {
     pub refusals: Refusals,
     /// What opened the subscription and is not answered yet, oldest first.
     pub greeting: VecDeque<Pending>,
+    /// What the node has said of its copy on this connection.
+    pub seen: Option<Seen>,
+    /// The last survey that it has answered there.
+    pub surveyed: u64,
 }
 
 impl Link {
@@ -160,6 +176,8 @@ impl Link {
             orders: Orders::default(),
             refusals: Refusals::default(),
             greeting: VecDeque::new(),
+            seen: None,
+            surveyed: 0,
         }
     }
 

@@ -117,6 +117,7 @@ impl Core {
     fn forget_pending(&mut self, key: LinkKey) {
         let Some(link) = self.links.get_mut(&key) else { return };
         let pending = std::mem::take(&mut link.pending);
+        (link.seen, link.surveyed) = (None, 0);
         for (id, target) in link.users.clone() {
             let Some(m) = self.index(id) else { continue };
             let master = &mut self.masters[m];

@@ -15,6 +15,7 @@
 
 pub mod config;
 pub mod info;
+pub mod insync;
 pub mod link;
 pub mod model;
 pub mod timers;
@@ -37,6 +38,7 @@ mod names;
 mod orders;
 mod overtaken;
 mod persist;
+mod planned;
 mod refusals;
 mod registry;
 mod scripts;
@@ -386,12 +388,15 @@ impl Core {
         let mut due = Due::never();
         if !self.tilt.active() {
             self.judge_objectively(m, now);
+            self.relieve_if_due(m, now, &mut due);
             self.stand_if_due(m, now, &mut due);
             while self.failover_step(m, now, &mut due) {}
             self.ask_peers(m, false, now, &mut due);
             self.confirm_guarded(m, now, &mut due);
             self.forget_stale(m, now, &mut due);
         }
+        // Also in TILT: clients wait for a change of the set, and it rests on no verdict of ours.
+        self.tend_record(m, now, &mut due);
         let master = &mut self.masters[m];
         // A step makes probes of other instances due: they are looked at again at once.
         if due.0 <= now || before != (master.failover_state(), master.o_down_since) {

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::config::MasterConfig;
+use super::insync::{InSync, Report};
 use super::link::LinkKey;
+use super::planned::Leaving;
 use super::timers::Ms;
 use super::vouch::Vouched;
 
@@ -289,6 +291,8 @@ pub struct Peer {
     pub epochs_asked_at: Option<Ms>,
     /// What it answered last.
     pub epochs: Option<Epochs>,
+    /// Its last answer about the in-sync set, or its error.
+    pub report: Option<Result<Report, String>>,
     /// Whom it voted for.
     pub leader: Option<String>,
     /// In which epoch.
@@ -309,6 +313,7 @@ impl Peer {
             own_hello: None,
             epochs_asked_at: None,
             epochs: None,
+            report: None,
             leader: None,
             leader_epoch: 0,
         }
@@ -357,6 +362,17 @@ pub enum Cause {
     Operator,
     /// An operator asked for it, and no write may be lost.
     Coordinated,
+    /// The master asked for it, and no write may be lost.
+    Handover,
+    /// An operator asked for it, and a node outside of the in-sync set may take over.
+    AcceptLoss,
+}
+
+impl Cause {
+    /// Whether writes are paused until the successor has all of them.
+    pub fn is_coordinated(self) -> bool {
+        matches!(self, Cause::Coordinated | Cause::Handover)
+    }
 }
 
 /// How far a coordinated failover has come in handing the writes over.
@@ -440,6 +456,8 @@ pub struct Candidacy {
     pub counted: bool,
     /// Since when there is no replica to promote, in this ODOWN.
     pub nobody_since: Option<Ms>,
+    /// The master asks to be replaced.
+    pub leaving: Option<Leaving>,
 }
 
 /// A former master that waits to hear that it still is one.
@@ -498,6 +516,8 @@ pub struct Master {
     pub guard: Option<Guard>,
     /// For which address we vouched.
     pub vouched: Vouched,
+    /// Its in-sync set.
+    pub insync: InSync,
     /// When something is due that concerns it as a whole.
     pub due: Ms,
     /// When something is due for one of its instances.

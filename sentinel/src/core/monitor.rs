@@ -83,7 +83,10 @@ impl Core {
             (_, Some(f)) if replica.promoted && f.state == FailoverState::WaitPromotion => Some(f.state_at),
             _ => None,
         };
-        let fast = master.o_down_since.is_some() || master.failover.is_some() || replica.link_down_ms != 0;
+        let fast = master.o_down_since.is_some()
+            || master.failover.is_some()
+            || replica.link_down_ms != 0
+            || master.insync.in_force().is_some();
         let interval = match changing_since {
             // A role change takes milliseconds, a full synchronisation may take hours.
             Some(at) => (asked.saturating_sub(at) / 10).clamp(*ROLE_POLL_MS.start(), *ROLE_POLL_MS.end()),
@@ -102,6 +105,8 @@ impl Core {
         let orders_due_at = self.order_due_at(replica.me.link)?;
         let (since, grace) = if replica.promoted || replica.follows(&master.me.addr) {
             return None;
+        } else if let Some(grace) = self.grace_under_record(m, replica) {
+            (replica.me.role_reported_at.max(replica.conf_changed_at), grace)
         } else if replica.me.role_reported == Role::Master {
             (replica.me.role_reported_at, 4 * self.timers.publish_period)
         } else if self.is_owed_new_master(replica) {
@@ -120,7 +125,11 @@ impl Core {
         if channel == Channel::PubSub {
             link.pubsub_heard_at = now;
             if let Some(text) = hello_text(&value) {
-                self.hello(&text, false, now);
+                if text != redoubt_insync::WAKE {
+                    self.hello(&text, false, now);
+                } else if let Some(m) = self.sole_user(key).and_then(|(id, _)| self.index(id)) {
+                    self.refresh_nodes(m, now);
+                }
             } else if let Some(Pending::Ignored(name)) = link.greeting.pop_front() {
                 self.note_answer(key, name, &value, now);
             }
@@ -141,7 +150,16 @@ impl Core {
                     self.close_link(key, now + self.timers.ping_period);
                 }
             }
-            Pending::Info { full } => {
+            Pending::Step(name, step) => return self.step_answered(key, name, step, &value, now),
+            Pending::Report { master, step } => {
+                self.report_answered(master, step, key, &value, now);
+                return self.evaluate(master, now);
+            }
+            Pending::Info { .. } | Pending::Survey(_) => {
+                if let (&Pending::Survey(step), Some(link)) = (&pending, self.links.get_mut(&key)) {
+                    (link.seen, link.surveyed) = (None, step);
+                }
+                let full = pending == Pending::Info { full: true };
                 self.note_answer(key, "INFO", &value, now);
                 if let (Value::Bulk(text), Some((id, target))) = (&value, self.sole_user(key)) {
                     let text = String::from_utf8_lossy(text).into_owned();
@@ -238,6 +256,7 @@ impl Core {
                 self.masters[m].rebooted_at = Some(now);
             }
         }
+        self.note_copy(m, target, &info, now);
         match target {
             Target::Master => {
                 self.discover_replicas(m, &info, full, now);
@@ -351,12 +370,17 @@ impl Core {
         // The grace is for word of a newer configuration to come; a majority that has none ends it.
         let stray = role == Role::Master && !promoted;
         let since = replica.me.role_reported_at;
-        let confirmed = stray && self.is_surely_stray(m, replica, now);
-        if stray && !confirmed {
+        let has_set = self.has_set(m);
+        let confirmed = stray && !has_set && self.is_surely_stray(m, replica, now);
+        if stray && !confirmed && !has_set {
             self.ask_epochs(m, since, now);
         }
         let idle = state.is_none() && self.masters[m].coming.is_none();
-        if (confirmed || overdue) && idle && self.looks_sane(m, now) {
+        let is_safe = || match has_set {
+            true => self.record_allows_correction(m, &self.masters[m].replicas[name], now),
+            false => self.looks_sane(m, now),
+        };
+        if (confirmed || overdue) && idle && is_safe() {
             let target = Target::Replica(name.to_string());
             let master = self.masters[m].me.addr.clone();
             if self.order_to_follow(m, &target, &master, now) {

@@ -88,23 +88,32 @@ impl Core {
         if self.connected_to(m, target).is_none() {
             return false;
         }
-        let (host, port) = match master {
-            Some((host, port)) => (host, port.to_string()),
-            None => ("NO".to_string(), "ONE".to_string()),
+        let orders = match master {
+            Some((host, port)) => vec![[host, port.to_string()]],
+            None => self.orders_after_end(m, key).unwrap_or_else(|| vec![["NO".into(), "ONE".into()]]),
         };
+        self.send_role(m, key, &orders);
+        true
+    }
+
+    /// The transaction, with a SLAVEOF for each pair of arguments.
+    pub(super) fn send_role(&mut self, m: usize, key: LinkKey, orders: &[[String; 2]]) {
         let cfg = &self.masters[m].cfg;
-        let client = cfg.command("CLIENT");
-        let commands = vec![
-            (words(&[&cfg.command("MULTI")]), Pending::Order("MULTI")),
-            (words(&[&cfg.command("SLAVEOF"), &host, &port]), Pending::Order("SLAVEOF")),
+        let (client, slaveof) = (cfg.command("CLIENT"), cfg.command("SLAVEOF"));
+        let mut commands = vec![(words(&[&cfg.command("MULTI")]), Pending::Order("MULTI"))];
+        commands.extend(
+            orders
+                .iter()
+                .map(|[first, second]| (words(&[&slaveof, first, second]), Pending::Order("SLAVEOF"))),
+        );
+        commands.extend([
             (words(&[&cfg.command("CONFIG"), "REWRITE"]), Pending::Order("CONFIG")),
             (words(&[&client, "KILL", "TYPE", "normal"]), Pending::Order("CLIENT")),
             (words(&[&client, "KILL", "TYPE", "pubsub"]), Pending::Order("CLIENT")),
             (words(&[&cfg.command("EXEC")]), Pending::Exec),
             (words(&[&cfg.command("INFO"), "replication"]), Pending::Info { full: false }),
-        ];
+        ]);
         self.send(key, commands);
-        true
     }
 
     /// The answer to one step of a transaction.

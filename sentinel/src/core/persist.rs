@@ -27,6 +27,8 @@ pub(super) enum Deferred {
     Reply { client: ClientId, done: Vec<u8>, failed: Vec<u8> },
     /// Asking for votes.
     Candidacy { master: MasterId, epoch: u64 },
+    /// Counting our own vote or record in a step of a change of the in-sync set.
+    OwnWord { master: MasterId, step: u64 },
     /// Acting on a newer configuration and telling it, which a failed write does not hold up.
     Configuration { master: MasterId, epoch: u64 },
 }
@@ -151,6 +153,7 @@ impl Core {
             Deferred::Candidacy { master, epoch } if done => self.candidacy_durable(master, epoch, now),
             // Nobody heard of it: the election runs out and another follows.
             Deferred::Candidacy { .. } => {}
+            Deferred::OwnWord { master, step } => self.own_word_written(master, step, done, now),
             Deferred::Configuration { master, epoch } => self.configuration_written(master, epoch, now),
         }
     }
@@ -219,6 +222,12 @@ impl Core {
         }
         lines.of("config-epoch", name, &[&master.newest_config_epoch().to_string()]);
         lines.of("leader-epoch", name, &[&master.leader_epoch.to_string()]);
+        if let Some(id) = master.insync.id {
+            lines.of("insync-id", name, &[&format!("{id:016x}")]);
+        }
+        if let Some(record) = &master.insync.record {
+            lines.of("insync-record", name, &record.to_string().split(' ').collect::<Vec<_>>());
+        }
         // While another address stands in the place of the entry's own, that one stands among the replicas.
         let own = Some(&master.me.addr).filter(|own| !own.same(current));
         let others = master.replicas.values().map(|r| &r.me.addr).filter(|addr| !addr.same(current));

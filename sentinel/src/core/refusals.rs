@@ -72,6 +72,7 @@ fn rights_for(command: &str) -> Option<&'static str> {
         "PUBLISH" | "SUBSCRIBE" => "+publish +subscribe &__sentinel__:*",
         "SLAVEOF" => "+multi +exec +slaveof +config|rewrite +client|kill",
         "PAUSE" => "+client|pause +client|unpause",
+        "INSYNC" => "+sentinel|insync",
         "INFO" => "+info",
         "PING" => "+ping",
         "SCRIPT" => "+script|kill",

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::config::{MasterConfig, MasterEntry};
+use super::insync::InSync;
 use super::link::{Link, LinkKey};
 use super::model::{Addr, Candidacy, Instance, Master, MasterId, Peer, Replica, Role, Target};
 use super::timers::Ms;
@@ -18,7 +19,9 @@ impl Core {
         let addr = self.resolve_or_keep(&entry.host, entry.port);
         let m = self.add_master(entry.cfg, addr, now);
         self.masters[m].config_epoch = entry.config_epoch;
-        self.masters[m].leader_epoch = entry.leader_epoch;
+        self.masters[m].leader_epoch =
+            entry.leader_epoch.max(entry.insync_record.as_ref().map_or(0, |record| record.epoch));
+        self.masters[m].insync = InSync::stored(entry.insync_id, entry.insync_record);
         self.epoch = self.epoch.max(entry.config_epoch).max(entry.leader_epoch);
         for (host, port) in entry.replicas {
             let addr = self.resolve_or_keep(&host, port);
@@ -58,6 +61,7 @@ impl Core {
             serves_since: None,
             guard: None,
             vouched: Vouched::new(now),
+            insync: InSync::default(),
             due: now,
             instances_due: now,
         });
@@ -68,6 +72,7 @@ impl Core {
 
     /// Ceases to watch a master.
     pub(super) fn remove_master(&mut self, m: usize) {
+        self.end_change(m);
         self.end_handover(m);
         let id = self.masters[m].id;
         for target in self.masters[m].targets() {

@@ -18,8 +18,11 @@ impl Core {
         };
         let refused = |name: &String| master.failover.as_ref().is_some_and(|f| f.refused.contains(name));
         let overtaken = master.failover.as_ref().is_some_and(|f| f.cause == Cause::Overtaken);
+        // A master that is leaving has no time for a replica that cannot catch up.
+        let is_leaving = self.is_leaving(m);
         let eligible = master.replicas.iter().filter(|(name, r)| {
             !refused(name)
+                && (!is_leaving || (r.link_up && r.follows(&master.me.addr)))
                 && self.can_be_promoted(m, name, now)
                 && if overtaken { self.holds_more(m, name) } else { is_current(master, r, now) }
         });

@@ -104,6 +104,7 @@ impl Core {
 
     /// SENTINEL RESET: replicas and Sentinels are to be found anew; +reset-master.
     pub(super) fn reset_master(&mut self, m: usize, now: Ms) {
+        self.end_change(m);
         self.end_handover(m);
         for target in self.masters[m].targets() {
             self.detach_target(m, &target);

@@ -77,11 +77,21 @@ impl Core {
         let cause = match call.args.get(1..).unwrap_or_default() {
             [] => Cause::Operator,
             [word] if word.eq_ignore_ascii_case("coordinated") => Cause::Coordinated,
+            [word] if word.eq_ignore_ascii_case("accept-loss") => Cause::AcceptLoss,
             _ => return refuse(call, "syntax error"),
         };
         let Some(m) = self.named(call) else { return Answer::Now };
         let name = self.masters[m].name().to_string();
-        if self.masters[m].failover.is_some() {
+        if self.has_set(m) || cause == Cause::AcceptLoss {
+            match self.order_failover(m, cause, call.now) {
+                Ok(()) => {
+                    let how = if cause == Cause::AcceptLoss { ", accepting the loss of writes" } else { "" };
+                    self.log(Level::Notice, format!("Executing user requested FAILOVER of '{name}'{how}"));
+                    call.reply.ok();
+                }
+                Err(text) => call.reply.error(&text),
+            }
+        } else if self.masters[m].failover.is_some() {
             call.reply.error("INPROG Failover already in progress");
         } else if self.best_replica(m, call.now).is_none() {
             call.reply.error("NOGOODSLAVE No suitable replica to promote");

@@ -5,6 +5,7 @@
 mod change;
 mod failure;
 mod global;
+mod insync;
 mod show;
 mod specs;
 mod vouch;
@@ -62,12 +63,13 @@ const SUBCOMMANDS: &[Subcommand] = rows! {
     CONFIG "SET <param> <value> [...] | GET <param> [...]" Core::config;
     DEBUG "[<param> <value> ...]" Core::debug;
     EPOCHS "<master-name>" Core::epochs;
-    FAILOVER "<master-name> [COORDINATED]" Core::failover;
+    FAILOVER "<master-name> [COORDINATED | ACCEPT-LOSS]" Core::failover;
     FLUSHCONFIG "" Core::flushconfig;
     GET_MASTER_ADDR_BY_NAME "<master-name>" Core::get_master_addr;
     GET_PRIMARY_ADDR_BY_NAME "<primary-name>" Core::get_master_addr;
     HELP "" Core::help;
     INFO_CACHE "<master-name> [...]" Core::info_cache;
+    INSYNC "<master-name>" Core::insync;
     IS_MASTER_DOWN_BY_ADDR "<ip> <port> <current-epoch> <runid>" Core::is_master_down;
     IS_PRIMARY_DOWN_BY_ADDR "<ip> <port> <current-epoch> <runid>" Core::is_master_down;
     MASTER_STATE "<master-name>" Core::master;

@@ -9,14 +9,14 @@ use crate::core::model::{Master, Peer, Reconf, Target};
 use crate::core::timers::Ms;
 
 /// The fields of one instance, as text.
-struct Fields(Vec<(&'static str, String)>);
+pub(super) struct Fields(pub(super) Vec<(&'static str, String)>);
 
 impl Fields {
     fn add(&mut self, name: &'static str, value: impl ToString) {
         self.0.push((name, value.to_string()));
     }
 
-    fn write(self, reply: &mut Reply) {
+    pub(super) fn write(self, reply: &mut Reply) {
         reply.map(self.0.len());
         for (name, value) in self.0 {
             reply.bulk(name.as_bytes());
@@ -140,7 +140,7 @@ impl Core {
             ("sentinel", peer.is_some()),
             ("disconnected", !self.link_of(m, &behind).is_some_and(Link::is_whole)),
             ("master_down", peer.is_some_and(|p| p.says_down)),
-            ("failover_in_progress", failover.is_some()),
+            ("failover_in_progress", failover.is_some() || (is_master && master.insync.is_failing_over())),
             ("promoted", replica.is_some_and(|r| r.promoted)),
             ("reconf_sent", matches!(reconf, Some(Reconf::Sent(_)))),
             ("reconf_inprog", matches!(reconf, Some(Reconf::InProgress(_)))),
@@ -175,7 +175,8 @@ impl Core {
         let usable = usize::from(!self.fails_to_save()) + master.peers.iter().filter(usable).count();
         let quorum = usable >= master.cfg.quorum as usize;
         let voters = master.peers.len() + 1;
-        let majority = usable > voters / 2;
+        let set = self.check_set(m);
+        let majority = if master.insync.in_force().is_some() { set.is_ok() } else { usable > voters / 2 };
         let mut told = Vec::new();
         if quorum && majority {
             told.push("Quorum and failover authorization can be reached".to_string());
@@ -189,6 +190,7 @@ impl Core {
         // What may stop a failover all the same.
         told.extend(self.standing_refusals(master, call.now));
         told.extend(self.present_twin(call.now));
+        told.extend(set.unwrap_or_else(|why| vec![why]));
         if self.fails_to_save() {
             told.insert(
                 0,
@@ -309,6 +311,12 @@ fn master_fields(master: &Master, fields: &mut Fields) {
     if !master.cfg.vips.is_empty() {
         let vips: Vec<String> = master.cfg.vips.iter().map(ToString::to_string).collect();
         fields.add("vip", vips.join(" "));
+    }
+    if let Some(record) = master.insync.in_force() {
+        fields.add("insync-replicas", record.replicas.len());
+        if let Some(text) = record.warning() {
+            fields.add("insync-warning", text);
+        }
     }
 }
 

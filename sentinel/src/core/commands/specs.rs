@@ -43,6 +43,7 @@ pub static SENTINEL: CommandSpec = command(
     &GET_PRIMARY_ADDR_BY_NAME,
     &HELP,
     &INFO_CACHE,
+    &INSYNC,
     &IS_MASTER_DOWN_BY_ADDR,
     &IS_PRIMARY_DOWN_BY_ADDR,
     &MASTER_STATE,
@@ -105,7 +106,10 @@ pub(super) static FAILOVER: CommandSpec = sub(
     "O(N) in the replicas",
     "Replaces a master by one of its replicas although it is not down; coordinated, without losing a write.",
 )
-.args(&[MASTER, flag("coordinated", "COORDINATED").optional()]);
+.args(&[
+    MASTER,
+    one_of("mode", &[flag("coordinated", "COORDINATED"), flag("accept-loss", "ACCEPT-LOSS")]).optional(),
+]);
 
 pub(super) static FLUSHCONFIG: CommandSpec =
     sub("flushconfig", 2, "2.8.4", "O(N) in what is known", "Writes configuration and state to the file.");
@@ -130,6 +134,16 @@ pub(super) static INFO_CACHE: CommandSpec = sub(
     "Shows the last INFO of masters and their replicas, each with its age.",
 )
 .args(&[string("nodename").multiple()]);
+
+/// Redoubt's own.
+pub(super) static INSYNC: CommandSpec = sub(
+    "insync",
+    -3,
+    "7.2.0",
+    "O(N) in the nodes and Sentinels",
+    "Shows the in-sync set of a master, and what keeps it from changing.",
+)
+.args(&[MASTER, block("request", &[string("verb"), string("report")]).optional()]);
 
 pub(super) static IS_MASTER_DOWN_BY_ADDR: CommandSpec = sub(
     "is-master-down-by-addr",

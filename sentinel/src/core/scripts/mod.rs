@@ -201,8 +201,8 @@ impl Core {
         let role = if cause.is_some() { "leader" } else { "observer" };
         let reason = match cause {
             Some(Cause::Down | Cause::Overtaken) => "failover",
-            Some(Cause::Operator) => "manual-failover",
-            Some(Cause::Coordinated) => "coordinated-failover",
+            Some(Cause::Operator | Cause::AcceptLoss) => "manual-failover",
+            Some(Cause::Coordinated | Cause::Handover) => "coordinated-failover",
             None => "observed-switch",
         };
         let mut args = vec![self.masters[m].name().to_string(), role.into(), "start".into()];

@@ -1,0 +1,140 @@
+//! The address that clients hear, and the nodes' roles, follow the record (rule 10).
+//!
+//! A Sentinel names the record's master when that master was told: it sees so itself, or another Sentinel names it already. Hello
+//! messages move nothing. A Sentinel that names somebody else in a higher config epoch is outbid by the next record.
+//!
+//! Nodes need no grace before they are corrected, since they say themselves whether a later leader has spoken to them.
+
+use redoubt_insync::State;
+
+use super::plan::Plan;
+use super::record::HIGHEST_EPOCH;
+use crate::core::Core;
+use crate::core::link::Pending;
+use crate::core::model::{Cause, Replica, Role};
+use crate::core::timers::{CANDIDACY_STEP_MS, Due, Ms};
+
+impl Core {
+    /// The highest config epoch that any Sentinel is known to tell its clients.
+    pub(super) fn highest_named(&self, m: usize) -> u64 {
+        self.masters[m].newest_config_epoch().max(self.masters[m].insync.named_elsewhere)
+    }
+
+    /// The Sentinel `from` names a master in this config epoch.
+    pub(in crate::core) fn hear_config_epoch(&mut self, m: usize, epoch: u64, from: &str, now: Ms) {
+        let is_news = epoch > self.masters[m].newest_config_epoch();
+        let insync = &mut self.masters[m].insync;
+        if epoch < HIGHEST_EPOCH {
+            insync.named_elsewhere = insync.named_elsewhere.max(epoch);
+        }
+        let record = insync.record.as_ref().filter(|record| is_news && record.config_epoch == epoch);
+        let Some((host, port)) = record.and_then(|record| record.master.addr.clone()) else { return };
+        // A name that has no address yet is tried again with the next report.
+        if let Ok(addr) = self.resolve(&host, port) {
+            if epoch > self.epoch {
+                self.adopt_epoch(m, epoch, now);
+            }
+            self.learn_configuration(m, epoch, addr, from, now);
+        }
+    }
+
+    /// The master of our record says that it was told this record.
+    pub(super) fn record_was_told(&mut self, m: usize, now: Ms) {
+        let insync = &mut self.masters[m].insync;
+        let Some(record) = &insync.record else { return };
+        if insync.reign.is_none_or(|(appointed, _)| appointed != record.appointed) {
+            insync.reign = Some((record.appointed, now));
+        }
+        let (config_epoch, own) = (record.config_epoch, self.id.clone());
+        self.hear_config_epoch(m, config_epoch, &own, now);
+        if self.masters[m].coming.is_none() && self.announce_set(m) {
+            self.refresh_replicas(m, now);
+        }
+    }
+
+    /// The cause of the failover to this config epoch, if we led it under a record.
+    pub(in crate::core) fn led_to(&self, m: usize, config_epoch: u64) -> Option<Cause> {
+        self.masters[m].insync.led.filter(|(epoch, _)| *epoch == config_epoch).map(|(_, cause)| cause)
+    }
+
+    /// Watches the members that no master has named to us, as after SENTINEL RESET.
+    pub(super) fn watch_members(&mut self, m: usize, now: Ms, due: &mut Due) {
+        let Some(record) = self.masters[m].insync.in_force() else { return };
+        let unknown =
+            record.holders().filter(|holder| !self.node_links(m).any(|(_, link)| holder.is_at(&link.addr)));
+        let unknown =
+            unknown.filter_map(|holder| holder.addr.clone()).filter(|(host, _)| !self.has_no_address(host));
+        let known = self.masters[m].replicas.len();
+        for (host, port) in unknown.collect::<Vec<_>>() {
+            if self.resolve(&host, port).is_ok_and(|addr| !addr.same(&self.masters[m].me.addr)) {
+                self.discover_replica(m, &host, port, now);
+            }
+        }
+        if self.masters[m].replicas.len() > known {
+            due.at(now);
+        }
+    }
+
+    /// A new master was told. Its replies wait for the members, so all of them hear of it at once, and so does the old master.
+    pub(super) fn gather_members(&mut self, m: usize, plan: &Plan, now: Ms) {
+        let Some(addr) = self.links.get(&plan.node).map(|link| link.addr.clone()) else { return };
+        let (host, port) =
+            (addr.announced(self.globals.announce_hostnames).to_owned(), addr.port.to_string());
+        let nodes = self
+            .nodes(m, None, now)
+            .into_iter()
+            .filter(|node| node.seen.status.copy != plan.copy && !node.is_loading);
+        for (key, seen) in nodes.map(|node| (node.key, node.seen.clone())).collect::<Vec<_>>() {
+            let Some((_, target)) = self.sole_user(key) else { continue };
+            if seen.follows.is_some_and(|(host, port)| addr.is(&host, port)) {
+                // The master refused it while it waited. This ends the replica's pause.
+                self.send_to(m, &target, &["SLAVEOF", &host, &port], Pending::Ignored("SLAVEOF"));
+            } else if seen.is_master || plan.set.contains(seen.status.copy) {
+                self.send_role(m, key, &[[host.clone(), port.clone()]]);
+            }
+        }
+    }
+
+    /// How long a node is astray before we correct it, if the record decides that. Sentinels take turns, the last leader first.
+    pub(in crate::core) fn grace_under_record(&self, m: usize, replica: &Replica) -> Option<Ms> {
+        let master = &self.masters[m];
+        let record = master.insync.in_force()?;
+        // An operator who has moved it to a stranger gets the usual time.
+        let is_ours = replica.me.role_reported == Role::Master
+            || master.replicas.values().any(|r| replica.follows(&r.me.addr));
+        let has_led = self.led_to(m, record.config_epoch).is_some();
+        is_ours.then(|| if has_led { 0 } else { CANDIDACY_STEP_MS + self.turn_delay(m) })
+    }
+
+    /// Whether a node may be told to follow the master now. The master of our record never may, nor a node that knows a later epoch.
+    pub(in crate::core) fn record_allows_correction(&self, m: usize, replica: &Replica, now: Ms) -> bool {
+        let master = &self.masters[m];
+        let status = |key| Some(&self.links.get(&key)?.seen.as_ref()?.status);
+        let (Some(record), Some(serving)) = (master.insync.in_force(), status(master.me.link)) else {
+            return false;
+        };
+        let own = status(replica.me.link);
+        let is_settled = (serving.state, serving.copy, serving.epoch)
+            == (State::Serving, record.master.copy, record.epoch)
+            && !master.me.s_down()
+            && !master.insync.is_failing_over()
+            && own.is_none_or(|own| own.copy != record.master.copy && own.promised <= record.epoch);
+        let syncs = |r: &&Replica| {
+            let is_on_its_way = match r.follows(&master.me.addr) {
+                true => !r.link_up && now - r.conf_changed_at < self.timers.slave_reconf_timeout,
+                false => self.links.get(&r.me.link).is_some_and(|link| link.pending.contains(&Pending::Exec)),
+            };
+            is_on_its_way && !r.me.s_down()
+        };
+        // `parallel-syncs` holds back only the replicas that the set can do without.
+        let lacking = record.settings.replicas().saturating_sub(record.replicas.len() as u32);
+        let is_urgent =
+            replica.me.role_reported == Role::Master || own.is_some_and(|own| record.has(own.copy));
+        let spare = master
+            .replicas
+            .values()
+            .filter(|r| !status(r.me.link).is_some_and(|status| record.has(status.copy)));
+        is_settled
+            && (is_urgent || spare.filter(syncs).count() < master.cfg.parallel_syncs.max(lacking) as usize)
+    }
+}

@@ -1,0 +1,96 @@
+//! The Sentinels' side of the in-sync set: they remember which copies hold every acknowledged write.
+//!
+//! [`redoubt_insync`] has the rules and the argument. Here a master's *record* is a register in the manner of Paxos. Every change of
+//! it is an election, be it a failover or one replica more in the set:
+//!
+//! ```text
+//! look    the nodes say something else than the record    plan.rs says what would mend that
+//! vote    SENTINEL INSYNC <name> VOTE <report>            each answer brings the voter's record
+//! read    INFO of the nodes                               the plan is made again, from these answers alone
+//! yield   CLIENT PAUSE, SLAVEOF INSYNC "… yield"          only if a living master hands over
+//! ask     SLAVEOF INSYNC "… ask …"                        unless the master serves the newest record
+//! write   SENTINEL INSYNC <name> WRITE <report>           until a majority has it on disk
+//! tell    SLAVEOF INSYNC "… tell …"                       then replicas, Sentinels and clients hear of it
+//! ```
+//!
+//! A leader may die at any step. The nodes then differ from the record, so the next look finds work.
+//!
+//! `record` has the stored words, `peers` the messages between Sentinels, `seats` says which Sentinels count, and `nodes` what the
+//! nodes say. `stand` goes through the first three steps, `lead` through the others. `follow` makes addresses and replicas follow
+//! the record, and `show` explains.
+//!
+//! These elections share the master's `leader-epoch` with the ordinary ones, so no epoch has two leaders. The current epoch and the
+//! config epoch move only with the address: scripts and agents notice no change of the set.
+
+mod follow;
+mod lead;
+mod nodes;
+mod peers;
+mod plan;
+mod record;
+mod seats;
+mod show;
+mod stand;
+
+pub use nodes::Seen;
+pub use record::{Record, Report, Seat};
+
+use super::Core;
+use super::model::Cause;
+use super::timers::Ms;
+
+/// What a Sentinel keeps about one master's set.
+#[derive(Debug, Default)]
+pub struct InSync {
+    /// The newest record that we know. It may never have reached a majority.
+    pub(super) record: Option<Record>,
+    /// The random part of our [`Seat`].
+    pub(super) id: Option<u64>,
+    /// There is a record, or a node speaks of a set. Otherwise this module rests.
+    is_concerned: bool,
+    /// The highest epoch that another Sentinel has promised.
+    promised_elsewhere: u64,
+    /// The highest config epoch that another Sentinel tells its clients.
+    named_elsewhere: u64,
+    change: Option<stand::Change>,
+    turn: Option<stand::Turn>,
+    /// The Sentinel that has our vote and has not finished: its id, its epoch, and since when.
+    at_work: Option<(String, u64, Ms)>,
+    /// An operator's failover that has not begun, and when it lapses.
+    order: Option<(Cause, Ms)>,
+    /// The config epoch of the last failover that we led, and its cause.
+    led: Option<(u64, Cause)>,
+    /// A record's `appointed`, and when we first saw that master serve.
+    reign: Option<(u64, Ms)>,
+    /// The record that events have told of.
+    announced: Option<Record>,
+    /// Why a change that is due cannot be made, and when the log is to say so.
+    obstacle: Option<(String, Option<Ms>)>,
+}
+
+impl InSync {
+    /// The state at the start, from the file.
+    pub(super) fn stored(id: Option<u64>, record: Option<Record>) -> InSync {
+        InSync { id, is_concerned: record.is_some(), announced: record.clone(), record, ..InSync::default() }
+    }
+
+    /// The record, unless it says that the mode is off.
+    pub(super) fn in_force(&self) -> Option<&Record> {
+        self.record.as_ref().filter(|record| record.settings.is_on())
+    }
+
+    fn epoch(&self) -> u64 {
+        self.record.as_ref().map_or(0, |record| record.epoch)
+    }
+}
+
+impl Core {
+    /// Whether only a record may make a master here: we have one, or a master serves one that we lack.
+    pub(super) fn has_set(&self, m: usize) -> bool {
+        let insync = &self.masters[m].insync;
+        let is_ahead = |seen: &Seen| seen.is_master && seen.knows_set_after(insync.epoch());
+        insync.in_force().is_some()
+            || (insync.is_concerned
+                && self.node_links(m).any(|(_, link)| link.seen.as_ref().is_some_and(is_ahead)))
+    }
+}

@@ -1,0 +1,182 @@
+//! What Sentinels say to each other about a record: `SENTINEL INSYNC <name> VOTE|WRITE|HEAR <report>`.
+//!
+//! The answer is 1 or 0, and the receiver's own report. A 1 is a promise, and leaves only when it is on disk.
+//!
+//! Every report spreads the newest record, also to a Sentinel that has promised a higher epoch. That is safe: a record descends from
+//! all that reached a majority before its epoch, whoever holds it. The promise only forbids confirming it to its leader.
+
+use rand::Rng;
+
+use super::{Record, Report, Seat};
+use crate::core::Core;
+use crate::core::config::Planted;
+use crate::core::link::{LinkKey, Pending};
+use crate::core::model::{MasterId, Target};
+use crate::core::refusals::as_one_line;
+use crate::core::timers::{MAX_PENDING_COMMANDS, Ms};
+use crate::core::value::Value;
+
+/// For how long a leader in reach is left alone, besides the time of its writes.
+const UNDISTURBED_MS: Ms = 2000;
+
+impl Core {
+    /// Our seat, which is made when it is first needed.
+    pub(super) fn seat(&mut self, m: usize) -> Seat {
+        let id = self.masters[m].insync.id.unwrap_or_else(|| {
+            self.save();
+            self.rng.random()
+        });
+        self.masters[m].insync.id = Some(id);
+        Seat { run_id: self.id.clone(), id }
+    }
+
+    pub(in crate::core) fn report(&mut self, m: usize) -> Report {
+        let seat = self.seat(m);
+        let master = &self.masters[m];
+        Report {
+            seat,
+            promised: master.leader_epoch,
+            leads: master.insync.change.as_ref().map_or(0, |change| change.epoch),
+            named: master.newest_config_epoch(),
+            knows: master.peers.keys().cloned().collect(),
+            record: master.insync.record.clone(),
+        }
+    }
+
+    /// Sends a request whose answer belongs to `step`. Returns whether it went out.
+    pub(super) fn request(&mut self, m: usize, peer: &Target, verb: &str, step: u64) -> bool {
+        let link = self.link_of(m, peer).filter(|link| link.up().is_some());
+        if link.is_none_or(|link| link.pending.len() >= MAX_PENDING_COMMANDS * link.users.len()) {
+            return false;
+        }
+        let (name, report) = (self.masters[m].name().to_owned(), self.report(m).to_string());
+        let pending = Pending::Report { master: self.master_id(m), step };
+        self.send_to(m, peer, &["SENTINEL", "INSYNC", &name, verb, &report], pending);
+        true
+    }
+
+    /// Exchanges reports, if `target` is a Sentinel and there is a set to speak of.
+    pub(in crate::core) fn report_to(&mut self, m: usize, target: &Target) {
+        if self.masters[m].insync.is_concerned && matches!(target, Target::Peer(_)) {
+            self.request(m, target, "HEAR", 0);
+        }
+    }
+
+    pub(super) fn report_to_all(&mut self, m: usize) {
+        self.masters[m].targets().iter().for_each(|target| self.report_to(m, target));
+    }
+
+    /// Another Sentinel's request. Returns whether we grant it, or nothing for an unknown verb.
+    pub(in crate::core) fn requested(
+        &mut self,
+        m: usize,
+        verb: &str,
+        report: Report,
+        now: Ms,
+    ) -> Option<bool> {
+        let verb = ["VOTE", "WRITE", "HEAR"].into_iter().find(|known| known.eq_ignore_ascii_case(verb))?;
+        self.hear(m, &report, verb == "WRITE", now);
+        let (master, epoch) = (&self.masters[m], report.leads);
+        let grants = match verb {
+            "VOTE" => {
+                let is_busy = master.failover.is_some()
+                    || master.insync.change.as_ref().is_some_and(|change| change.is_elected())
+                    || self
+                        .leader_at_work(m)
+                        .is_some_and(|(id, until)| id != report.seat.run_id && now < until);
+                // No vote is given twice, not even to the same candidate: it may have forgotten what it did with the first.
+                epoch > master.leader_epoch && !is_busy
+            }
+            "WRITE" => {
+                epoch == master.leader_epoch
+                    && epoch == master.insync.epoch()
+                    && master.insync.record == report.record
+            }
+            _ => false,
+        };
+        if grants {
+            self.promise(m, epoch);
+            self.masters[m].insync.at_work = Some((report.seat.run_id, epoch, now));
+        }
+        self.masters[m].due = now;
+        Some(grants)
+    }
+
+    /// The Sentinel that has our vote and is still at work, and until when we wait for it.
+    pub(super) fn leader_at_work(&self, m: usize) -> Option<(&str, Ms)> {
+        let (id, _, since) = self.masters[m].insync.at_work.as_ref()?;
+        self.in_reach(m, id).then(|| (id.as_str(), since + UNDISTURBED_MS + 4 * self.persist.usual_ms))
+    }
+
+    /// From now on we confirm no record below `epoch`. The write `vote_seq` holds that.
+    pub(super) fn promise(&mut self, m: usize, epoch: u64) {
+        let seq = self.save();
+        let master = &mut self.masters[m];
+        if epoch > master.leader_epoch {
+            (master.leader, master.leader_epoch) = (None, epoch);
+        }
+        master.vote_seq = seq;
+        if master.insync.in_force().is_none() {
+            // Ordinary elections go on from the current epoch.
+            self.epoch = self.epoch.max(master.leader_epoch);
+        }
+    }
+
+    /// Keeps a newer record.
+    pub(super) fn keep_record(&mut self, m: usize, record: Record, now: Ms) {
+        let (epoch, insync) = (record.epoch, &mut self.masters[m].insync);
+        debug_assert!(epoch > insync.epoch());
+        if insync.record.as_ref().is_some_and(|old| old.master.copy != record.master.copy) {
+            insync.order = None;
+        }
+        (insync.record, insync.is_concerned) = (Some(record), true);
+        self.promise(m, epoch);
+        if self.masters[m].failover.is_some() && self.has_set(m) {
+            self.abort_failover(m, "-failover-abort-not-elected", now);
+        }
+    }
+
+    fn hear(&mut self, m: usize, report: &Report, is_write: bool, now: Ms) {
+        let newer = report.record.as_ref().filter(|record| record.epoch > self.masters[m].insync.epoch());
+        if let Some(record) = newer.filter(|_| is_write || self.planted != Some(Planted::VoteWithoutRecord)) {
+            self.keep_record(m, record.clone(), now);
+        }
+        let from = &report.seat.run_id;
+        let insync = &mut self.masters[m].insync;
+        insync.promised_elsewhere = insync.promised_elsewhere.max(report.promised);
+        // A report with a lower promise is older than the request for our vote.
+        let has_ended = |(id, epoch, _): &mut (String, u64, Ms)| {
+            id == from && report.promised >= *epoch && report.leads != *epoch
+        };
+        if insync.at_work.take_if(has_ended).is_some() {
+            self.refresh_nodes(m, now);
+        }
+        self.hear_config_epoch(m, report.named, from, now);
+    }
+
+    /// The answer to one of our requests.
+    pub(in crate::core) fn report_answered(
+        &mut self,
+        id: MasterId,
+        step: u64,
+        key: LinkKey,
+        value: &Value,
+        now: Ms,
+    ) {
+        let Some(m) = self.index(id) else { return };
+        self.note_answer(key, "INSYNC", value, now);
+        let (grants, report) = match value.as_slice() {
+            Some([Value::Integer(grants), Value::Bulk(text)]) => {
+                (*grants == 1, Report::parse(&String::from_utf8_lossy(text)))
+            }
+            _ => (false, None),
+        };
+        if let Some(report) = &report {
+            self.hear(m, report, false, now);
+        }
+        self.count_answer(m, step, report.as_ref().filter(|_| grants).map(|report| report.seat.clone()));
+        if let Some(peer) = self.masters[m].peers.values_mut().find(|peer| peer.me.link == key) {
+            peer.report = Some(report.ok_or_else(|| as_one_line(value.error_text().unwrap_or(b"no report"))));
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! What the next record should say, given the newest one and what the nodes say (rule 4).
+//!
+//! The same question is asked twice: of old answers, to see whether an election is worth it, and of fresh ones when it is won.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use redoubt_insync::{CopyId, LONGEST_PATIENCE_MS, Set, Settings, State};
+
+use super::nodes::Node;
+use super::{Record, Seat};
+use crate::core::Core;
+use crate::core::config::Planted;
+use crate::core::link::LinkKey;
+use crate::core::model::Cause;
+use crate::core::timers::Ms;
+
+/// What a change is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// A record where none is in force.
+    Start,
+    /// The master serves the newest record, and gets the next one.
+    Amend,
+    /// The same without haste: for the list of Sentinels, T, or the config epoch.
+    Tidy,
+    /// The record's master has to be asked and told again.
+    Reappoint,
+    /// The record gets another master.
+    Replace(Cause),
+}
+
+/// The next record, as far as the nodes decide it.
+#[derive(Clone, Debug)]
+pub(super) struct Plan {
+    pub purpose: Purpose,
+    /// The master to be, and its copy.
+    pub node: LinkKey,
+    pub copy: CopyId,
+    pub set: Set,
+    pub settings: Settings,
+    /// The living master that has to yield first, and its copy.
+    pub yielder: Option<(LinkKey, CopyId)>,
+    /// Another list of Sentinels.
+    pub seats: Option<BTreeSet<Seat>>,
+}
+
+/// A plan, nothing to do, or why what is due cannot be done.
+pub(super) type Planned = Result<Option<Plan>, String>;
+
+impl Plan {
+    /// `node` is the master, alone.
+    fn new(purpose: Purpose, node: &Node<'_>, settings: Settings) -> Plan {
+        let copy = node.seen.status.copy;
+        Plan {
+            purpose,
+            node: node.key,
+            copy,
+            set: [copy].into_iter().collect(),
+            settings,
+            yielder: None,
+            seats: None,
+        }
+    }
+}
+
+fn copies(nodes: &[&Node<'_>]) -> Set {
+    nodes.iter().map(|node| node.seen.status.copy).collect()
+}
+
+impl Core {
+    /// T by our down-after.
+    pub(super) fn patience_ms(&self, m: usize) -> Ms {
+        (self.masters[m].cfg.down_after_ms / 2).clamp(1, LONGEST_PATIENCE_MS)
+    }
+
+    pub(super) fn way_out(&self, m: usize) -> String {
+        format!(
+            "SENTINEL FAILOVER {} ACCEPT-LOSS goes on with the best node in reach",
+            self.masters[m].name()
+        )
+    }
+
+    pub(super) fn plan(&self, m: usize, base: Option<&Record>, nodes: &[Node<'_>], now: Ms) -> Planned {
+        let order = self.masters[m].insync.order.map(|(cause, _)| cause);
+        let in_force = base.filter(|base| base.settings.is_on());
+        if order == Some(Cause::AcceptLoss) {
+            return plan_loss(in_force, nodes);
+        }
+        let epoch = base.map_or(0, |base| base.epoch);
+        let matters = |node: &&Node<'_>| in_force.is_none_or(|base| base.has(node.seen.status.copy));
+        if let Some(node) = nodes.iter().filter(matters).find(|node| node.seen.knows_set_after(epoch)) {
+            return Err(format!(
+                "{} knows a record of epoch {}, which this Sentinel lacks. Start the Sentinels that have it. If their files are lost: {}",
+                node.addr.name(true),
+                node.seen.status.epoch,
+                self.way_out(m)
+            ));
+        }
+        let Some(base) = in_force else { return self.plan_start(m, nodes, now) };
+        let is_member = |node: &Node<'_>| {
+            base.has(node.seen.status.copy) || self.planted == Some(Planted::PromotesOutsider)
+        };
+        let members: Vec<&Node<'_>> =
+            nodes.iter().filter(|node| !node.is_loading && is_member(node)).collect();
+        match members.iter().find(|node| node.seen.status.copy == base.master.copy && node.seen.reigns()) {
+            Some(master) if master.seen.status.epoch != base.epoch => {
+                Ok(Some(Plan { set: base.set(), ..Plan::new(Purpose::Reappoint, master, base.settings) }))
+            }
+            Some(master) => {
+                let cause = master.seen.status.hands_over.then_some(Cause::Handover).or(order);
+                let handover = cause.filter(|_| master.seen.status.wish.is_none());
+                let handover = handover.and_then(|cause| plan_handover(base, master, &members, cause));
+                Ok(handover.or_else(|| self.plan_amendment(m, base, master, nodes, now)))
+            }
+            None => {
+                match self.why_replace(m, base, nodes).or(order.filter(|cause| *cause == Cause::Operator)) {
+                    Some(cause) => self.plan_successor(m, base, &members, cause),
+                    None => Ok(None),
+                }
+            }
+        }
+    }
+
+    /// No record is in force. The master may want one, or a node may have missed the end of the last.
+    fn plan_start(&self, m: usize, nodes: &[Node<'_>], now: Ms) -> Planned {
+        let entry = &self.masters[m];
+        let Some(master) = nodes.iter().find(|node| node.key == entry.me.link && node.seen.is_master) else {
+            return Ok(None);
+        };
+        let status = &master.seen.status;
+        let missed_end =
+            status.state != State::Off || nodes.iter().any(|node| node.seen.knows_set_after(status.epoch));
+        let settings = match &status.wish {
+            Some(wish) => wish.settings,
+            None if missed_end => Settings::default(),
+            None => return Ok(None),
+        };
+        if master.is_loading {
+            return Err("the master loads its dataset".into());
+        }
+        if entry.guard.is_some() {
+            return Err("the master waits to be confirmed (master-rejoin-guard)".into());
+        }
+        if !self.has_met_all(m, now) {
+            return Err("this Sentinel listens for other Sentinels, which takes a few seconds".into());
+        }
+        if entry.insync.named_elsewhere > entry.config_epoch {
+            return Err("another Sentinel knows of a later failover".into());
+        }
+        if status.state == State::Waiting {
+            // It was started a moment ago, perhaps with less than it had.
+            for (name, replica) in entry.replicas.iter().filter(|(_, replica)| !replica.me.s_down()) {
+                if replica.me.info_at.is_none()
+                    || self.links.get(&replica.me.link).is_some_and(|link| link.loading)
+                {
+                    return Err(format!("{name} has not said yet what it holds"));
+                }
+                if replica.offset > master.seen.offset.max(1) {
+                    return Err(format!("{name} holds more than the master. {}", self.way_out(m)));
+                }
+            }
+        }
+        Ok(Some(Plan::new(Purpose::Start, master, settings)))
+    }
+
+    /// The master serves `base`, which therefore is on a majority's disks.
+    fn plan_amendment(
+        &self,
+        m: usize,
+        base: &Record,
+        master: &Node<'_>,
+        nodes: &[Node<'_>],
+        now: Ms,
+    ) -> Option<Plan> {
+        let same = Plan { set: base.set(), ..Plan::new(Purpose::Amend, master, base.settings) };
+        if let Some(wish) = &master.seen.status.wish {
+            return Some(Plan { set: wish.set.clone(), settings: wish.settings, ..same });
+        }
+        // A node that some leader has asked may be demoted only under a later record.
+        if !base.former_seats.is_empty() || nodes.iter().any(|node| node.seen.status.promised > base.epoch) {
+            return Some(same);
+        }
+        let seats = Some(self.seats_wanted(m, base, now)).filter(|seats| *seats != base.seats);
+        // Only a shorter T is a reason, or Sentinels with different settings would take turns for ever.
+        let is_untidy = seats.is_some()
+            || self.patience_ms(m) < base.patience_ms
+            || self.highest_named(m) > base.config_epoch;
+        is_untidy.then_some(Plan { purpose: Purpose::Tidy, seats, ..same })
+    }
+
+    /// We do not see the master of `base` serve. Returns the cause for a failover, unless it may only be out of our reach.
+    fn why_replace(&self, m: usize, base: &Record, nodes: &[Node<'_>]) -> Option<Cause> {
+        if nodes.iter().any(|node| base.master.is_at(node.addr) || node.seen.status.copy == base.master.copy)
+        {
+            return Some(Cause::Overtaken);
+        }
+        let entry = &self.masters[m];
+        let is_down = match base.master.is_at(&entry.me.addr) {
+            true => entry.o_down_since.is_some(),
+            // No Sentinel has named it to its clients, so no quorum watches it.
+            false => {
+                entry.coming.is_none()
+                    && entry.replicas.values().any(|r| base.master.is_at(&r.me.addr) && r.me.s_down())
+            }
+        };
+        (is_down && !self.tilt.active()).then_some(Cause::Down)
+    }
+
+    /// The member with the highest offset takes over: one that is ahead of its master would need a full sync.
+    fn plan_successor(&self, m: usize, base: &Record, members: &[&Node<'_>], cause: Cause) -> Planned {
+        let was_master = |node: &Node<'_>| node.seen.status.copy == base.master.copy;
+        let eligible = members.iter().filter(|node| node.seen.priority != 0 || was_master(node));
+        let Some(best) =
+            eligible.min_by_key(|node| (Reverse(node.seen.offset), !was_master(node), node.seen.priority))
+        else {
+            let names: Vec<String> = base.holders().map(|holder| holder.name()).collect();
+            return Err(format!(
+                "no node of the in-sync set ({}) is in reach with the data that it had. Bring one back. If the data are lost: {}",
+                names.join(", "),
+                self.way_out(m)
+            ));
+        };
+        let purpose = if base.master.is_at(best.addr) { Purpose::Reappoint } else { Purpose::Replace(cause) };
+        Ok(Some(Plan { set: copies(members), ..Plan::new(purpose, best, base.settings) }))
+    }
+}
+
+/// A living master hands over. All members catch up with it first, so the priority decides.
+fn plan_handover(base: &Record, master: &Node<'_>, members: &[&Node<'_>], cause: Cause) -> Option<Plan> {
+    let eligible = members.iter().filter(|node| !node.seen.is_master && node.seen.priority != 0);
+    let best = eligible.min_by_key(|node| (node.seen.priority, Reverse(node.seen.offset)))?;
+    let mut set = copies(members);
+    if cause == Cause::Handover {
+        // It may be about to end, and replies would wait for it.
+        set.0.remove(&base.master.copy);
+    }
+    let yielder = Some((master.key, base.master.copy));
+    Some(Plan { set, yielder, ..Plan::new(Purpose::Replace(cause), best, base.settings) })
+}
+
+/// An operator gives up what the nodes in reach lack. A master that still serves stays.
+fn plan_loss(base: Option<&Record>, nodes: &[Node<'_>]) -> Planned {
+    let newest = nodes.iter().map(|node| node.seen.status.epoch).max().unwrap_or(0);
+    let merit = |node: &&Node<'_>| {
+        let status = &node.seen.status;
+        let is_member = base.is_some_and(|base| base.epoch >= newest && base.has(status.copy));
+        // An offset says little of a node that never followed the last master.
+        let is_of_last_reign =
+            base.is_some_and(|base| status.epoch >= base.appointed || base.master.is_at(node.addr));
+        (
+            is_member,
+            node.seen.reigns() && status.epoch == newest,
+            is_of_last_reign && node.seen.offset > 0,
+            node.seen.offset,
+            node.seen.is_master,
+        )
+    };
+    let best = nodes.iter().filter(|node| !node.is_loading && node.seen.priority != 0).max_by_key(merit);
+    let best = best.ok_or("no node that may be a master is in reach")?;
+    let wished = nodes.iter().find_map(|node| Some(node.seen.status.wish.as_ref()?.settings));
+    let settings =
+        base.map(|base| base.settings).or(wished).unwrap_or(Settings { target: 1, ..Settings::default() });
+    Ok(Some(Plan::new(Purpose::Replace(Cause::AcceptLoss), best, settings)))
+}

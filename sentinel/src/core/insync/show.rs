@@ -1,0 +1,128 @@
+//! The set for people: events, the fields of SENTINEL INSYNC, and what stands in the way of a change.
+
+use std::collections::BTreeMap;
+
+use super::Record;
+use super::record::Holder;
+use crate::core::model::Target;
+use crate::core::timers::{Due, Ms};
+use crate::core::{Core, Level};
+
+/// An obstacle that lasts this long goes into the log.
+const LASTING_MS: Ms = 1000;
+
+impl Record {
+    /// What an operator should know of a set in force.
+    pub(in crate::core) fn warning(&self) -> Option<&'static str> {
+        self.replicas.is_empty().then_some(
+            "The master is alone in its in-sync set: no node can take over until a replica has joined",
+        )
+    }
+}
+
+impl Core {
+    /// Publishes how the set has changed since the last time. Returns whether the record is another one.
+    pub(super) fn announce_set(&mut self, m: usize) -> bool {
+        let insync = &mut self.masters[m].insync;
+        if insync.announced == insync.record {
+            return false;
+        }
+        let old = std::mem::replace(&mut insync.announced, insync.record.clone())
+            .filter(|old| old.settings.is_on());
+        let new = insync.in_force().cloned();
+        for (event, with, without) in [("-insync", &old, &new), ("+insync", &new, &old)] {
+            let differs = |holder: &&Holder| !without.as_ref().is_some_and(|record| record.has(holder.copy));
+            for holder in with.iter().flat_map(Record::holders).filter(differs) {
+                let link = self.node_links(m).find(|(_, link)| holder.is_at(&link.addr));
+                let target = link.and_then(|(key, _)| self.sole_user(key)).map(|(_, target)| target);
+                self.event(
+                    Level::Notice,
+                    event,
+                    m,
+                    &target.unwrap_or_else(|| Target::Replica(holder.name())),
+                    "",
+                );
+            }
+        }
+        if new.is_some_and(|new| new.replicas.is_empty() && old.is_none_or(|old| old.set() != new.set())) {
+            self.event(Level::Warning, "+insync-alone", m, &Target::Master, "");
+        }
+        true
+    }
+
+    /// Logs an obstacle once, if it lasts.
+    pub(super) fn note_obstacle(&mut self, m: usize, why: Option<&String>, now: Ms, due: &mut Due) {
+        let obstacle = &mut self.masters[m].insync.obstacle;
+        obstacle.take_if(|(known, _)| Some(&*known) != why);
+        let Some(why) = why else { return };
+        let (_, log_at) = obstacle.get_or_insert_with(|| (why.clone(), Some(now + LASTING_MS)));
+        if log_at.take_if(|at| due.passed(now, *at)).is_some() {
+            self.event(Level::Warning, "+insync-blocked", m, &Target::Master, &format!(" #{why}"));
+        }
+    }
+
+    /// The fields of SENTINEL INSYNC.
+    pub(in crate::core) fn set_fields(&self, m: usize, now: Ms) -> Vec<(&'static str, String)> {
+        let insync = &self.masters[m].insync;
+        let purpose = self.purpose_due(m, now);
+        let state = match (&purpose, insync.in_force()) {
+            (Err(_), _) => "blocked",
+            (Ok(Some(_)), _) => "changing",
+            (Ok(None), Some(_)) => "on",
+            (Ok(None), None) => "off",
+        };
+        let mut fields = vec![("state", state.to_owned()), ("epoch", insync.epoch().to_string())];
+        if let Some(record) = insync.in_force() {
+            fields.extend([
+                ("master", record.master.name()),
+                ("replicas", record.replicas.iter().map(Holder::name).collect::<Vec<_>>().join(" ")),
+                (
+                    "copies",
+                    record.holders().map(|holder| holder.copy.to_string()).collect::<Vec<_>>().join(" "),
+                ),
+                ("target-sync-replicas", record.settings.target.to_string()),
+                ("min-sync-replicas", record.settings.min.to_string()),
+                ("max-unacknowledged-ms", record.settings.max_unacknowledged_ms.to_string()),
+                ("patience-ms", record.patience_ms.to_string()),
+                ("sentinels", record.seats.len().to_string()),
+                (
+                    "sentinels-in-reach",
+                    record.seats.intersection(&self.seats_in_reach(m)).count().to_string(),
+                ),
+            ]);
+            fields.extend(record.warning().map(|text| ("warning", text.to_owned())));
+        }
+        fields.extend(purpose.err().map(|why| ("why", why)));
+        fields
+    }
+
+    /// For SENTINEL CKQUORUM: warnings about the set.
+    ///
+    /// # Errors
+    /// Why the Sentinels in reach cannot change the record.
+    pub(in crate::core) fn check_set(&self, m: usize) -> Result<Vec<String>, String> {
+        let master = &self.masters[m];
+        let Some(record) = master.insync.in_force() else { return Ok(Vec::new()) };
+        self.check_majority(m, record, &self.seats_in_reach(m))
+            .map_err(|why| format!("The in-sync set cannot change: {why}"))?;
+        let own = self
+            .globals
+            .announce_ip
+            .as_ref()
+            .or_else(|| self.node_links(m).find_map(|(_, link)| link.local_ip.as_ref()));
+        let mut hosts = BTreeMap::<&String, usize>::new();
+        for seat in &record.seats {
+            let host = if seat.run_id == self.id {
+                own
+            } else {
+                master.peers.get(&seat.run_id).map(|peer| &peer.me.addr.ip)
+            };
+            host.into_iter().for_each(|host| *hosts.entry(host).or_default() += 1);
+        }
+        let all = record.seats.len();
+        let crowded = hosts.into_iter().find(|(_, count)| 2 * count >= all).map(|(host, count)| {
+            format!("{host} has {count} of the {all} Sentinels, so the in-sync set cannot change without that host: use three hosts or more")
+        });
+        Ok(record.warning().map(str::to_owned).into_iter().chain(crowded).collect())
+    }
+}

@@ -1,0 +1,365 @@
+//! From a plan to an elected leader with a fresh plan (rules 2 and 3).
+//!
+//! Sentinels take turns by rank. A vote bars the voter only until its leader reports that it has finished, so one change can follow
+//! another within milliseconds. Masters that flap need no damping here: a node has to join the set before it can take over again.
+
+use std::collections::BTreeSet;
+
+use super::lead::Draft;
+use super::plan::{Plan, Purpose};
+use super::record::HIGHEST_EPOCH;
+use super::{Record, Seat};
+use crate::core::model::{Cause, MasterId, Target};
+use crate::core::persist::Deferred;
+use crate::core::timers::{CANDIDACY_STEP_MS, Due, FRESH_INFO_MS, Ms};
+use crate::core::{Core, Level};
+
+/// How long a step may take at the first attempt, besides the time of writes.
+const STEP_MS: Ms = 1000;
+/// How long we wait for answers that we can do without.
+const STRAGGLERS_MS: Ms = 50;
+/// For how long an operator's failover is tried.
+const ORDER_MS: Ms = 5000;
+
+/// A change is due, and we wait for our turn.
+#[derive(Debug)]
+pub(super) struct Turn {
+    purpose: Purpose,
+    /// When the first Sentinel may stand.
+    from: Ms,
+    failures: u32,
+}
+
+/// The steps, as the module's head lists them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Phase {
+    Look,
+    Vote,
+    Read,
+    Yield,
+    Ask,
+    Write,
+    Tell,
+}
+
+/// Our attempt to change the record.
+#[derive(Debug)]
+pub(super) struct Change {
+    pub purpose: Purpose,
+    /// 0 before we stand.
+    pub epoch: u64,
+    pub phase: Phase,
+    pub step: Step,
+    /// The newest record when we were elected, and who elected us.
+    pub base: Option<Record>,
+    pub voters: BTreeSet<Seat>,
+    pub draft: Option<Draft>,
+}
+
+/// The questions of one phase.
+#[derive(Debug, Default)]
+pub(super) struct Step {
+    /// Comes back with each answer.
+    pub number: u64,
+    pub since: Ms,
+    /// The Sentinels that were asked, and those that have agreed.
+    asked: BTreeSet<String>,
+    pub agreed: BTreeSet<Seat>,
+    /// How many Sentinels or nodes have refused.
+    pub refusals: usize,
+}
+
+/// Whether another step may follow at once, or why the change fails.
+pub(super) type Stepped = Result<bool, String>;
+
+impl Change {
+    pub fn is_elected(&self) -> bool {
+        self.phase > Phase::Vote
+    }
+
+    pub fn is_failover(&self) -> bool {
+        self.epoch > 0 && matches!(self.purpose, Purpose::Replace(_))
+    }
+}
+
+impl Core {
+    /// Does all that is due for a master's record.
+    pub(in crate::core) fn tend_record(&mut self, m: usize, now: Ms, due: &mut Due) {
+        if !self.masters[m].insync.is_concerned {
+            return;
+        }
+        self.watch_members(m, now, due);
+        loop {
+            match self.change_step(m, now, due) {
+                Ok(true) => {}
+                Ok(false) => return,
+                Err(why) => self.give_up_change(m, &why, now),
+            }
+        }
+    }
+
+    fn change_step(&mut self, m: usize, now: Ms, due: &mut Due) -> Stepped {
+        let master = &self.masters[m];
+        let Some(change) = &master.insync.change else { return Ok(self.await_turn(m, now, due)) };
+        if (Phase::Vote..Phase::Tell).contains(&change.phase) && master.leader_epoch > change.epoch {
+            return Err("another Sentinel stands in a later epoch".into());
+        }
+        let failures = master.insync.turn.as_ref().map_or(0, |turn| turn.failures);
+        let (phase, until) =
+            (change.phase, change.step.since + (STEP_MS << failures.min(3)) + 2 * self.persist.usual_ms);
+        let went_on = match phase {
+            Phase::Look | Phase::Read => self.read_step(m, now, due),
+            Phase::Vote => self.vote_step(m, now, due),
+            _ => self.lead_step(m, now, due),
+        }?;
+        if !went_on && due.passed(now, until) {
+            Err(format!("no answer in time (step {phase:?})"))
+        } else {
+            Ok(went_on)
+        }
+    }
+
+    /// What is due by the last that we have heard, if the Sentinels in reach could do it.
+    pub(super) fn purpose_due(&self, m: usize, now: Ms) -> Result<Option<Purpose>, String> {
+        let plan = self.plan(m, self.masters[m].insync.record.as_ref(), &self.nodes(m, None, now), now)?;
+        plan.map(|plan| self.check_voters(m, plan.purpose, &self.seats_in_reach(m)).map(|()| plan.purpose))
+            .transpose()
+    }
+
+    fn check_voters(&self, m: usize, purpose: Purpose, seats: &BTreeSet<Seat>) -> Result<(), String> {
+        let Some(record) = self.masters[m].insync.in_force() else { return self.check_everybody(m, seats) };
+        match (self.check_majority(m, record, seats), purpose) {
+            (Err(_), Purpose::Replace(Cause::AcceptLoss)) => self.check_everybody(m, seats),
+            (Ok(()), Purpose::Replace(Cause::Down)) if seats.len() < self.masters[m].cfg.quorum as usize => {
+                Err("fewer Sentinels than the quorum are in reach".into())
+            }
+            (outcome, _) => outcome,
+        }
+    }
+
+    fn await_turn(&mut self, m: usize, now: Ms, due: &mut Due) -> bool {
+        if self.masters[m].insync.order.take_if(|(_, until)| due.passed(now, *until)).is_some() {
+            self.event(Level::Warning, "-failover-abort-not-elected", m, &Target::Master, "");
+        }
+        self.seat(m);
+        let purpose = self.purpose_due(m, now);
+        self.note_obstacle(m, purpose.as_ref().err(), now, due);
+        let is_barred = self.leader_at_work(m).is_some_and(|(_, until)| !due.passed(now, until));
+        let (delay, leisure) = (self.turn_delay(m), self.timers.publish_period / 8);
+        let master = &mut self.masters[m];
+        let Ok(Some(purpose)) = purpose else {
+            // A connection that a failed attempt has cost is no reason to forget the failure.
+            master.insync.turn.take_if(|turn| turn.failures == 0 || now > turn.from + STEP_MS);
+            return false;
+        };
+        master.insync.turn.take_if(|turn| turn.purpose != purpose || (is_barred && turn.failures == 0));
+        if is_barred || master.failover.is_some() || master.coming.is_some() {
+            return false;
+        }
+        let from = now + if purpose == Purpose::Tidy { leisure } else { 0 };
+        let turn = master.insync.turn.get_or_insert(Turn { purpose, from, failures: 0 });
+        if !due.passed(now, turn.from + if master.insync.order.is_some() { 0 } else { delay }) {
+            return false;
+        }
+        let (step, voters) = Default::default();
+        master.insync.change =
+            Some(Change { purpose, epoch: 0, phase: Phase::Look, step, base: None, voters, draft: None });
+        self.begin_phase(m, Phase::Look, now);
+        true
+    }
+
+    /// Returns the number of the new step.
+    pub(super) fn begin_phase(&mut self, m: usize, phase: Phase, now: Ms) -> u64 {
+        let number = self.fresh_id();
+        if let Some(change) = &mut self.masters[m].insync.change {
+            (change.phase, change.step) = (phase, Step { number, since: now, ..Step::default() });
+        }
+        if matches!(phase, Phase::Vote | Phase::Write) {
+            // Our own word counts like any other, when it is on disk. The others write meanwhile.
+            let seq = self.save();
+            self.defer(seq, Deferred::OwnWord { master: self.master_id(m), step: number });
+        }
+        number
+    }
+
+    /// Asks the nodes: before the election whether it is still needed, and after it for the plan that counts.
+    fn read_step(&mut self, m: usize, now: Ms, due: &mut Due) -> Stepped {
+        let Some(number) = self.masters[m].insync.change.as_ref().map(|change| change.step.number) else {
+            return Ok(false);
+        };
+        let is_open = self.survey(m, number, now);
+        let insync = &self.masters[m].insync;
+        let Some(change) = &insync.change else { return Ok(false) };
+        if !change.is_elected() && self.leader_at_work(m).is_some_and(|(_, until)| now < until) {
+            self.end_change(m);
+            return Ok(true);
+        }
+        let base = if change.is_elected() { &change.base } else { &insync.record };
+        let nodes = self.nodes(m, Some(number), now);
+        let plan = match self.plan(m, base.as_ref(), &nodes, now) {
+            Ok(Some(plan)) => plan,
+            _ if is_open && self.purpose_due(m, now).is_ok_and(|purpose| purpose.is_some()) => {
+                return Ok(false);
+            }
+            other => return Err(other.err().unwrap_or_else(|| "it is no longer needed".into())),
+        };
+        if !change.is_elected() {
+            self.stand_for(m, &plan, now);
+            return Ok(true);
+        }
+        let has_answered = |copy| nodes.iter().any(|node| node.seen.status.copy == copy);
+        let wait_ms = match (plan.purpose, base) {
+            // Only the address of a newcomer is missing.
+            (Purpose::Amend | Purpose::Tidy, Some(base)) => {
+                if plan.set.0.iter().all(|copy| base.has(*copy) || has_answered(*copy)) {
+                    0
+                } else {
+                    STRAGGLERS_MS
+                }
+            }
+            _ if !is_open => 0,
+            (Purpose::Start | Purpose::Replace(Cause::AcceptLoss), _) => STEP_MS / 2,
+            (_, Some(base)) if base.holders().all(|holder| has_answered(holder.copy)) => 0,
+            _ => FRESH_INFO_MS,
+        };
+        if !due.passed(now, change.step.since + wait_ms) {
+            return Ok(false);
+        }
+        self.lead(m, plan, now)
+    }
+
+    fn stand_for(&mut self, m: usize, plan: &Plan, now: Ms) {
+        let master = &self.masters[m];
+        let of_nodes = self.node_links(m).filter_map(|(_, link)| Some(link.seen.as_ref()?.status.promised));
+        let others = of_nodes.chain([self.epoch, master.insync.promised_elsewhere, self.highest_named(m)]);
+        let epoch = others.filter(|epoch| *epoch < HIGHEST_EPOCH).fold(master.leader_epoch, u64::max) + 1;
+        self.promise(m, epoch);
+        if let Some(change) = &mut self.masters[m].insync.change {
+            (change.epoch, change.purpose) = (epoch, plan.purpose);
+        }
+        if let Purpose::Replace(_) = plan.purpose {
+            self.event(Level::Warning, "+try-failover", m, &Target::Master, "");
+        }
+        self.begin_phase(m, Phase::Vote, now);
+    }
+
+    fn vote_step(&mut self, m: usize, now: Ms, due: &mut Due) -> Stepped {
+        let Some(change) = &self.masters[m].insync.change else { return Ok(false) };
+        // Our record is the newest of all votes by now, since each brought its own.
+        if self.check_voters(m, change.purpose, &change.step.agreed).is_err() {
+            return self.canvass(m, "VOTE", now, due);
+        }
+        let insync = &mut self.masters[m].insync;
+        if let Some(change) = &mut insync.change {
+            (change.base, change.voters) = (insync.record.clone(), std::mem::take(&mut change.step.agreed));
+        }
+        self.begin_phase(m, Phase::Read, now);
+        Ok(true)
+    }
+
+    /// Sends the step's request to the Sentinels that have not had it. Fails when it is not worth waiting for more answers.
+    pub(super) fn canvass(&mut self, m: usize, verb: &str, now: Ms, due: &mut Due) -> Stepped {
+        let master = &self.masters[m];
+        let Some(Change { step, .. }) = &master.insync.change else { return Ok(false) };
+        let number = step.number;
+        let mut unasked: Vec<String> =
+            master.peers.keys().filter(|id| !step.asked.contains(*id)).cloned().collect();
+        unasked.retain(|id| self.request(m, &Target::Peer(id.clone()), verb, number));
+        let insync = &mut self.masters[m].insync;
+        let Some(Change { step, .. }) = &mut insync.change else { return Ok(false) };
+        step.asked.extend(unasked);
+        let failures = insync.turn.as_ref().map_or(0, |turn| turn.failures);
+        let patience = (STRAGGLERS_MS << failures.min(6)) + 2 * self.persist.usual_ms;
+        let is_complete = step.agreed.len() + step.refusals > step.asked.len();
+        if is_complete || (step.refusals > 0 && due.passed(now, step.since + patience)) {
+            return Err(format!("only {} Sentinels have agreed", step.agreed.len()));
+        }
+        Ok(false)
+    }
+
+    /// The Sentinel with this seat has agreed in a step, or somebody has refused.
+    pub(super) fn count_answer(&mut self, m: usize, number: u64, seat: Option<Seat>) {
+        if let Some(change) =
+            self.masters[m].insync.change.as_mut().filter(|change| change.step.number == number)
+        {
+            change.step.refusals += usize::from(seat.is_none());
+            change.step.agreed.extend(seat);
+        }
+    }
+
+    /// Our own vote or record is on disk, or cannot be put there.
+    pub(in crate::core) fn own_word_written(&mut self, id: MasterId, step: u64, done: bool, now: Ms) {
+        let Some(m) = self.index(id) else { return };
+        let seat = done.then(|| self.seat(m));
+        self.count_answer(m, step, seat);
+        self.evaluate(id, now);
+    }
+
+    /// Ends our change, whatever came of it, and frees the voters.
+    pub(in crate::core) fn end_change(&mut self, m: usize) {
+        let Some(change) = self.masters[m].insync.change.take() else { return };
+        if let Some((_, old)) = change.draft.and_then(|draft| self.sole_user(draft.plan.yielder?.0)) {
+            self.unpause(m, &old);
+        }
+        if change.epoch > 0 {
+            self.report_to_all(m);
+        }
+    }
+
+    fn give_up_change(&mut self, m: usize, why: &str, now: Ms) {
+        let Some(change) = &self.masters[m].insync.change else { return };
+        let (epoch, is_failover, is_elected) = (change.epoch, change.is_failover(), change.is_elected());
+        if epoch > 0 {
+            let name = self.masters[m].name();
+            self.log(
+                Level::Notice,
+                format!("Gave up changing the in-sync set of {name} in epoch {epoch}: {why}"),
+            );
+        }
+        if is_failover {
+            let event =
+                if is_elected { "-failover-abort-slave-timeout" } else { "-failover-abort-not-elected" };
+            self.event(Level::Warning, event, m, &Target::Master, "");
+        }
+        self.end_change(m);
+        let Some(turn) = self.masters[m].insync.turn.take() else { return };
+        if epoch > 0 || self.purpose_due(m, now) != Ok(None) {
+            let from = now + self.short_pause(turn.failures);
+            self.masters[m].insync.turn = Some(Turn { from, failures: turn.failures + 1, ..turn });
+        }
+    }
+
+    /// The pause after so many failed attempts while clients wait: 25 ms, doubled up to 3.2 s, and up to half as much at random.
+    pub(in crate::core) fn short_pause(&mut self, failures: u32) -> Ms {
+        let base = CANDIDACY_STEP_MS << failures.min(7);
+        base + self.random(base / 2)
+    }
+
+    /// SENTINEL FAILOVER where there is a set.
+    ///
+    /// # Errors
+    /// The reply.
+    pub(in crate::core) fn order_failover(&mut self, m: usize, cause: Cause, now: Ms) -> Result<(), String> {
+        let master = &self.masters[m];
+        if master.insync.is_failing_over() || master.failover.is_some() {
+            return Err("INPROG Failover already in progress".into());
+        }
+        if !self.has_set(m) && self.purpose_due(m, now) == Ok(None) {
+            return Err(format!("ERR '{}' has no in-sync set: leave ACCEPT-LOSS out", master.name()));
+        }
+        self.check_voters(m, Purpose::Replace(cause), &self.seats_in_reach(m)).map_err(|why| {
+            format!("NOQUORUM A master with an in-sync set is not replaced without votes: {why}")
+        })?;
+        self.masters[m].insync.order = Some((cause, now + ORDER_MS));
+        let why = match self.purpose_due(m, now) {
+            Ok(Some(_)) => {
+                (self.masters[m].insync.turn, self.masters[m].due) = (None, now);
+                return Ok(());
+            }
+            Ok(None) => "no other node of the in-sync set can take over from the master".into(),
+            Err(why) => why,
+        };
+        self.masters[m].insync.order = None;
+        Err(format!("NOGOODSLAVE No suitable replica to promote: {why}"))
+    }
+}

@@ -1,0 +1,68 @@
+//! A master that is about to end asks for a coordinated failover (`master_handover:wanted` in its INFO).
+//!
+//! All Sentinels hear that at once, so they take turns and always need votes. The master waits for a few seconds only. Therefore a
+//! failed attempt is repeated after a short pause, and does not delay the failover that follows if the master ends all the same.
+//! With an in-sync set, `insync` makes the attempts.
+
+use super::Core;
+use super::model::{Cause, Target};
+use super::timers::{CANDIDACY_PAUSE_MS, Due, Ms, ROLE_POLL_MS};
+
+/// A master's request.
+#[derive(Debug)]
+pub struct Leaving {
+    since: Ms,
+    /// When the nodes are asked next.
+    poll_at: Ms,
+    /// When the first Sentinel may stand, once there is a replica to promote.
+    turns_from: Option<Ms>,
+    failures: u32,
+}
+
+impl Core {
+    /// Whether the master asks to be replaced.
+    pub(super) fn is_leaving(&self, m: usize) -> bool {
+        let seen = self.link_of(m, &Target::Master).and_then(|link| link.seen.as_ref());
+        seen.is_some_and(|seen| seen.status.hands_over) && self.can_hand_over(m)
+    }
+
+    /// Stands for election if the master asks for it and our turn has come.
+    pub(super) fn relieve_if_due(&mut self, m: usize, now: Ms, due: &mut Due) {
+        let known = self.masters[m].candidacy.leaving.take();
+        if !self.is_leaving(m) {
+            return;
+        }
+        let mut leaving =
+            known.unwrap_or(Leaving { since: now, poll_at: now, turns_from: None, failures: 0 });
+        if due.passed(now, leaving.poll_at) {
+            // In a rolling restart the successor has only just come back.
+            leaving.poll_at =
+                now + ((now - leaving.since) / 10).clamp(*ROLE_POLL_MS.start(), *ROLE_POLL_MS.end());
+            due.at(leaving.poll_at);
+            self.refresh_nodes(m, now);
+        }
+        let master = &self.masters[m];
+        let is_free = master.failover.is_none()
+            && master.coming.is_none()
+            && master
+                .candidacy
+                .voted_other
+                .as_ref()
+                .is_none_or(|(_, at)| due.passed(now, at + CANDIDACY_PAUSE_MS))
+            && !self.has_set(m)
+            && self.best_replica(m, now).is_some();
+        let stands = is_free && due.passed(now, *leaving.turns_from.get_or_insert(now) + self.turn_delay(m));
+        self.masters[m].candidacy.leaving = Some(leaving);
+        if stands {
+            self.start_failover(m, Cause::Handover, now);
+        }
+    }
+
+    /// Our attempt has failed.
+    pub(super) fn relieve_later(&mut self, m: usize, now: Ms) {
+        let Some(leaving) = self.masters[m].candidacy.leaving.take() else { return };
+        let turns_from = Some(now + self.short_pause(leaving.failures));
+        self.masters[m].candidacy.leaving =
+            Some(Leaving { turns_from, failures: leaving.failures + 1, ..leaving });
+    }
+}
