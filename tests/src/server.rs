@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -307,11 +308,20 @@ impl Server {
 
     /// Asks it to end (SIGTERM) and waits until it has.
     pub async fn terminate(&mut self) -> Result<()> {
-        self.running()?.signal(Signal::SIGTERM)?;
-        if let Some(mut process) = self.process.take() {
-            process.ended(PATIENT).await?;
-        }
-        Ok(())
+        self.terminate_with_status().await.map(drop)
+    }
+
+    pub(crate) async fn terminate_with_status(&mut self) -> Result<ExitStatus> {
+        let mut process = self.process.take().ok_or_else(|| self.not_running())?;
+        process.signal(Signal::SIGTERM)?;
+        process.ended(PATIENT).await
+    }
+
+    /// How it ended, if it did so by itself. From then on it is not up.
+    pub(crate) fn reap(&mut self) -> Option<ExitStatus> {
+        let status = self.process.as_mut()?.exit_status().ok()??;
+        self.process = None;
+        Some(status)
     }
 
     /// Starts it again after its end, on the same port, with the same directory and files.

@@ -53,6 +53,8 @@ struct Row {
     version: String,
     target_sync_replicas: usize,
     rounds: Vec<Figures>,
+    /// Why other rounds were not measured.
+    lab_failures: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -78,6 +80,7 @@ pub async fn run(runner: &Runner, options: &Options) -> Result<()> {
                     version: system.version.clone(),
                     target_sync_replicas: *target,
                     rounds: Vec::new(),
+                    lab_failures: Vec::new(),
                 });
             }
         }
@@ -85,6 +88,7 @@ pub async fn run(runner: &Runner, options: &Options) -> Result<()> {
     let (folder, outcomes) = runner.run("loss", &orders).await?;
     let all_measured = Outcomes::all_measured(&outcomes);
     for (row, outcomes) in rows.iter_mut().zip(outcomes) {
+        row.lab_failures = outcomes.lab_failures;
         row.rounds.extend(outcomes.measured.into_iter().map(|measured| measured.round).map(|round| {
             Figures {
                 folder: round.folder,
@@ -178,9 +182,11 @@ fn table(rows: &[Row]) -> Table {
                 0 => format!("{} {}", row.system, row.version),
                 target => format!("{}, target-sync-replicas {target}", row.system),
             },
-            checked().count().to_string(),
+            format!("{} of {}", checked().count(), row.rounds.len() + row.lab_failures.len()),
             acknowledged.to_string(),
-            if lost == 0 {
+            if acknowledged == 0 {
+                "?".into()
+            } else if lost == 0 {
                 "0".into()
             } else {
                 format!("{lost} ({:.1}%)", 100.0 * lost as f64 / acknowledged as f64)
@@ -195,4 +201,19 @@ fn table(rows: &[Row]) -> Table {
         table.row(cells[..columns].to_vec());
     }
     table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_that_was_not_measured_shows_and_is_not_called_lossless() {
+        let (system, version, rounds) = Default::default();
+        let (experiment, lab_failures) = (Experiment::Random, vec!["a port is taken".into()]);
+        let text =
+            table(&[Row { experiment, system, version, target_sync_replicas: 1, rounds, lab_failures }])
+                .to_string();
+        assert!(text.contains("0 of 1") && text.contains('?'), "{text}");
+    }
 }

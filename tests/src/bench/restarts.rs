@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::table::{Table, figure};
 use super::{median, write_json};
 use crate::compare::Runner;
-use crate::compare::results::Mode;
+use crate::compare::results::{Mode, Op, Outcome};
 use crate::compare::round::Measured;
 use crate::compare::runner::Outcomes;
 use crate::compare::scenario::{Clients, Load, Scenario, spelled};
@@ -37,6 +37,8 @@ struct Row {
     lost: Option<usize>,
     /// Requests that met a connection that was closed or could not be made yet.
     while_reconnecting: usize,
+    /// Writes of which the client cannot know whether they took effect. They count in one of the other two as well.
+    writes_in_doubt: usize,
     /// Error replies and timeouts.
     errors: BTreeMap<String, usize>,
     pauses_ms: Vec<f64>,
@@ -61,6 +63,7 @@ pub async fn run(runner: &Runner, options: &Options) -> Result<()> {
     let (folder, outcomes) = runner.run("restarts", &orders).await?;
     let (mut verdict, mut rows) = (Outcomes::all_measured(&outcomes), Vec::new());
     for (order, outcomes) in orders.iter().flatten().zip(outcomes) {
+        outcomes.lab_failures.iter().for_each(|why| println!("Not measured, so not in the table: {why}"));
         for row in outcomes.measured.into_iter().map(|measured| Row::new(&order.system.name, measured)) {
             if order.system.is_ours()
                 && (row.lost != Some(0) || !row.errors.is_empty() || row.not_recovered.is_some())
@@ -116,6 +119,11 @@ impl Row {
             acknowledged: round.findings.acknowledged,
             lost: (!round.unchecked).then_some(round.findings.lost),
             while_reconnecting: reconnects.values().sum(),
+            writes_in_doubt: round
+                .requests
+                .iter()
+                .filter(|point| (point.op, point.outcome) == (Op::Write, Outcome::Unknown))
+                .count(),
             errors,
             pauses_ms,
             not_recovered: round.not_recovered,
@@ -131,6 +139,7 @@ fn table(rows: &[Row]) -> Table {
         "lost",
         "errors",
         "while reconnecting",
+        "writes in doubt",
         "median pause",
         "worst",
     ]);
@@ -142,6 +151,7 @@ fn table(rows: &[Row]) -> Table {
             row.lost.map_or("?".into(), |lost| lost.to_string()),
             row.errors.values().sum::<usize>().to_string(),
             row.while_reconnecting.to_string(),
+            row.writes_in_doubt.to_string(),
             figure(median(row.pauses_ms.iter().copied()), 1),
             figure(row.pauses_ms.iter().copied().reduce(f64::max), 1),
         ]);

@@ -4,6 +4,7 @@
 //! its own kind, so each fault mends exactly what it broke.
 
 use std::net::SocketAddr;
+use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -22,6 +23,7 @@ use super::schedule::{self, Action, Fault, Target};
 use super::stage::Stage;
 use crate::error::{LabError, Result};
 use crate::history::ms;
+use crate::process::describe;
 use crate::server::Server;
 use crate::traffic::Traffic;
 
@@ -40,7 +42,7 @@ pub(super) struct Injector<'a> {
 #[derive(Default)]
 pub(super) struct Done {
     pub regions: Vec<FaultRegion>,
-    /// Findings: a server did not start again, or the deployment did not get whole between two passes.
+    /// Findings: a server crashed or did not start again, or the deployment did not get whole between two passes.
     pub troubles: Vec<String>,
 }
 
@@ -71,6 +73,7 @@ impl<'a> Injector<'a> {
             if pass > 0
                 && let Err(error) = self.stage.whole(Duration::from_millis(scenario.recovery_ms)).await
             {
+                self.note_crashes();
                 self.done.troubles.push(error.to_string());
                 break;
             }
@@ -80,13 +83,28 @@ impl<'a> Injector<'a> {
                 self.mend_until(at_us).await?;
                 self.sleep_until(at_us).await;
                 let hosts = self.aim(&fault, random.random()).await;
+                self.note_crashes();
                 self.begin(fault, hosts).await?;
             }
             self.mend_until(u64::MAX).await?;
             self.sleep_until(start_us + scenario.duration_ms * 1_000).await;
         }
+        self.note_crashes();
         self.done.regions.sort_by(|a, b| a.from_ms.total_cmp(&b.from_ms));
         Ok(self.done)
+    }
+
+    /// Without this, a later fault would start a crashed server again, and the round would look clean.
+    fn note_crashes(&mut self) {
+        for (_, server) in self.stage.servers_mut() {
+            if let Some(status) = server.reap() {
+                self.done.troubles.push(format!(
+                    "{} ended by itself with {}",
+                    server.name(),
+                    describe(status)
+                ));
+            }
+        }
     }
 
     async fn sleep_until(&self, at_us: u64) {
@@ -150,7 +168,9 @@ impl<'a> Injector<'a> {
             self.stage.servers().take(reach).filter(|(host, server)| hosts.contains(host) && server.is_up());
         let victims = Vec::from_iter(hit.map(|(_, server)| server.name().to_string()));
         if victims.is_empty() {
-            println!("{}: left out, since another fault holds its target", fault.name());
+            let text = format!("{}: left out, since its target is down or has that fault", fault.name());
+            println!("{text}");
+            self.logs.note(self.traffic, text);
             return Ok(());
         }
         println!("{}: {}", fault.name(), victims.join(", "));
@@ -257,14 +277,10 @@ impl<'a> Injector<'a> {
             }
             let reachable = !cut_off.contains(&host);
             if reachable && self.order.system.is_ours() && self.order.scenario.has(Action::Restart) {
-                let () = node
-                    .ask(&[
-                        "CONFIG",
-                        "SET",
-                        "shutdown-on-sigterm",
-                        if hand_over { "failover" } else { "default" },
-                    ])
-                    .await?;
+                let how = if hand_over { "failover" } else { "default" };
+                if let Err(error) = node.ask::<()>(&["CONFIG", "SET", "shutdown-on-sigterm", how]).await {
+                    self.done.troubles.push(format!("{} before its stop: {error}", node.name()));
+                }
             } else if reachable
                 && hand_over
                 && self.stage.masters.contains(&host)
@@ -272,10 +288,19 @@ impl<'a> Injector<'a> {
             {
                 self.logs.note(self.traffic, format!("no handover: {error}"));
             }
-            if let Some((_, node)) = self.stage.servers_mut().nth(host)
-                && let Err(error) = node.terminate().await
-            {
-                self.logs.note(self.traffic, format!("{} is killed: {error}", node.name()));
+            let Some((_, node)) = self.stage.servers_mut().nth(host) else { continue };
+            match node.terminate_with_status().await {
+                // A node that has only just started does not catch the signal yet.
+                Ok(status) if status.success() || status.signal() == Some(libc::SIGTERM) => {}
+                Ok(status) => {
+                    self.done.troubles.push(format!("{} stopped with {}", node.name(), describe(status)))
+                }
+                Err(error) => {
+                    let text = format!("{} is killed: {error}", node.name());
+                    // Another fault, such as a full disk, may be a good reason to stay.
+                    self.done.troubles.extend(self.active.is_empty().then(|| text.clone()));
+                    self.logs.note(self.traffic, text);
+                }
             }
         }
         Ok(())

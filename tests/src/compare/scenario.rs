@@ -211,6 +211,9 @@ impl Scenario {
         }
         let bytes = std::fs::read(path).map_err(LabError::file("read", path))?;
         let name = path.file_stem().unwrap_or_default().to_string_lossy();
+        if name.chars().all(|c| c == '.') || name.contains(char::is_control) {
+            return Err(wrong("its name cannot become that of a folder: rename it".into()));
+        }
         decode(&bytes).and_then(|yaml| Ok(Scenario::parse(&yaml)?.with_text(&name, &yaml))).map_err(wrong)
     }
 
@@ -229,7 +232,7 @@ impl Scenario {
     pub fn with_text(self, name: &str, yaml: &str) -> (Scenario, ScenarioText) {
         let text = ScenarioText {
             name: name.into(),
-            description: self.description.trim().into(),
+            description: self.description.replace(char::is_control, " ").trim().into(),
             load: self.load.in_words(),
             down_after_ms: self.down_after_ms,
             yaml: yaml.into(),

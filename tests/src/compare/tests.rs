@@ -45,6 +45,18 @@ fn a_mistake_is_named_with_its_place() {
 }
 
 #[test]
+fn a_name_stays_in_the_folder_of_the_run_and_a_description_stays_text() {
+    let folder = tempfile::tempdir().unwrap();
+    let load = |name| {
+        let path = folder.path().join(name);
+        std::fs::write(&path, r#"description: "a\e[2Jb""#).unwrap();
+        Scenario::load(&path)
+    };
+    assert!(load("...yaml").unwrap_err().to_string().contains("rename it"));
+    assert_eq!(load("own.yaml").unwrap().1.description, "a [2Jb");
+}
+
+#[test]
 fn a_file_from_windows_means_the_same() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let text = format!("\u{feff}{}", DEFAULT.replace('\n', "\r\n"));

@@ -98,6 +98,12 @@ impl Report<'_> {
             if let Some(why) = measured.rounds.iter().find_map(|round| round.not_recovered.as_ref()) {
                 findings.push(format!("{name} {}: {why}", verdict::not_recovered(column)));
             }
+            // A write that was doubled, reordered or applied although refused shows in no headline figure.
+            if measured.rounds.iter().any(|Round { findings: found, .. }| {
+                found.keys_not_linearizable > found.lost + found.stale_reads
+            }) {
+                findings.push(format!("{name}: some keys were not linearizable without a lost write or a stale read; `redoubt-lab history check` on a round's history says why."));
+            }
             if column.rounds_unchecked > 0 {
                 let rounds = counted(column.rounds_unchecked, "round");
                 findings
@@ -308,6 +314,24 @@ pub fn clipped(text: &str, limit: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_anomaly_that_no_headline_figure_shows_is_a_finding() {
+        for (lost, remarks) in [(0, 1), (1, 0)] {
+            let mut round = Round::default();
+            (round.findings.keys_not_linearizable, round.findings.lost) = (1, lost);
+            let (system, version, deployment, lab_failures) = Default::default();
+            let series = vec![Series {
+                system,
+                version,
+                mode: Mode::Cluster,
+                deployment,
+                rounds: vec![round],
+                lab_failures,
+            }];
+            assert_eq!(Report::of(&Comparison { series, ..Comparison::default() }).findings.len(), remarks);
+        }
+    }
 
     #[test]
     fn numbers_are_short_and_a_small_one_is_not_zero() {

@@ -54,7 +54,7 @@ pub const HEADLINE: [Metric; 6] = [
     harm("writes_lost", "Acknowledged writes lost", "", |round| Some(round.findings.lost as f64)),
     harm("stale_reads", "Stale reads", "", |round| Some(round.findings.stale_reads as f64)),
     TWO_MASTERS,
-    metric("latency_p99_ms", "Latency, 99th percentile", "ms", |round| percentile(&latencies(round), 99.0)),
+    metric("latency_p99_ms", "Latency of successes, p99", "ms", |round| percentile(&latencies(round), 99.0)),
 ];
 
 /// The parts of an outage, in their order.

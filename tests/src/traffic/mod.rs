@@ -177,12 +177,12 @@ impl Traffic {
 
     /// The same with another limit, for some of the clients.
     pub async fn flows_within(&self, limit: Duration, counts: impl Fn(usize) -> bool) -> Result<()> {
-        let now_us = self.now_us();
+        let (now_us, start) = (self.now_us(), Instant::now());
         for range in 0..self.shared.ranges {
             let what = format!("key range {range} takes writes");
             let which =
                 |write: &Request| write.range == range && write.sent_us >= now_us && counts(write.client);
-            self.acknowledges_within(limit, &what, which).await?;
+            self.acknowledges_within(limit.saturating_sub(start.elapsed()), &what, which).await?;
         }
         Ok(())
     }

@@ -79,6 +79,19 @@ faults:
 }
 
 #[test]
+fn with_netns_a_later_fault_does_not_hide_that_a_node_ended_by_itself() {
+    // With `appendfsync always`, a node exits when it cannot write.
+    let scratch = with_scenario(
+        "{modes: [cluster], cluster: {masters: 1}, idle-ms: 0, duration-ms: 2000, recovery-ms: 1000,
+          node-config: [appendonly yes, appendfsync always], load: {rate: 50, value-bytes: 5000},
+          faults: [{do: disk-full, target: master, at-ms: 0, for-ms: 1500}, {do: kill, target: all, at-ms: 2000, for-ms: 0}]}",
+    );
+    let comparison: Comparison = results(&scratch, COMPARE);
+    let why = comparison.series[0].rounds[0].not_recovered.as_ref().unwrap();
+    assert!(why.contains("node-1 ended by itself"), "{why}");
+}
+
+#[test]
 fn a_failure_of_the_lab_is_no_finding() {
     let scratch = with_scenario("node-config: [no-such-directive 1]");
     for (line, status, complaint) in [
