@@ -1,8 +1,11 @@
-//! Clients that send one command at a time, and are ready at the same moment, wait for memory together.
+//! Clients that are ready at the same moment wait for memory together, and are answered together.
 //!
-//! In a large dataset a lookup misses the processor's cache twice, which is most of what such a command costs outside of the kernel.
+//! In a large dataset a lookup misses the processor's cache twice, which is most of what a single command costs outside of the kernel.
 //! So each connection reads, notes its key here, and lets the others read. The first that goes on has the objects of all keys loaded,
 //! as for a pipeline (`engine/look_ahead.rs`). A wrong guess of a key changes no result.
+//!
+//! Likewise all execute before any writes its replies. Between writes that lie far apart a client's process falls asleep, and the
+//! kernel's code leaves the cache; the node pays for both.
 
 use std::cell::RefCell;
 
@@ -32,6 +35,11 @@ pub fn join(single: Option<&[u8]>) -> bool {
         }
         !keys.is_empty()
     })
+}
+
+/// A connection has executed. Returns whether it is to let the others execute before it writes.
+pub fn answers_later() -> bool {
+    others_ready() >= LEAST_OTHERS
 }
 
 /// Starts loading the objects of the keys that were noted.

@@ -27,7 +27,7 @@ const fn steady(name: &'static str, line: &'static str, fill: &'static str) -> K
 }
 
 /// All kinds.
-pub static KINDS: [Kind; 13] = [
+pub static KINDS: [Kind; 14] = [
     steady("SET", SET, SET),
     steady("GET", "GET key:#", SET),
     steady("INCR", INCR, INCR),
@@ -45,4 +45,6 @@ pub static KINDS: [Kind; 13] = [
         SET,
     ),
     steady("EVAL", "EVAL redis.call('set',KEYS[1],ARGV[1]);return(redis.call('get',KEYS[1])) 1 key:# $", SET),
+    // The least that a server can spend on a command.
+    Kind { name: "PING", line: "PING", fill: None, resizes: None },
 ];
