@@ -203,6 +203,7 @@ impl Part<'_> {
 
     fn cut(&self, terminal: &mut Terminal<'_>, size: u64, purpose: &str) -> Result<(), Failed> {
         let file = File::options().write(true).open(self.path).and_then(lock);
+        let file = file.and_then(|file| crate::server::insync::end_claims(self.path).map(|()| file));
         file.and_then(|file| file.set_len(size).and_then(|()| file.sync_all())).map_err(|error| {
             terminal.say(format_args!("Failed to truncate AOF {}{purpose}: {error}", self.name));
             Failed

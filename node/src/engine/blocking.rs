@@ -264,7 +264,11 @@ impl Engine {
                     self.stats.count_error("UNBLOCKED");
                     reply.error("UNBLOCKED client unblocked via CLIENT UNBLOCK");
                 }
-                Unblock::Timeout => reply.null_array(),
+                Unblock::Timeout => {
+                    // That there was nothing is news about keys too.
+                    self.saw_keys |= self.replication.feed.insync.replies_wait();
+                    reply.null_array();
+                }
             }
             self.end_with(&mut session, wait, reply);
         }
@@ -281,7 +285,7 @@ impl Engine {
 
     /// The node follows another master: nothing will come any more of what clients wait for, and they have to find out where the
     /// master is.
-    pub(super) fn end_all_waits(&mut self) {
+    pub fn end_all_waits(&mut self) {
         for client in self.refuse_waits(|_, _, _| Some(CommandError::new(ROLE_CHANGED))) {
             if let Some(session) = self.clients.get_mut(client) {
                 session.close_asap = true;

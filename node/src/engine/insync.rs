@@ -26,9 +26,14 @@ pub(super) fn refused(refusal: Refusal) -> CommandError {
 /// Whether the reply may tell of keys. PING, INFO and PUBLISH do not, so a Sentinel never waits for a replica.
 pub(super) fn is_about_keys(session: &Session, command: &Command) -> bool {
     let is = |command: &Command| {
-        command.has(Flags::WRITE) || command.has(Flags::READONLY) || command.runs_script()
+        command.has(Flags::WRITE)
+            || command.has(Flags::READONLY)
+            || command.runs_script()
+            || matches!(&*command.full_name, "function|list" | "function|dump")
     };
-    is(command) || (command.spec.name == "exec" && session.tx.queue.iter().any(|queued| is(queued.command)))
+    is(command)
+        || (command.spec.name == "exec"
+            && (!session.tx.watched.is_empty() || session.tx.queue.iter().any(|queued| is(queued.command))))
 }
 
 impl Engine {
@@ -56,6 +61,14 @@ impl Engine {
         let is_spared = self.hands_over && *error == error::READ_ONLY;
         session.close_asap |= is_spared || *error == refused(Refusal::Stalled);
         is_spared
+    }
+
+    /// Looks whether this replica's data can have come to differ from its master's.
+    pub fn note_difference(&mut self) {
+        let config = &self.config;
+        let evicts = !config.replica_ignore_maxmemory && config.maxmemory > 0;
+        let now_ms = self.monotonic_ms();
+        self.replication.note_difference(now_ms, evicts || !config.replica_read_only);
     }
 
     /// Fails where only the Sentinels may make a master.

@@ -291,6 +291,7 @@ impl Engine {
     /// Takes over a configuration, and returns the one that was in force. `running` is the session that is
     /// not in the registry.
     pub(crate) fn adopt(&mut self, config: Config, running: Option<&mut Session>) -> Config {
+        self.note_difference();
         let previous = std::mem::replace(&mut self.config, config);
         self.slowlog.trim(self.config.slowlog_max_len as usize);
         self.follow_acl_config(&previous, running);
@@ -397,7 +398,7 @@ impl Engine {
         self.take_pushes()
     }
 
-    /// The same without serving clients that wait: for a message that the driver itself has published.
+    /// The same without serving clients that wait: for what the driver itself has caused.
     pub fn take_pushes(&mut self) -> Vec<Output> {
         std::mem::take(&mut self.outputs)
     }

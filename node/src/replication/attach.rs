@@ -100,7 +100,7 @@ impl Feed {
             "NOMASTERLINK Can't SYNC while failing over"
         } else if self.upstream == Upstream::Down {
             "NOMASTERLINK Can't SYNC while not connected with my master"
-        } else if self.insync.is_waiting() && !request.options.is_tool() {
+        } else if self.insync.is_waiting() {
             "NOMASTERLINK Can't SYNC while this master waits to be told its in-sync set"
         } else if request.pending_output {
             "ERR SYNC and PSYNC are invalid with pending output"

@@ -66,8 +66,8 @@ impl ReplicaLink {
                     );
                 }
                 if step == Step::Capa {
-                    self.greeting =
-                        Some(text.strip_prefix("+OK ").and_then(Terms::parse).unwrap_or_default());
+                    let terms = text.strip_prefix("+OK ").and_then(Terms::parse).unwrap_or_default();
+                    self.greeting = Some(if is_error { Err(text.into_owned()) } else { Ok(terms) });
                 }
                 self.next_step(step);
             }

@@ -8,7 +8,7 @@
 //! ```
 
 use rand::RngCore;
-use redoubt_insync::{CopyId, Facts, Link, Receipt};
+use redoubt_insync::{CopyId, Facts, Link, Member, Receipt};
 use smallvec::SmallVec;
 
 use super::Level;
@@ -52,13 +52,23 @@ impl Feed {
 }
 
 impl ReplicaLink {
-    /// Asks a master for nothing that knows an older record than we do.
-    pub(super) fn refuse_master(&mut self, now_ms: u64, its_epoch: u64, our_epoch: u64) {
+    /// Asks a master for nothing that may know an older record than we do. Returns whether the attempt ends for that.
+    pub(super) fn refuses_master(&mut self, now_ms: u64, insync: &mut Member) -> bool {
+        let ours = insync.terms().epoch;
+        let text = match self.greeting.take() {
+            Some(Ok(terms)) if !insync.greeted(terms) => format!(
+                "This replica keeps its data: it knows the in-sync set of epoch {ours}, its master only that of epoch {}. The Sentinels will name the right master. To follow this one all the same: REPLICAOF INSYNC FORGET.",
+                terms.epoch
+            ),
+            Some(Err(error)) if insync.is_on() => format!(
+                "The master refuses REPLCONF, which the in-sync set needs: '{error}'. Check masterauth, and the rights of masteruser."
+            ),
+            _ => return false,
+        };
         self.outputs.retain(|queued| !matches!(queued, Queued::Psync));
-        self.log(Level::Warning, format!(
-            "This replica keeps its data: it knows the in-sync set of epoch {our_epoch}, its master only that of epoch {its_epoch}. The Sentinels will name the right master. To follow this one all the same: REPLICAOF INSYNC FORGET."
-        ));
+        self.log(Level::Warning, text);
         self.retry_later(now_ms);
+        true
     }
 
     /// Ends the pause before the next attempt to connect.

@@ -174,8 +174,8 @@ pub struct ReplicaLink {
     /// Our history may be the master's, so that it is worth asking to continue.
     pub(super) resumable: bool,
     pub(super) takeover: Takeover,
-    /// What the master has just said of the in-sync set.
-    pub(super) greeting: Option<Terms>,
+    /// What the master has just said of the in-sync set, or its error.
+    pub(super) greeting: Option<Result<Terms, String>>,
     /// The master numbers its stream, so that acknowledging makes sense.
     numbered: bool,
     failed: Failed,

@@ -59,6 +59,8 @@ pub struct Replication {
     fsynced: Option<u64>,
     /// What acknowledgements on the present connection vouch for.
     receipt: Option<Receipt>,
+    /// The data may differ from the master's, until they are copied anew.
+    may_differ: bool,
     pub(super) failover: Option<Failover>,
     start: Start,
 }
@@ -135,6 +137,7 @@ impl Replication {
             unit: Unit::default(),
             fsynced: None,
             receipt: None,
+            may_differ: false,
             failover: None,
             start: Start::Over,
         };
@@ -227,6 +230,7 @@ impl Replication {
     pub fn promote(&mut self, now_ms: u64) -> bool {
         self.told();
         let Some(link) = self.link.take() else { return false };
+        self.may_differ = false;
         let continues = self.part(link);
         let feed = &mut self.feed;
         feed.upstream = Upstream::None;
@@ -324,8 +328,7 @@ impl Replication {
     pub fn handle_master_bytes<'i>(&mut self, now_ms: u64, input: &mut &'i [u8]) -> Option<MasterEvent<'i>> {
         let link = self.link.as_mut()?;
         let event = link.handle_bytes(now_ms, input);
-        if let Some(terms) = link.greeting.take().filter(|terms| !self.feed.insync.greeted(*terms)) {
-            link.refuse_master(now_ms, terms.epoch, self.feed.insync.terms().epoch);
+        if link.refuses_master(now_ms, &mut self.feed.insync) {
             return None;
         }
         let event = match event {
@@ -377,6 +380,7 @@ impl Replication {
         if let Some(link) = &mut self.link {
             link.history_dropped();
         }
+        self.may_differ = false;
         self.feed.drop_history(now_ms);
     }
 
@@ -447,9 +451,25 @@ impl Replication {
 
     /// What the replica vouches for now. The master hears of each change at once.
     pub fn set_receipt(&mut self, receipt: Option<Receipt>) {
+        let receipt = receipt.filter(|_| !self.may_differ);
         if self.receipt != receipt && self.feed.upstream == Upstream::Up {
             self.receipt = receipt;
             self.with_link(ReplicaLink::request_ack);
+        }
+    }
+
+    /// A replica that `changes_itself`, or could not execute a command of its master, is another copy from then on. It vouches for
+    /// nothing before its next full synchronisation. With an in-sync set it asks for that when the cause is gone.
+    pub fn note_difference(&mut self, now_ms: u64, changes_itself: bool) {
+        let Some(link) = &self.link else { return };
+        if changes_itself || link.failed_commands() > 0 {
+            if !std::mem::replace(&mut self.may_differ, true) {
+                self.feed.renew_copy();
+            }
+        } else if self.may_differ && self.feed.insync.is_on() && self.feed.upstream == Upstream::Up {
+            let text = "This replica may have changed its own data. It copies its master's anew, so that it can join the in-sync set.";
+            self.feed.log(Level::Notice, text.into());
+            self.with_link(|link| link.stream_corrupt(now_ms));
         }
     }
 

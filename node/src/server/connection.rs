@@ -213,7 +213,9 @@ impl<S: Socket> Connection<S> {
             }
             match turn {
                 Turn::Idle(missing) => {
-if !fed && together::answers_later() { worker::queue_again().await; }
+                    if !fed && together::answers_later() {
+                        worker::queue_again().await;
+                    }
                     self.send();
                     return Some(missing.max(READ_BYTES));
                 }

@@ -213,13 +213,16 @@ struct Stored {
     /// There is the file that says that others know this node's dataset, where the directive asks for it.
     lineage: bool,
     insync: insync::Memory,
+    /// The copy of an in-sync set that the files hold.
+    copy: Option<redoubt_insync::CopyId>,
 }
 
 impl Stored {
     fn look(config: &Config) -> Result<Stored, String> {
         let dataset = Dataset::find(config).map_err(|error| error.to_string())?;
         let lineage = config.master_rejoin_guard && replication::lineage_file::exists(config)?;
-        Ok(Stored { dataset, lineage, insync: insync::Memory::read(config)? })
+        let insync = insync::Memory::read(config)?;
+        Ok(Stored { dataset, lineage, insync, copy: insync.copy_in(dataset, config) })
     }
 }
 
@@ -305,7 +308,7 @@ async fn run(
     if let Some(member) = member {
         member.data_loaded(&shared);
     }
-    shared.lock().recall_insync(stored.insync, stored.dataset);
+    shared.lock().recall_insync(stored.insync, stored.copy);
     shared.lock().engine.loading = Loading::No;
     if port != 0 {
         notice!("Ready to accept connections tcp");

@@ -20,19 +20,32 @@ use redoubt_wire::replace::replace;
 use redoubt_wire::warning;
 
 use crate::config::Config;
+use crate::persist::aof::Folder;
+use crate::server::load::Dataset;
+use crate::server::save::rdb_file;
 
 /// The file that holds a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holder {
+    /// The append-only file, which grows.
     AppendOnly,
+    /// The same as a shutdown left it, with so many bytes.
+    Closed(u64),
     /// The snapshot of this length and checksum.
     Snapshot(u64, u64),
 }
 
 impl Holder {
-    /// The snapshot at `path`, if it can be read.
-    pub fn snapshot(path: &Path) -> Option<Holder> {
-        let file = File::open(path).ok()?;
+    /// The node's append-only file, if it can be read.
+    pub fn closed(config: &Config) -> Option<Holder> {
+        let folder = Folder::open(config).ok()?;
+        let sizes = folder.manifest().parts().map(|part| Some(folder.path_of(part).metadata().ok()?.len()));
+        sizes.sum::<Option<u64>>().map(Holder::Closed)
+    }
+
+    /// Its snapshot, likewise.
+    pub fn snapshot(config: &Config) -> Option<Holder> {
+        let file = File::open(rdb_file(config)).ok()?;
         let (length, mut checksum) = (file.metadata().ok()?.len(), [0; 8]);
         file.read_exact_at(&mut checksum, length.checked_sub(8)?).ok()?;
         Some(Holder::Snapshot(length, u64::from_le_bytes(checksum)))
@@ -68,6 +81,18 @@ impl Memory {
         })
     }
 
+    /// The copy that the node will be when it has loaded `dataset`: the claim has to be of that very file.
+    pub fn copy_in(&self, dataset: Dataset, config: &Config) -> Option<CopyId> {
+        let (copy, claimed) = self.claim?;
+        let found = match dataset {
+            Dataset::None => None,
+            Dataset::AppendOnly if claimed == Holder::AppendOnly => Some(claimed),
+            Dataset::AppendOnly => Holder::closed(config),
+            Dataset::Snapshot | Dataset::SnapshotForAppendOnly => Holder::snapshot(config),
+        };
+        (found == Some(claimed)).then_some(copy)
+    }
+
     fn parse(text: &str) -> Result<Memory, String> {
         let mut memory = Memory::default();
         for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
@@ -83,6 +108,9 @@ impl Memory {
             [] => {}
             ["terms", terms] => self.terms = Terms::parse(terms)?,
             ["copy", copy, "appendonly"] => self.claim = Some((CopyId::parse(copy)?, Holder::AppendOnly)),
+            ["copy", copy, "appendonly", size] => {
+                self.claim = Some((CopyId::parse(copy)?, Holder::Closed(size.parse().ok()?)));
+            }
             ["copy", copy, "snapshot", length, checksum] => {
                 let holder = Holder::Snapshot(length.parse().ok()?, checksum.parse().ok()?);
                 self.claim = Some((CopyId::parse(copy)?, holder));
@@ -96,6 +124,7 @@ impl Memory {
         let claim = match self.claim {
             None => String::new(),
             Some((copy, Holder::AppendOnly)) => format!("copy {copy} appendonly\n"),
+            Some((copy, Holder::Closed(size))) => format!("copy {copy} appendonly {size}\n"),
             Some((copy, Holder::Snapshot(length, checksum))) => {
                 format!("copy {copy} snapshot {length} {checksum}\n")
             }
@@ -103,6 +132,21 @@ impl Memory {
         let warning = "# This node's part in the in-sync set. Do not copy this file, and do not restore it from a backup.";
         format!("{warning}\nterms {}\n{claim}", self.terms)
     }
+}
+
+/// A `part` of an append-only file is about to be cut short: ends the claims of the node whose folder it lies in.
+pub fn end_claims(part: &Path) -> io::Result<()> {
+    let part = part.canonicalize()?;
+    let beside = part.ancestors().nth(2).and_then(|dir| dir.read_dir().ok());
+    let files = beside.into_iter().flatten().flatten().map(|entry| entry.path());
+    for path in files.filter(|path| path.extension().is_some_and(|extension| extension == "insync")) {
+        if let Ok(Memory { terms, claim: Some((_, Holder::AppendOnly)) }) =
+            Memory::parse(&std::fs::read_to_string(&path)?)
+        {
+            replace(&path, Memory { terms, claim: None }.text().as_bytes())?;
+        }
+    }
+    Ok(())
 }
 
 fn path(config: &Config) -> PathBuf {
@@ -132,7 +176,8 @@ impl MemoryFile {
         MemoryFile { place: (config.dir.clone(), config.dbfilename.clone()), writer: Arc::new(writer) }
     }
 
-    /// Has the file say `memory`. That blocks only where a claim ends. Returns false if such a claim may still be on disk.
+    /// Has the file say `memory`. That blocks only where the mode starts or a claim ends.
+    /// Returns false if such a claim may still be on disk.
     pub fn set(&mut self, config: &Config, memory: Memory) -> bool {
         let mut is_true = true;
         if (self.place.0.as_os_str(), &self.place.1) != (config.dir.as_os_str(), &config.dbfilename) {
@@ -140,7 +185,8 @@ impl MemoryFile {
             *self = MemoryFile::new(config, Memory::default());
         }
         let before = std::mem::replace(&mut *self.writer.wanted.lock(), memory);
-        if before.claim.is_some() && before.claim != memory.claim {
+        let starts = memory.terms.settings.is_on() && !before.terms.settings.is_on();
+        if starts || (before.claim.is_some() && before.claim != memory.claim) {
             is_true &= self.writer.write();
         } else if before != memory {
             let writer = self.writer.clone();

@@ -12,18 +12,16 @@ mod hold;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use redoubt_insync::{Output, Receipt, Settings, WAKE};
+use redoubt_insync::{CopyId, Output, Receipt, Settings, WAKE};
 use redoubt_wire::{notice, warning};
 
-use super::load::Dataset;
-use super::save::rdb_file;
 use super::shared::{Core, Shared};
 use crate::config::AppendFsync;
 use crate::engine::effects::encode;
 use crate::engine::facts::{FileMode, ShutdownPhase};
 use crate::engine::insync::HELLO_CHANNEL;
-pub use file::Memory;
 use file::{Holder, MemoryFile};
+pub use file::{Memory, end_claims};
 pub use hold::{Hold, Term};
 
 /// The driver's state.
@@ -40,6 +38,7 @@ impl Shared {
     /// Brings the machine up to date and does what it says. Returns whether the stream has become longer.
     #[inline(never)]
     pub(super) fn settle_insync(&self, core: &mut Core) -> bool {
+        core.engine.note_difference();
         core.remember_insync();
         self.aof
             .wakes_link
@@ -54,7 +53,12 @@ impl Shared {
             let engine = &mut core.engine;
             match output {
                 Output::Kept(place) => core.insync.term.keep(place),
-                Output::Void => std::mem::take(&mut core.insync.term).end(),
+                Output::Void => {
+                    std::mem::take(&mut core.insync.term).end();
+                    if engine.replication.feed.insync.may_serve().is_err() {
+                        engine.end_all_waits();
+                    }
+                }
                 Output::Beat(terms) if engine.is_master() => {
                     let mut beat = Vec::new();
                     encode(&mut beat, &[b"REPLCONF", b"GETACK", terms.to_string().as_bytes()]);
@@ -65,12 +69,7 @@ impl Shared {
                     fed = true;
                 }
                 Output::Beat(_) => {}
-                Output::Wake => {
-                    engine.publish(HELLO_CHANNEL, WAKE.as_bytes());
-                    for push in engine.take_pushes() {
-                        self.route(core, push, None);
-                    }
-                }
+                Output::Wake => drop(engine.publish(HELLO_CHANNEL, WAKE.as_bytes())),
                 Output::Adopt(settings) => {
                     engine.config.set_insync(settings);
                     let Settings { target, min, max_unacknowledged_ms } = settings;
@@ -81,6 +80,9 @@ impl Shared {
                 Output::Notice(text) => notice!("{text}"),
                 Output::Warning(text) => warning!("{text}"),
             }
+        }
+        for output in core.engine.take_pushes() {
+            self.route(core, output, None);
         }
         fed
     }
@@ -106,8 +108,8 @@ impl Core {
         }
         let place =
             engine.replication.feed.insync.place_of_reply((engine.boot_ms)(), engine.effects.offset());
-        if place == u64::MAX {
-            // The node has ceased to be the master meanwhile.
+        if place == u64::MAX || engine.replication.feed.insync.may_serve().is_err() {
+            // The node has ceased to serve meanwhile.
             let over = Arc::new(Term::default());
             over.end();
             return Some(over.hold(place));
@@ -123,22 +125,15 @@ impl Core {
             receipt.offset = receipt.offset.min(self.fsynced().unwrap_or(0));
         }
         let is_fit = config.replica_priority > 0
-            && config.replica_read_only
-            && (config.replica_ignore_maxmemory || config.maxmemory == 0)
             && replication.link()?.failed_commands() == 0
             && self.engine.facts.process.shutdown != Some(ShutdownPhase::Saves);
         is_fit.then_some(receipt)
     }
 
-    /// The node has loaded `dataset`. It goes on under its old copy id if its `memory` claims that very file.
-    pub(super) fn recall_insync(&mut self, memory: Memory, dataset: Dataset) {
+    /// The node has loaded its files, which hold `copy` if there is one.
+    pub(super) fn recall_insync(&mut self, memory: Memory, copy: Option<CopyId>) {
         let engine = &mut self.engine;
-        let loaded = || match dataset {
-            Dataset::None => None,
-            Dataset::AppendOnly => Some(Holder::AppendOnly),
-            Dataset::Snapshot | Dataset::SnapshotForAppendOnly => Holder::snapshot(&rdb_file(&engine.config)),
-        };
-        if let Some((copy, _)) = memory.claim.filter(|(_, holder)| Some(*holder) == loaded()) {
+        if let Some(copy) = copy {
             notice!("The disk has all that copy {copy} has acknowledged: this node goes on as that copy");
             engine.replication.feed.insync.replace_copy(copy);
         }
@@ -172,8 +167,8 @@ impl Core {
         let (aof, insync) = (&self.engine.facts.persistence.file, &self.engine.replication.feed.insync);
         let holder = match aof.mode {
             _ if !insync.is_on() => None,
-            FileMode::On if synced && !aof.stale => Some(Holder::AppendOnly),
-            _ => Holder::snapshot(&rdb_file(&self.engine.config)).filter(|_| saved),
+            FileMode::On if synced && !aof.stale => Holder::closed(&self.engine.config),
+            _ => Holder::snapshot(&self.engine.config).filter(|_| saved),
         };
         file.set_now(Memory { terms: insync.terms(), claim: holder.map(|holder| (insync.copy(), holder)) });
     }

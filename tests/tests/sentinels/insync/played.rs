@@ -66,8 +66,13 @@ async fn nobody_learns_of_a_write_that_the_set_does_not_confirm() {
     replica.freeze().unwrap();
     let writer = send(&master, "SET secret 1\r\nRPUSH list secret\r\n", "rpush").await;
     let reader = send(&master, "KEYS *\r\n", "keys").await;
+    let sleeper = send(&master, "BZPOPMIN none 0\r\n", "bzpopmin").await;
+    let impatient = send(&master, "BRPOP none 0.01\r\n", "brpop").await;
+    let validator = send(&master, "WATCH secret\r\nMULTI\r\nEXEC\r\n", "exec").await;
     assert_eq!((&*say(&master, "PING").await, &*say(&master, "PUBLISH news 1").await), ("PONG", "0"));
-    for (stream, count) in [(writer, 2), (waiter, 1), (reader, 1), (listener, 0)] {
+    for (stream, count) in
+        [(writer, 2), (waiter, 1), (reader, 1), (listener, 0), (sleeper, 0), (impatient, 1), (validator, 3)]
+    {
         let text = rest(stream).await;
         assert!(text.matches("-UNCOMMITTED").count() == count && !text.contains("secret"), "{text}");
     }
@@ -185,4 +190,55 @@ async fn without_sentinels_a_master_shuts_down_as_before_and_says_so() {
     refuses(&master, "FAILOVER", "no Sentinel watches").await;
     master.terminate().await.unwrap();
     logs(&master, "without a failover: no Sentinel watches this node").await;
+}
+
+#[tokio::test]
+async fn a_replica_that_was_written_to_is_another_copy_and_copies_its_master_anew() {
+    let Pair { master, replica, _scratch } = pair("1,0,0", &[]).await;
+    assert_eq!(say(&master, "SET k 1").await, "OK");
+    let copy = field(&replica, "insync_copy").await;
+    let text = "CONFIG SET replica-read-only no\r\nDEL k\r\nCONFIG SET replica-read-only yes\r\nECHO x\r\n";
+    send(&replica, text, "echo").await;
+    assert_ne!(field(&replica, "insync_copy").await, copy);
+    wait::until("the key is back", LIMIT, async || {
+        (say(&replica, "GET k").await == "1").then_some(()).ok_or("no")
+    })
+    .await
+    .unwrap();
+}
+
+#[tokio::test]
+async fn a_missing_password_is_not_taken_for_an_older_epoch() {
+    let Pair { master, replica, _scratch } = pair("1,0,0", &[]).await;
+    assert_eq!(say(&master, "CONFIG SET requirepass x").await, "OK");
+    assert_eq!(say(&replica, "CLIENT KILL TYPE master").await, "1");
+    logs(&replica, "Check masterauth").await;
+    assert!(!replica.log().contains("FORGET"));
+}
+
+#[tokio::test]
+async fn a_copy_does_not_outlive_the_repair_of_its_append_only_file() {
+    let Pair { mut master, replica: _replica, _scratch } =
+        pair("1,0,0", &["appendonly yes", "appendfsync always"]).await;
+    let increment = master.dir().join("appendonlydir/appendonly.aof.1.incr.aof");
+    let shorten = || {
+        let file = std::fs::File::options().write(true).open(&increment).unwrap();
+        file.set_len(file.metadata().unwrap().len() - 3).unwrap();
+    };
+    assert_eq!(say(&master, "SET k 1").await, "OK");
+    let copy = field(&master, "insync_copy").await;
+    master.terminate().await.unwrap();
+    assert!(returns_as(&mut master, &copy).await);
+    master.terminate().await.unwrap();
+    shorten();
+    assert!(!returns_as(&mut master, &copy).await);
+
+    let copy = field(&master, "insync_copy").await;
+    remembers(&master, &copy).await;
+    master.kill().unwrap();
+    shorten();
+    let mut fix = std::process::Command::new("sh");
+    fix.args(["-c", "echo y | \"$0\" check-aof --fix \"$1\""]).arg(master.program()).arg(&increment);
+    assert!(fix.output().unwrap().status.success());
+    assert!(!returns_as(&mut master, &copy).await);
 }
