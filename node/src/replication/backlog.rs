@@ -172,6 +172,13 @@ mod tests {
     }
 
     #[test]
+    fn a_segment_goes_when_the_rest_fills_the_size_exactly() {
+        let backlog = Backlog::new(0, SEGMENT_MIN);
+        backlog.append(&[b'x'; 2 * SEGMENT_MIN as usize + 1]);
+        assert_eq!(backlog.histlen(), SEGMENT_MIN + 1);
+    }
+
+    #[test]
     fn a_slow_reader_keeps_what_it_still_needs() {
         let backlog = Backlog::new(0, BACKLOG_MIN_SIZE);
         let mut slow = backlog.reader(0).expect("the start is held");

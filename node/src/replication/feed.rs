@@ -236,8 +236,7 @@ impl Replica {
             ip: self.ip().to_owned(),
             port: self.options.listening_port,
             state: match self.state {
-                State::WaitStart | State::WaitEnd(_) | State::WaitSecond => "wait_bgsave",
-                State::Beside => "send_bulk_and_stream",
+                State::WaitStart | State::WaitEnd(_) | State::WaitSecond | State::Beside => "wait_bgsave",
                 State::SendBulk(_) => "send_bulk",
                 State::OnlineHeld(_) | State::Online => "online",
             },

@@ -115,7 +115,7 @@ impl Inner {
 
     fn trim(&mut self) {
         while let Some(first) = self.sealed.front() {
-            let wanted = self.keep.is_some_and(|keep| self.open.end() - first.end() <= keep);
+            let wanted = self.keep.is_some_and(|keep| self.open.end() - first.end() < keep);
             if wanted || first.is_pinned() {
                 break;
             }

@@ -1,4 +1,4 @@
-//! Replicas that are slow, or whose data differ from their master's.
+//! Replicas and other readers that are slow, and replicas whose data differ from their master's.
 
 use std::time::{Duration, Instant};
 
@@ -107,4 +107,34 @@ async fn a_command_that_fails_in_the_append_only_file_keeps_a_node_from_starting
         assert_eq!(node.restart().await.is_ok(), starts, "{}", node.log());
         logged(&node, "fails with 'ERR value is not an integer").await;
     }
+}
+
+#[tokio::test]
+async fn a_wait_that_a_change_of_role_ends_counts_as_a_failed_call() {
+    let scratch = scratch();
+    let (master, node) = (start(&scratch, "master", &[]).await, start(&scratch, "node", &[]).await);
+    let demote = async {
+        let waits = async || {
+            (node.info("clients").await.unwrap()["blocked_clients"] == "1").then_some(()).ok_or("nobody")
+        };
+        wait::until("a client waits", PATIENT, waits).await.unwrap();
+        follow(&node, master.port()).await;
+    };
+    assert!(tokio::join!(node.ask::<()>(&["BLPOP", "list", "0"]), demote).0.is_err());
+    let stats = &node.info("commandstats").await.unwrap()["cmdstat_blpop"];
+    assert!(stats.starts_with("calls=1,") && stats.contains("failed_calls=1"), "{stats}");
+}
+
+#[tokio::test]
+async fn what_a_slow_subscriber_has_not_taken_shows_as_omem() {
+    let scratch = scratch();
+    let node = start(&scratch, "node", &[]).await;
+    let mut subscriber = tokio::net::TcpStream::connect(node.addr()).await.unwrap();
+    subscriber.write_all(b"SUBSCRIBE news\r\n").await.unwrap();
+    let look = async || {
+        let _: u64 = node.ask(&["PUBLISH", "news", &"x".repeat(1 << 20)]).await.unwrap();
+        let line: String = node.ask(&["CLIENT", "LIST", "TYPE", "pubsub"]).await.unwrap();
+        if line.is_empty() || line.contains(" omem=0 ") { Err(line) } else { Ok(()) }
+    };
+    wait::until("omem grows", PATIENT, look).await.unwrap();
 }

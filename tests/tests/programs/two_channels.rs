@@ -89,10 +89,7 @@ async fn a_replica_holds_no_more_than_its_limit_and_acknowledges_none_of_it() {
     dataset::fill(master.addr()).await.unwrap();
     assert_eq!(holds(&replica, 100_000).await, 100_000);
     let info = master.info("replication").await.unwrap();
-    assert!(
-        info["connected_slaves"] == "1" && info["slave0"].contains("send_bulk_and_stream,offset=0"),
-        "{info:?}"
-    );
+    assert!(info["connected_slaves"] == "1" && info["slave0"].contains("wait_bgsave,offset=0"), "{info:?}");
     let () = master.ask(&["CONFIG", "SET", "rdb-key-save-delay", "0"]).await.unwrap();
     dataset::assert_same(&master, &replica).await.unwrap();
     assert_eq!(count(&master, "sync_full").await, 1);
