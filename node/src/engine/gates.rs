@@ -155,7 +155,7 @@ impl Engine {
     /// Whether a pause postpones the command: a client's, or one of our master's stream.
     pub(super) fn held_back(&self, session: &Session, command: &Command, args: &[&[u8]]) -> bool {
         let Some(all) = self.pauses.holds(self.now_ms) else { return false };
-        if session.class == Class::Replica {
+        if session.class == Class::Replica || (command.spec.name == "publish" && self.passes_hello(args[1])) {
             return false;
         }
         let flags = self.effective(session, command, args);

@@ -124,6 +124,12 @@ impl Engine {
         }
     }
 
+    /// Whether a message to `channel` stays out of the stream, and so need not wait in a pause. A handover may pause writes for
+    /// seconds, and a Sentinel whose hello waited would take the master for down.
+    pub(super) fn passes_hello(&self, channel: &[u8]) -> bool {
+        channel == HELLO_CHANNEL && (self.hands_over || self.replication.feed.insync.status().hands_over)
+    }
+
     /// Asks the Sentinels for a coordinated failover, for so many ms or no longer.
     pub fn ask_for_successor(&mut self, for_ms: Option<u64>) {
         let until = for_ms.map(|for_ms| (self.boot_ms)().saturating_add(for_ms));

@@ -118,7 +118,9 @@ fn publish(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if args[1] == SENTINEL_CONFIRMS {
         cx.engine.confirm_master(args[2]);
     }
-    pass_on(cx, false, args);
+    if !cx.engine.passes_hello(args[1]) {
+        pass_on(cx, false, args);
+    }
     reply.integer(receivers as i64);
     Ok(())
 }

@@ -10,6 +10,7 @@ use redoubt_wire::{notice, warning};
 use super::{Aborted, Attempt, POLL};
 use crate::engine::Role;
 use crate::engine::insync::HANDOVER_MS;
+use crate::server::clock;
 use crate::server::tasks::blocking;
 
 /// In a cluster the next replica is asked after this time.
@@ -55,11 +56,11 @@ impl Attempt<'_> {
                 if !engine.is_master() {
                     return Ok(Ok(()));
                 }
-                // During the handover writes are paused, and the successor is no replica any more.
-                let is_under_way = asked > 0 && engine.writes_paused();
-                if let Some(why) = engine.lacks_successor().filter(|_| !is_under_way) {
+                // Later a replica may be missing only because it is being promoted.
+                if let Some(why) = engine.lacks_successor().filter(|_| asked == 0) {
                     return Ok(Err(why.into()));
                 }
+                let is_under_way = engine.pauses.holds(clock::unix_ms()).is_some();
                 if since.elapsed() >= if is_under_way { 2 * limit } else { limit } {
                     let who = if engine.cluster.is_some() {
                         "replicas"

@@ -53,7 +53,7 @@ async fn when_the_last_copy_is_gone_only_an_operator_goes_on() {
     answers(first, "SET other 2", "OK").await;
     first.restart().await.unwrap();
     second.thaw().unwrap();
-    logs(second, "waits to be told its in-sync set").await;
+    logs(&deployment.sentinels[0], "no node of the in-sync set").await;
     refuses(first, "GET k", "waits for the Sentinels").await;
     answers(&deployment.sentinels[0], "SENTINEL FAILOVER mymaster ACCEPT-LOSS", "OK").await;
     shows(second, "insync_replicas", "1").await;

@@ -12,7 +12,12 @@ const LIMIT: Duration = Duration::from_secs(30);
 
 /// A field of INFO replication; empty if it is not there.
 async fn field(node: &Server, name: &str) -> String {
-    node.info("replication").await.unwrap().remove(name).unwrap_or_default()
+    // A Sentinel closes all connections when it changes a node's role.
+    wait::until("INFO is answered", LIMIT, async || node.info("replication").await)
+        .await
+        .unwrap()
+        .remove(name)
+        .unwrap_or_default()
 }
 
 async fn shows(node: &Server, name: &str, wanted: &str) {

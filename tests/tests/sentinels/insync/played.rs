@@ -242,3 +242,14 @@ async fn a_copy_does_not_outlive_the_repair_of_its_append_only_file() {
     assert!(fix.output().unwrap().status.success());
     assert!(!returns_as(&mut master, &copy).await);
 }
+
+#[tokio::test]
+async fn a_master_that_asks_for_a_successor_answers_hellos_during_the_pause() {
+    let Pair { master, replica: _replica, _scratch } = pair("1,0,0", &[]).await;
+    let _sentinel = send(&master, "SUBSCRIBE __sentinel__:hello\r\n", "subscribe").await;
+    assert_eq!(say(&master, "FAILOVER TIMEOUT 60000").await, "OK");
+    assert_eq!(say(&master, "CLIENT PAUSE 60000 WRITE").await, "OK");
+    assert_eq!(say(&master, "PUBLISH __sentinel__:hello x").await, "1");
+    assert_eq!(say(&master, "FAILOVER ABORT").await, "OK");
+    assert_eq!(field(&master, "master_handover").await, "");
+}
