@@ -286,8 +286,10 @@ impl Member {
         if self.is_on() && terms.epoch < self.terms.epoch {
             return false;
         }
+        // A replica that missed the end of the mode would start it again as a master.
+        let was_on = self.is_on();
         (self.terms, self.is_unsure) = (terms, false);
-        if terms.settings.is_on() {
+        if was_on || terms.settings.is_on() {
             self.adopt(terms.settings);
         }
         true

@@ -290,3 +290,18 @@ fn orders_beyond_the_limits_are_not_read() {
         assert_eq!(Order::parse(&text), None, "{text}");
     }
 }
+
+#[test]
+fn a_replica_that_missed_the_end_of_the_mode_does_not_start_it_again() {
+    let mut member = Member::new(0, A, false, ONE, terms(5));
+    assert!(member.greeted(Terms { settings: Settings::default(), ..terms(6) }));
+    member.promoted();
+    assert_eq!((member.status().wish, member.may_serve()), (None, Ok(())));
+}
+
+#[test]
+fn only_one_leader_may_ask_in_an_epoch() {
+    let mut stage = Stage::started(true, ONE);
+    stage.order(1, Step::Ask(set(&[A]))).unwrap();
+    assert!(stage.order(1, Step::Ask(set(&[A]))).unwrap_err().contains("already"));
+}
