@@ -85,7 +85,7 @@ masters:
     node: 10.0.0.1:6379
 
     # How to log in there: a user (without it, the default user) and either the password or a file with it.
-    # The user needs no more than: ACL SETUSER vip on >secret +role
+    # The user needs no more than: ACL SETUSER vip on >secret +role +info
     #user: vip
     #password: secret
     #password-file: /etc/redoubt/vip-node.password

@@ -89,8 +89,10 @@ impl Peer {
 
 /// What the local node says of itself.
 pub(super) fn role(node: &Endpoint, login: &Login) -> NodeRole {
-    match Peer::connect(node, login).and_then(|mut peer| peer.ask(&["ROLE"])) {
-        Ok(reply) => answers::role(&reply),
+    match Peer::connect(node, login)
+        .and_then(|mut peer| Ok((peer.ask(answers::ABOUT_SET)?, peer.ask(&["ROLE"])?)))
+    {
+        Ok((info, reply)) => answers::role_in_set(&reply, answers::set_state(&info)),
         Err(why) => NodeRole::Unknown(why),
     }
 }

@@ -110,6 +110,9 @@ fn asked(config: &Config, master: &Master) -> Plan {
         NodeRole::Master => format!(
             "An agent here would hold nothing: {us} of {all} Sentinels name this host, and {needed} are needed."
         ),
+        NodeRole::Waiting | NodeRole::Stalled => {
+            format!("An agent here would hold nothing: the node is a {role}.")
+        }
         other => {
             format!("An agent here would hold nothing: the node's role is {other}, and it must be master.")
         }

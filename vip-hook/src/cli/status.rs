@@ -70,6 +70,7 @@ fn troubles(status: &Status) -> Vec<String> {
         match role {
             Some("master") if !master.holds && !barred => say("the node is the master, and nothing is held"),
             Some("master" | "replica") => {}
+            Some(role) if role.starts_with("master ") => say(&format!("the node is a {role}")),
             _ => say("the node does not say its role"),
         }
         let up = master.sentinels.iter().filter(|sentinel| sentinel.down.is_none()).count();

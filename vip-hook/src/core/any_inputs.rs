@@ -27,6 +27,8 @@ fn any_input() -> impl Strategy<Value = Input> {
         4 => Just(NodeRole::Master),
         1 => Just(NodeRole::Replica),
         1 => Just(NodeRole::Gone),
+        1 => Just(NodeRole::Waiting),
+        1 => Just(NodeRole::Stalled),
         1 => Just(NodeRole::Unknown("LOADING".into())),
     ];
     let index = 0..3usize;

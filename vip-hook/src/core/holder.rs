@@ -34,6 +34,8 @@ pub struct Holder {
     pub(super) probe: Probe,
     /// What the node said last, and when.
     pub(super) node: Option<(Now, NodeRole)>,
+    /// Since when it says that.
+    pub(super) node_since: Now,
     /// The proof that stands.
     pub(super) proof: Option<Proof>,
     /// A majority names this host, though some of it may not count yet.
@@ -84,6 +86,7 @@ impl Holder {
             epochs: Epochs::new(stored_epoch),
             probe: Probe::default(),
             node: None,
+            node_since: now,
             proof: None,
             in_sight: false,
             held: false,
@@ -278,9 +281,16 @@ impl Holder {
         let master = matches!(self.node, Some((_, NodeRole::Master)));
         if self.held || (master && self.permitted()) {
             self.settings.lease / 4
+        } else if matches!(self.node, Some((_, NodeRole::Waiting | NodeRole::Stalled))) {
+            self.eager_period(super::round::IDLE_PERIOD / 4)
         } else {
             super::round::IDLE_PERIOD
         }
+    }
+
+    /// The period while clients wait for something of which no event tells. It grows with the time since the node's role changed.
+    pub(super) fn eager_period(&self, longest: Duration) -> Duration {
+        (self.now.saturating_sub(self.node_since) / 8).min(longest)
     }
 
     pub(super) fn output(&mut self, output: Output) {

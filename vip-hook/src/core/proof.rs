@@ -14,7 +14,7 @@ use super::votes::{Tally, needed_age};
 /// defence and not the first.
 const EARLY: Duration = Duration::from_millis(15);
 
-/// How often a host is asked about that a majority names, and that waits for another's lease to end: the other may tell
+/// How often at least a host is asked about that a majority names, and that waits for another's lease to end: the other may tell
 /// of its release at any time.
 const RIPENING_PERIOD: Duration = Duration::from_millis(25);
 
@@ -31,6 +31,7 @@ impl Holder {
         }
         let before = self.node.replace((now, role.clone())).map(|(_, role)| role);
         if before.as_ref() != Some(&role) {
+            self.node_since = now;
             self.log(Level::Debug, format!("The node of {} now says: {role}.", self.settings.master));
         }
         match role {
@@ -46,16 +47,16 @@ impl Holder {
                 self.look_at_sentinels(now, round);
                 self.end_without_proof();
             }
-            NodeRole::Replica | NodeRole::Gone => {
+            NodeRole::Replica | NodeRole::Gone | NodeRole::Waiting | NodeRole::Stalled => {
                 if role == NodeRole::Replica {
                     self.released = false;
                 }
                 let why = if role == NodeRole::Gone {
-                    "the local node is gone"
+                    "the local node is gone".into()
                 } else {
-                    "the local node is a replica"
+                    format!("the local node is a {role}")
                 };
-                self.let_go(now, Level::Notice, why);
+                self.let_go(now, Level::Notice, &why);
                 // Nothing will be taken on the strength of what was vouched for until now.
                 self.releasing = !self.asked_about.is_empty();
                 self.look_at_sentinels(now, round);
@@ -177,7 +178,7 @@ impl Holder {
         if let Some(ripe) = tally.ripe_at(majority) {
             self.rounds.not_later_than(ripe);
             if tally.young_may_ripen_early {
-                self.rounds.not_later_than(began + RIPENING_PERIOD);
+                self.rounds.not_later_than(began + self.eager_period(RIPENING_PERIOD));
             }
         }
     }

@@ -151,6 +151,10 @@ pub enum Input {
 pub enum NodeRole {
     /// `ROLE` answered master.
     Master,
+    /// A master that refuses its clients until the Sentinels tell it its in-sync set.
+    Waiting,
+    /// A master that refuses its clients, since it reaches neither its in-sync set nor the Sentinels.
+    Stalled,
     /// `ROLE` answered slave.
     Replica,
     /// The connection is refused: the process is gone.

@@ -148,6 +148,12 @@ impl Holder {
             Some((_, NodeRole::Unknown(what))) => {
                 return format!("the local node does not say its role: {what}");
             }
+            Some((_, role @ (NodeRole::Waiting | NodeRole::Stalled))) => {
+                return format!(
+                    "the local node is a {role}; SENTINEL INSYNC {} says why",
+                    self.settings.master
+                );
+            }
             Some((_, NodeRole::Master)) => {}
         }
         let votes: Vec<Option<Vote>> = self.votes.last_votes(&self.settings, self.epochs.highest()).collect();
@@ -238,6 +244,8 @@ impl fmt::Display for NodeRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             NodeRole::Master => f.write_str("master"),
+            NodeRole::Waiting => f.write_str("master that waits for its in-sync set"),
+            NodeRole::Stalled => f.write_str("master that is cut off from its in-sync set"),
             NodeRole::Replica => f.write_str("replica"),
             NodeRole::Gone => f.write_str("nothing, it refuses connections"),
             NodeRole::Unknown(what) => write!(f, "nothing ({what})"),

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use redoubt_insync::{State, Status};
 use redoubt_wire::resp::value::Value;
 
 use crate::core::types::{Answer, Hint, NodeRole};
@@ -20,6 +21,23 @@ pub(crate) fn role(reply: &Value) -> NodeRole {
         Some(b"slave") => NodeRole::Replica,
         Some(b"sentinel") => NodeRole::Unknown("it is a Sentinel, not a node".into()),
         _ => NodeRole::Unknown("its reply to ROLE has no role".into()),
+    }
+}
+
+/// The question whose reply [`set_state`] reads.
+pub(crate) const ABOUT_SET: &[&str] = &["INFO", "replication"];
+
+/// The node's part in an in-sync set. Redis has none, and a user without the right to INFO learns none.
+pub(crate) fn set_state(reply: &Value) -> Option<State> {
+    Some(Status::parse(&String::from_utf8_lossy(reply.as_bytes()?))?.state)
+}
+
+/// The role of a node that said `state` just before its reply to ROLE.
+pub(crate) fn role_in_set(reply: &Value, state: Option<State>) -> NodeRole {
+    match (role(reply), state) {
+        (NodeRole::Master, Some(State::Waiting | State::Following)) => NodeRole::Waiting,
+        (NodeRole::Master, Some(State::Stalled)) => NodeRole::Stalled,
+        (role, _) => role,
     }
 }
 

@@ -3,8 +3,11 @@
 //! There is no pause between attempts to connect: one is made for each question, since a refused attempt is an answer,
 //! and at once when the connection ends, since what is asked next decides whether the address stays.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use redoubt_insync::State;
+use redoubt_wire::resp::value::Value;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::Instant;
 
@@ -52,6 +55,34 @@ struct Ended {
     why: String,
     /// Whether it ever answered: a node that takes connections only to close them is not asked without a pause.
     was_of_use: bool,
+}
+
+/// The question on one connection: ROLE, and before it INFO for as long as that tells of in-sync sets.
+#[derive(Default)]
+struct Talk {
+    skips_info: bool,
+    /// For each reply to come, whether it is INFO's.
+    is_info: VecDeque<bool>,
+    state: Option<State>,
+}
+
+impl Talk {
+    async fn ask(&mut self, connection: &mut Connection) -> Result<(), String> {
+        let from = usize::from(self.skips_info);
+        self.is_info.extend(&[true, false][from..]);
+        connection.send(&[answers::ABOUT_SET, &["ROLE"]][from..]).await
+    }
+
+    /// Takes in a reply if it is INFO's.
+    fn took_info(&mut self, reply: &Value) -> bool {
+        let is_info = self.is_info.pop_front() == Some(true);
+        if is_info {
+            self.state = answers::set_state(reply);
+            self.skips_info =
+                self.state.is_none() && !reply.error_text().is_some_and(|text| text.starts_with(b"BUSY"));
+        }
+        is_info
+    }
 }
 
 struct Task {
@@ -123,11 +154,12 @@ impl Task {
     async fn serve(&mut self, mut connection: Connection, waiting: &mut Pipeline<u64>) -> Option<Ended> {
         let mut asked = Pipeline::new(PATIENCE);
         let mut was_of_use = false;
+        let mut talk = Talk::default();
         while let Some((round, until)) = waiting.pop() {
             // One whose time was over while the connection was made has had its answer.
             if until.is_some() {
                 asked.push(round, until);
-                if let Err(why) = connection.send(&[&["ROLE"]]).await {
+                if let Err(why) = talk.ask(&mut connection).await {
                     *waiting = asked;
                     return Some(Ended { why, was_of_use });
                 }
@@ -137,11 +169,12 @@ impl Task {
             tokio::select! {
                 biased;
                 reply = connection.next() => match reply {
+                    Ok(reply) if talk.took_info(&reply) => {}
                     Ok(reply) => match asked.pop() {
                         Some((round, until)) => {
                             was_of_use = true;
                             if until.is_some() {
-                                self.answer(round, answers::role(&reply)).await;
+                                self.answer(round, answers::role_in_set(&reply, talk.state)).await;
                             }
                         }
                         None => break "it answers what was not asked".into(),
@@ -155,7 +188,7 @@ impl Task {
                         continue;
                     }
                     asked.push(question.round, Some(question.until));
-                    if let Err(why) = connection.send(&[&["ROLE"]]).await {
+                    if let Err(why) = talk.ask(&mut connection).await {
                         break why;
                     }
                 }

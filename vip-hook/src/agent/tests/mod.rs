@@ -188,6 +188,22 @@ async fn an_event_of_a_sentinel_makes_a_round_due() {
 }
 
 #[tokio::test]
+async fn a_master_has_no_address_while_it_refuses_clients_for_its_in_sync_set() {
+    let stage = Stage::new(&REDOUBT).await;
+    for (state, words) in
+        [("waiting", "waits for its in-sync set"), ("stalled", "cut off from its in-sync set")]
+    {
+        stage.until_on().await;
+        stage.node.plays().set_state = state;
+        stage.until_off().await;
+        let status = format!("{:?}", stage.status().await);
+        assert!(status.contains(words) && status.contains("SENTINEL INSYNC mymaster"), "{status}");
+        stage.node.plays().set_state = "serving";
+    }
+    stage.until_on().await;
+}
+
+#[tokio::test]
 async fn passwords_are_given_to_node_and_sentinels() {
     let stage = Stage::with(&REDOUBT, "sentinel-password: s3cret", |_, sentinels| {
         for sentinel in sentinels {

@@ -133,6 +133,8 @@ pub(super) struct Plays {
     pub(super) kind: Kind,
     /// Of a node: what it is.
     pub(super) is_master: bool,
+    /// `insync_state`, if it is a node.
+    pub(super) set_state: &'static str,
     /// Of a Sentinel: the master that it names.
     pub(super) names: SocketAddr,
     pub(super) epoch: u64,
@@ -162,6 +164,7 @@ impl Played {
         let plays = Plays {
             kind,
             is_master: true,
+            set_state: "off",
             names,
             epoch: 1,
             other: Duration::from_secs(3600),
@@ -309,6 +312,9 @@ fn reply(plays: &mut Plays, words: &[String], allowed: &mut bool) -> Option<Stri
                 array(&[bulk("subscribe"), bulk(channel), integer(at as u128 + 1)])
             };
             channels.iter().enumerate().map(one).collect()
+        }
+        (Kind::Node, ["INFO", "replication"]) => {
+            bulk(&format!("# Replication\r\ninsync_state:{}\r\ninsync_copy:{:016}\r\n", plays.set_state, 1))
         }
         (Kind::Node, ["ROLE"]) if plays.is_master => array(&[bulk("master"), integer(0), array(&[])]),
         (Kind::Node, ["ROLE"]) => {

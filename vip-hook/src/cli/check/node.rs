@@ -24,6 +24,13 @@ fn check_node(master: &Master, own: &[IpAddr], findings: &mut Findings) {
     let about = &master.name;
     match ask::role(&master.node, &master.node_login) {
         NodeRole::Master | NodeRole::Replica => {}
+        role @ (NodeRole::Waiting | NodeRole::Stalled) => findings.error(
+            about,
+            format!(
+                "the node {} is a {role}, and gets no address meanwhile; SENTINEL INSYNC {about} says why",
+                master.node
+            ),
+        ),
         other => findings.error(
             about,
             format!(
