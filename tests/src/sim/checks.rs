@@ -12,6 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use redoubt_insync::Order;
 use redoubt_sentinel::core::StateLine;
 use redoubt_sentinel::core::value::Value;
 
@@ -41,6 +42,12 @@ pub enum Rule {
     NeverBack,
     /// What a Sentinel says of when it last vouched for another is never more than the truth.
     Vouched,
+    /// With an in-sync set, no write is lost that a client knows of.
+    Kept,
+    /// With an in-sync set, no read is stale.
+    Fresh,
+    /// An epoch has one record of the set, and a majority has it on disk before a master is told.
+    Recorded,
     /// After the faults everybody agrees within the bound, and stays so.
     Agreement,
     /// No rule: redis-sentinel may come to have a master of its own for an epoch. It counts votes of its newest epoch
@@ -162,6 +169,15 @@ impl World {
 
     /// A Sentinel sends commands.
     pub(super) fn check_sent(&mut self, s: usize, to: Host, commands: &[Command]) {
+        if let Some([.., order]) = commands
+            .iter()
+            .map(Vec::as_slice)
+            .find(|c| c.len() == 3 && c[0] == b"SLAVEOF" && c[1] == b"INSYNC")
+        {
+            let n = to - self.sentinels.len();
+            self.critical = Some((s, n));
+            self.promise.order = Order::parse(&String::from_utf8_lossy(order)).map(|order| (s, n, order));
+        }
         match commands {
             [command, ..] if command.first().is_some_and(|w| w == b"PUBLISH") => {
                 if let [_, channel, text] = command.as_slice()
@@ -365,7 +381,12 @@ impl World {
                 .nodes
                 .iter()
                 .any(|n| n.group == m && (n.guarded || n.guarded_until + 3 * SECOND > self.now));
-        if !seen.asked_for && !overtaken && (agreeing < self.plan.quorum || !seen.s_down) {
+        // Nodes with a store ask for failovers themselves.
+        if !seen.asked_for
+            && !overtaken
+            && self.stores.is_empty()
+            && (agreeing < self.plan.quorum || !seen.s_down)
+        {
             let (quorum, name) = (self.plan.quorum, self.sentinel_name(s));
             let text = format!("{name} stands for m{m} in epoch {epoch}: {agreeing} of {quorum} see it down");
             self.violated(Rule::Quorum, text);

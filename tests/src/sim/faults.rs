@@ -8,6 +8,7 @@ use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 use super::agents::Agents;
+use super::insync::Disk;
 use super::net::Host;
 use super::node::Life;
 use super::plan::{Kind, Scenario};
@@ -60,7 +61,16 @@ impl Nemesis {
         if scenario == Scenario::Outage {
             self.outage(world);
         }
-        if self.rng.random_ratio(3, 4) {
+        if scenario == Scenario::InSync {
+            // A lone master is not replaced, so most rounds let a replica join first.
+            for _ in 0..self.rng.random_range(0..30) {
+                if world.members().len() < 2 {
+                    self.let_pass(world, self.unit / 3);
+                }
+            }
+            self.store_fault(world);
+        }
+        if self.rng.random_ratio(if scenario == Scenario::InSync { 1 } else { 3 }, 4) {
             self.end_master(world);
         }
         for _ in 0..self.rng.random_range(0..=2) {
@@ -68,6 +78,46 @@ impl Nemesis {
         }
         let pause = self.span(1, 30);
         self.let_pass(world, pause);
+    }
+
+    /// What only an in-sync set has to fear.
+    fn store_fault(&mut self, world: &mut World) {
+        let (n, s) = (self.some_node(world), self.rng.random_range(0..world.sentinels.len()));
+        let span = self.span(0, 20);
+        match self.rng.random_range(0..8) {
+            _ if world.nodes[n].life != Life::Running => {}
+            0 | 1 => world.restart_gently(n),
+            2 => {
+                world.stores[n].lacks_backlog = true;
+                world.close_links(n);
+            }
+            3 => {
+                world.kill_node(n);
+                self.start_node(world, n);
+            }
+            4 if world.all_count() => {
+                world.lose_file(s);
+                self.later(world, span, Cure::StartSentinel(s));
+            }
+            5 => {
+                // Its replicas and clients still reach it.
+                let host = world.host_of_node(n);
+                self.cut(world, (0..world.sentinels.len()).map(|s| (s, host)).collect(), 2 * span);
+            }
+            6 => {
+                let other = world.host_of_node(self.rng.random_range(0..world.nodes.len()));
+                self.cut(world, vec![(world.host_of_node(n), other)], span);
+            }
+            _ => self.operator(world),
+        }
+    }
+
+    /// Starts a node. It may have lost its data, if another node of the set has not.
+    fn start_node(&mut self, world: &mut World, n: usize) {
+        if world.members().iter().any(|member| *member != n) {
+            world.stores[n].disk = [Disk::Whole, Disk::Older, Disk::Empty][self.rng.random_range(0..3)];
+        }
+        world.start_node(n);
     }
 
     /// A master is gone for long enough to be replaced.
@@ -165,11 +215,11 @@ impl Nemesis {
 
     fn cure(&mut self, world: &mut World, cure: Cure) {
         match cure {
-            Cure::StartNode(n) if world.nodes[n].life == Life::Dead => world.start_node(n),
+            Cure::StartNode(n) if world.nodes[n].life == Life::Dead => self.start_node(world, n),
             Cure::ContinueNode(n) => world.continue_node(n),
             Cure::ReturnNode(n) => {
                 world.return_node(n);
-                world.start_node(n);
+                self.start_node(world, n);
             }
             Cure::ObeyAgain(n) => world.nodes[n].refuses = false,
             Cure::StartSentinel(s) if world.sentinels[s].life == Life::Dead => world.start_sentinel(s),

@@ -8,6 +8,7 @@
 //! [`plan`] says what a run consists of, [`world`] holds it and lets time pass, [`net`], [`node`],
 //! [`replication`] and [`sentinel`] are its parts, [`faults`] breaks them, [`agents`] ask whom Sentinels vouch for, [`checks`] are
 //! the rules that must hold all the while, [`mod@run`] tells the story of one seed and [`campaign`] of many.
+//! [`insync`] has nodes with data and clients, for the in-sync set.
 
 pub mod agents;
 pub mod brain;
@@ -15,6 +16,7 @@ pub mod campaign;
 pub mod checks;
 pub mod classic;
 pub mod faults;
+pub mod insync;
 pub mod net;
 pub mod node;
 pub mod plan;

@@ -227,7 +227,7 @@ impl Conns {
 
 impl World {
     /// What a message from one host to another takes.
-    fn delay(&mut self, from: Host, to: Host) -> Us {
+    pub(super) fn delay(&mut self, from: Host, to: Host) -> Us {
         let (least, most) = self.plan.delay;
         let mut delay = self.rng.random_range(least..=most) + self.ways.slow[from] + self.ways.slow[to];
         if self.loss > 0 {

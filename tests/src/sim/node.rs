@@ -48,7 +48,7 @@ pub struct Node {
     /// Its link while it is a replica.
     pub(super) link: Link,
     /// It loads its data until then.
-    loading_until: Us,
+    pub(super) loading_until: Us,
     /// CLIENT PAUSE holds writes back until then.
     pub(super) paused_until: Us,
     /// It was a master when it died and takes no writes before a replica or the Sentinels confirm it.
@@ -107,6 +107,7 @@ impl World {
         self.trace(|w| format!("{} dies", w.node_name(n)));
         self.nodes[n].life = Life::Dead;
         self.drop_all_servers(self.host_of_node(n));
+        self.close_links(n);
         self.replication_changed();
     }
 
@@ -127,6 +128,7 @@ impl World {
         node.stream = Stream::at(offset);
         node.guarded = self.plan.rejoin_guard && of.is_none();
         self.set_role(n, of);
+        self.start_store(n);
         self.replication_changed();
     }
 
@@ -202,6 +204,7 @@ impl World {
                 }
                 None => Some(self.node_command(n, key, &command)),
             };
+            self.work(n);
             if let Some(value) = reply {
                 self.transmit(key, Way::Back, Message::Reply(value));
             }
@@ -219,7 +222,11 @@ impl World {
             return Value::Integer(self.publish(n, command));
         }
         if is(command, 0, "slaveof") || is(command, 0, "replicaof") {
-            return self.slaveof(n, key, command);
+            return if self.now < self.nodes[n].loading_until {
+                loading()
+            } else {
+                self.slaveof(n, key, command)
+            };
         }
         if is(command, 0, "config") && is(command, 1, "rewrite") {
             self.nodes[n].of_on_disk = self.nodes[n].of;
@@ -250,7 +257,19 @@ impl World {
                 b"NOPERM User sentinel has no permissions to run the 'slaveof' command".to_vec(),
             );
         }
+        if is(command, 1, "insync") {
+            return self
+                .obey(n, &command[2])
+                .map_or_else(|why| Value::Error(format!("ERR {why}").into()), |()| simple(b"OK"));
+        }
         if is(command, 1, "no") {
+            let member = self.stores.get(n).map(|store| &store.member);
+            if member
+                .is_some_and(|member| member.is_waiting() || (member.is_on() && self.nodes[n].of.is_some()))
+            {
+                self.check_refused(from, n);
+                return Value::Error(b"ERR With an in-sync set only the Sentinels make a master".to_vec());
+            }
             self.trace(|w| format!("{} becomes a master, by {}", w.node_name(n), w.sentinel_name(from)));
             self.lift_guard(n);
             self.nodes[n].promoted_at = self.offset(n);
@@ -275,7 +294,7 @@ impl World {
         simple(b"OK")
     }
 
-    fn lift_guard(&mut self, n: usize) {
+    pub(super) fn lift_guard(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         if std::mem::take(&mut node.guarded) {
             node.guarded_until = self.now;
@@ -295,7 +314,7 @@ impl World {
         killed
     }
 
-    fn publish(&mut self, n: usize, command: &[Vec<u8>]) -> i64 {
+    pub(super) fn publish(&mut self, n: usize, command: &[Vec<u8>]) -> i64 {
         let [_, channel, text] = command else { return 0 };
         let run_id = format!("{:040x},", self.nodes[n].run_id);
         if channel == b"__sentinel__:confirm" && self.nodes[n].guarded && text.starts_with(run_id.as_bytes())
@@ -326,6 +345,7 @@ impl World {
             Some(of) => self.info_of_replica(n, of, offset, &mut text),
         };
         told.expect("a string takes everything");
+        text.extend(self.stores.get(n).map(|store| store.member.status().to_string()));
         text
     }
 

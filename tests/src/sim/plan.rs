@@ -3,6 +3,7 @@
 
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
+use redoubt_insync::{Mistake, Settings};
 use redoubt_sentinel::core::timers::{Ms, Timers};
 
 use super::time::{MS, SECOND, Us};
@@ -28,16 +29,19 @@ pub enum Scenario {
     Mixed,
     /// Many masters that die in the same instant, again and again
     Outage,
+    /// A storm against an in-sync set, with clients, lost files and planned restarts
+    InSync,
 }
 
 impl Scenario {
     /// All of them.
-    pub const ALL: [Scenario; 3] = [Scenario::Storm, Scenario::Mixed, Scenario::Outage];
+    pub const ALL: [Scenario; 4] = [Scenario::Storm, Scenario::Mixed, Scenario::Outage, Scenario::InSync];
 
     /// The scenario of a seed for which none was asked for: mostly storms.
     pub fn of_seed(seed: u64) -> Scenario {
         match seed % 8 {
             2 | 5 => Scenario::Mixed,
+            3 => Scenario::InSync,
             7 => Scenario::Outage,
             _ => Scenario::Storm,
         }
@@ -91,6 +95,10 @@ pub struct Plan {
     pub rounds: u32,
     /// The deliberate mistake in the Sentinels of this project.
     pub planted: Option<Planted>,
+    /// The nodes hold data, and have these directives of the in-sync set.
+    pub insync: Option<Settings>,
+    /// The deliberate mistake in those nodes.
+    pub mistake: Option<Mistake>,
 }
 
 impl Plan {
@@ -120,6 +128,8 @@ impl Plan {
             sync: 30 * MS,
             rounds: 0,
             planted: None,
+            insync: None,
+            mistake: None,
         }
     }
 
@@ -167,6 +177,13 @@ impl Plan {
         plan.lag = *pick(&mut rng, &[MS, 10 * MS, SECOND]) / scale;
         plan.sync = *pick(&mut rng, &[30 * MS, 300 * MS, 5 * SECOND]) / scale;
         plan.rounds = if outage { rng.random_range(3..8) } else { rng.random_range(10..60) };
+        if scenario == Scenario::InSync {
+            let (target, min) = (rng.random_range(1..=3), u32::from(rng.random_ratio(1, 5)));
+            plan.insync = Some(Settings { target, min, max_unacknowledged_ms: 0 });
+            (plan.masters, plan.replicas) = (1, *pick(&mut rng, &[1, 1, 2, 2, 4]));
+            // A replica that is always late never joins.
+            plan.lag = plan.lag.min(plan.down_after_ms.min(2000) * MS / 10);
+        }
         plan
     }
 

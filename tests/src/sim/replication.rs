@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 
 use rand::Rng;
 
+use super::insync::Store;
 use super::node::{Life, Node};
 use super::time::{MS, SECOND, Us};
 use super::world::World;
@@ -83,7 +84,7 @@ impl Link {
 impl World {
     /// How far a node's data are.
     pub fn offset(&self, n: usize) -> u64 {
-        self.offset_at(n, self.now, 0)
+        self.stores.get(n).map_or_else(|| self.offset_at(n, self.now, 0), Store::offset)
     }
 
     fn offset_at(&self, n: usize, at: Us, depth: usize) -> u64 {
@@ -99,7 +100,7 @@ impl World {
 
     /// Whether a replica's link to its master is up, as it sees it.
     pub fn link_up(&self, n: usize) -> bool {
-        self.link_up_within(n, 0)
+        self.stores.get(n).map_or_else(|| self.link_up_within(n, 0), Store::is_linked)
     }
 
     fn link_up_within(&self, n: usize, depth: usize) -> bool {
@@ -188,6 +189,7 @@ impl World {
     /// A node becomes the replica of another, or a master.
     pub(super) fn set_role(&mut self, n: usize, of: Option<usize>) {
         if self.nodes[n].of == of {
+            self.stores.get_mut(n).into_iter().for_each(Store::hurry);
             return;
         }
         let offset = self.offset(n);
@@ -208,6 +210,9 @@ impl World {
                     down_since: now,
                 };
             }
+        }
+        if !self.stores.is_empty() {
+            self.store_changes_role(n);
         }
         // Its own replicas lose it for a moment, and continue with its new history.
         for r in 0..self.nodes.len() {

@@ -101,6 +101,9 @@ fn story(world: &mut World, scenario: Scenario) -> Us {
 /// Lets Sentinels connect to everybody and hear of the nodes' roles.
 fn settle(world: &mut World) {
     world.run(4 * world.plan.down_after_ms * MS + 20 * world.plan.delay.1);
+    if !world.stores.is_empty() {
+        world.run_until(world.plan.agreement_bound(), |w| w.all_count() && w.members().len() > 1);
+    }
 }
 
 fn await_agreement(world: &mut World) -> Us {
@@ -113,6 +116,7 @@ fn await_agreement(world: &mut World) -> Us {
             world.violated(Rule::Agreement, format!("after {} ms of peace: {why}", bound / MS));
             break;
         }
+        world.rescue();
         world.run(step);
         last = world.agreed();
     }

@@ -205,6 +205,14 @@ impl World {
         self.end_sentinel(s);
     }
 
+    /// A Sentinel dies, and its next start finds the file that it was first given.
+    pub fn lose_file(&mut self, s: usize) {
+        self.trace(|w| format!("{} loses its file", w.sentinel_name(s)));
+        self.end_sentinel(s);
+        self.sentinels[s].disk.clear();
+        self.check_unsaved(s);
+    }
+
     fn end_sentinel(&mut self, s: usize) {
         self.trace(|w| format!("{} dies", w.sentinel_name(s)));
         let sentinel = &mut self.sentinels[s];
@@ -474,6 +482,7 @@ impl World {
 
     fn written(&mut self, s: usize, lines: Vec<StateLine>) {
         self.check_written(s, &lines);
+        self.check_record(&lines);
         self.sentinels[s].disk = lines;
     }
 

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use super::checks::{Checks, Rule, Violation};
+use super::insync::{Promise, Store};
 use super::net::{Command, ConnKey, Conns, Host, Way, Ways};
 use super::node::{Life, Node};
 use super::plan::{MAX_HOSTS, Plan};
@@ -29,6 +30,10 @@ pub(super) enum Event {
     Deliver(ConnKey, Way),
     /// A Sentinel's write ends.
     Written { sentinel: usize, life: u32 },
+    /// A node with a store looks at its timers and clients.
+    Tick(usize),
+    /// Another node's message arrives there.
+    Work(usize),
     /// The name server answers.
     LookedUp { sentinel: usize, life: u32, host: String, node: Option<usize> },
 }
@@ -55,6 +60,10 @@ pub struct World {
     pub plan: Plan,
     /// The data nodes; the first of each group began as its master.
     pub nodes: Vec<Node>,
+    /// Their data, if the plan has an in-sync set.
+    pub stores: Vec<Store>,
+    /// What the clients of those nodes were told.
+    pub promise: Promise,
     /// The Sentinels.
     pub sentinels: Vec<Sentinel>,
     /// Which ways are open. Call [`World::ways_changed`] after a change.
@@ -116,6 +125,8 @@ impl World {
             now: BEGIN,
             sentinels: sentinels.collect(),
             nodes,
+            stores: Vec::new(),
+            promise: Promise::default(),
             ways: Ways::new(hosts),
             loss: plan.loss,
             protocol: Protocol::Resp2,
@@ -139,6 +150,7 @@ impl World {
             let digit = |_| char::from_digit(world.rng.random_range(0..16), 16);
             world.sentinels[s].id = (0..40).filter_map(digit).collect();
         }
+        world.make_stores();
         world.replication_changed();
         world
     }
@@ -189,6 +201,8 @@ impl World {
 
     fn happen(&mut self, event: Event) {
         match event {
+            Event::Tick(n) => self.tick(n),
+            Event::Work(n) => self.work(n),
             Event::Syn(key) => self.syn(key),
             Event::Deliver(key, way) => self.deliver(key, way),
             Event::Written { sentinel, life } if self.sentinels[sentinel].lives == life => {
@@ -359,6 +373,7 @@ impl World {
             let [master] = masters.as_slice() else {
                 return Err(format!("m{m} has the masters {masters:?}"));
             };
+            self.serves(*master)?;
             let astray = |n: &usize| n != master && (self.nodes[*n].of != Some(*master) || !self.link_up(*n));
             if let Some(n) = group.clone().find(astray) {
                 let of = self.nodes[n].of;

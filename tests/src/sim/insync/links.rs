@@ -1,0 +1,197 @@
+//! Replication between the nodes, message by message.
+//!
+//! What one node sends another arrives in order, and waits while the way is cut or the receiver is stopped. A replica whose log
+//! is not the beginning of its master's drops it, and is empty until the snapshot is loaded.
+
+use rand::Rng;
+use redoubt_insync::{CopyId, Link, Receipt, Terms};
+
+use super::{Entry, Store};
+use crate::sim::node::Life;
+use crate::sim::time::{MS, SECOND, Us};
+use crate::sim::world::{Event, World};
+
+/// The pause of a replica that was refused.
+const RETRY: Us = SECOND;
+
+#[derive(Debug)]
+enum Word {
+    /// The length of the replica's log, and its last entry.
+    Psync(usize, Option<Entry>),
+    /// The master's terms, and a snapshot unless the replica may continue.
+    Accepted(Terms, Option<Vec<Entry>>),
+    Stream(Vec<Entry>),
+    Ack(Option<Receipt>),
+    Closed,
+}
+
+#[derive(Debug)]
+pub(super) struct Packet {
+    at: Us,
+    connection: u64,
+    word: Word,
+}
+
+/// A replica's side of its connection.
+#[derive(Debug, Default)]
+pub(super) struct Uplink {
+    /// The master, and the connection's number.
+    to: Option<(usize, u64)>,
+    is_up: bool,
+    snapshot: Option<Vec<Entry>>,
+    /// Without a word until then, it connects anew.
+    retry_at: Us,
+}
+
+/// A master's side.
+#[derive(Debug)]
+pub(super) struct Feed {
+    connection: u64,
+    address: String,
+    sent: usize,
+    /// The replica has acknowledged, or gets a snapshot.
+    is_shown: bool,
+    receipt: Option<Receipt>,
+}
+
+impl Feed {
+    pub(super) fn link(&self) -> Option<Link<'_>> {
+        self.is_shown.then_some(Link { address: &self.address, receipt: self.receipt })
+    }
+}
+
+impl Store {
+    pub(in crate::sim) fn is_linked(&self) -> bool {
+        self.uplink.is_up
+    }
+
+    /// Ends the pause before the next attempt to connect.
+    pub(in crate::sim) fn hurry(&mut self) {
+        if self.uplink.to.is_none() {
+            self.uplink.retry_at = 0;
+        }
+    }
+}
+
+impl World {
+    fn post(&mut self, from: usize, (to, connection): (usize, u64), word: Word) {
+        let lag = if matches!(word, Word::Stream(_)) { self.nodes[to].lag } else { 0 };
+        let at = self.now + lag + self.delay(self.host_of_node(from), self.host_of_node(to));
+        self.stores[to].inbox.entry(from).or_default().push_back(Packet { at, connection, word });
+        self.queue.push(at, Event::Work(to));
+    }
+
+    /// Ends a node's connections to its master and its replicas.
+    pub fn close_links(&mut self, n: usize) {
+        let Some(store) = self.stores.get_mut(n) else { return };
+        let feeds =
+            std::mem::take(&mut store.feeds).into_iter().map(|(replica, feed)| (replica, feed.connection));
+        for other in feeds.chain(std::mem::take(&mut store.uplink).to) {
+            self.post(n, other, Word::Closed);
+        }
+    }
+
+    pub(super) fn feed_replicas(&mut self, n: usize) {
+        let Store { feeds, log, .. } = &mut self.stores[n];
+        let behind = feeds.iter_mut().filter(|(_, feed)| feed.sent < log.len());
+        let news = behind.map(|(to, feed)| {
+            ((*to, feed.connection), log[std::mem::replace(&mut feed.sent, log.len())..].to_vec())
+        });
+        for (to, entries) in news.collect::<Vec<_>>() {
+            self.post(n, to, Word::Stream(entries));
+        }
+    }
+
+    /// `repl-timeout`, from now.
+    fn link_deadline(&self) -> Us {
+        self.now + 6 * self.plan.down_after_ms * MS + self.plan.sync
+    }
+
+    /// A node takes in what has arrived, and connects to its master if it is time.
+    pub(in crate::sim) fn work(&mut self, n: usize) {
+        let is_ready = |w: &World| w.nodes[n].life == Life::Running && w.now >= w.nodes[n].loading_until;
+        if self.stores.is_empty() || !is_ready(self) {
+            return;
+        }
+        // A snapshot comes whole only if its master was there to the end.
+        if let (Some(log), Some(to)) = (self.stores[n].uplink.snapshot.take(), self.stores[n].uplink.to) {
+            if self.nodes[to.0].life == Life::Dead {
+                self.close_links(n);
+            } else {
+                self.take_word(n, to, Word::Stream(log));
+            }
+        }
+        for from in 0..self.nodes.len() {
+            while is_ready(self)
+                && self.ways.open(self.host_of_node(from), self.host_of_node(n))
+                && let Some(queue) = self.stores[n].inbox.get_mut(&from)
+                && queue.front().is_some_and(|packet| packet.at <= self.now)
+                && let Some(packet) = queue.pop_front()
+            {
+                self.take_word(n, (from, packet.connection), packet.word);
+            }
+        }
+        if let Some(of) = self.nodes[n].of.filter(|_| self.now >= self.stores[n].uplink.retry_at) {
+            self.close_links(n);
+            let to = (of, self.promise.fresh_id());
+            self.stores[n].uplink =
+                Uplink { to: Some(to), retry_at: self.link_deadline(), ..Uplink::default() };
+            let log = &self.stores[n].log;
+            self.post(n, to, Word::Psync(log.len(), log.last().copied()));
+        }
+        self.settle_store(n);
+    }
+
+    fn take_word(&mut self, n: usize, from: (usize, u64), word: Word) {
+        let (deadline, store) = (self.link_deadline(), &mut self.stores[n]);
+        let feed = store.feeds.get_mut(&from.0).filter(|feed| feed.connection == from.1);
+        match (word, feed) {
+            (Word::Psync(length, last), _) => self.attach(n, from, length, last),
+            (Word::Ack(receipt), Some(feed)) => (feed.is_shown, feed.receipt) = (true, receipt),
+            (Word::Closed, Some(_)) => drop(store.feeds.remove(&from.0)),
+            _ if store.uplink.to != Some(from) => {}
+            (Word::Accepted(terms, snapshot), _) if store.member.greeted(terms) => match snapshot {
+                None => self.take_word(n, from, Word::Stream(Vec::new())),
+                Some(_) => {
+                    store.member.replace_copy(CopyId(self.promise.fresh_id()));
+                    (store.log, store.uplink.snapshot, store.uplink.retry_at) =
+                        (Vec::new(), snapshot, deadline);
+                    self.nodes[n].loading_until = self.now + self.rng.random_range(1..=self.plan.sync);
+                    self.trace(|w| {
+                        format!("{} drops its data for copy {}", w.node_name(n), w.stores[n].member.copy())
+                    });
+                    self.check_members();
+                }
+            },
+            (Word::Stream(entries), _) => {
+                entries.iter().filter_map(|entry| entry.beat).for_each(|terms| store.member.heard(terms));
+                store.log.extend(entries);
+                (store.uplink.is_up, store.uplink.retry_at) = (true, deadline);
+                let receipt = store.member.receipt(store.offset());
+                self.post(n, from, Word::Ack(receipt));
+            }
+            _ => {
+                let pause = if store.uplink.is_up { 0 } else { RETRY };
+                self.close_links(n);
+                self.stores[n].uplink.retry_at = self.now + pause;
+            }
+        }
+    }
+
+    fn attach(&mut self, n: usize, replica: (usize, u64), length: usize, last: Option<Entry>) {
+        let (address, store) = (self.node_ip(replica.0), &mut self.stores[n]);
+        if self.nodes[n].of.is_some() || self.nodes[n].guarded || store.member.is_waiting() {
+            return self.post(n, replica, Word::Closed);
+        }
+        let continues = !std::mem::take(&mut store.lacks_backlog)
+            && length > 0
+            && store.log.get(length - 1) == last.as_ref();
+        let sent = if continues { length } else { store.log.len() };
+        store.feeds.insert(
+            replica.0,
+            Feed { connection: replica.1, address, sent, is_shown: !continues, receipt: None },
+        );
+        let word = Word::Accepted(store.member.terms(), (!continues).then(|| store.log.clone()));
+        self.post(n, replica, word);
+    }
+}

@@ -1,0 +1,207 @@
+//! The promise as an invariant: the deployment answers like one server that forgets nothing.
+//!
+//! A reply tells its client of all writes in the node's log. So all replies have to tell of one history, and each of at least as
+//! much as any reply had told before its command ran. That excludes a lost write, a read of a value that is lost, and a stale read.
+//!
+//! Three rules are checked besides, since they break long before a client can notice: each copy of the newest record holds that
+//! history, an epoch has one record, and a master is told only what a majority has had on disk.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use redoubt_insync::{Order, State};
+use redoubt_sentinel::core::StateLine;
+use redoubt_sentinel::core::insync::{Record, Seat};
+
+use super::Entry;
+use crate::sim::checks::Rule;
+use crate::sim::time::{MS, SECOND, Us};
+use crate::sim::world::World;
+
+/// What clients and disks have seen.
+#[derive(Debug, Default)]
+pub struct Promise {
+    /// An operator has given the promise up.
+    pub is_waived: bool,
+    /// The nodes whose clients do not write.
+    pub only_reads: Vec<usize>,
+    /// When a write was acknowledged last.
+    pub written_at: Us,
+    /// The longest time without one.
+    pub longest_pause: Us,
+    /// How many replies were UNCOMMITTED.
+    pub uncommitted: usize,
+    /// The last order that was sent: by which Sentinel, and to which node.
+    pub order: Option<(usize, usize, Order)>,
+    history: Vec<Entry>,
+    records: BTreeMap<u64, Record>,
+    /// The epoch of the newest record that each Sentinel has had on disk.
+    on_disk: BTreeMap<Seat, u64>,
+    ids: u64,
+}
+
+/// A reply that has not left yet.
+#[derive(Debug)]
+pub(super) struct Reply {
+    is_write: bool,
+    /// The length of the log up to its last write.
+    saw: usize,
+    /// The log lacked something that a client knew when the command ran.
+    is_behind: bool,
+}
+
+fn begins_with(log: &[Entry], start: &[Entry]) -> bool {
+    log.get(..start.len()).is_some_and(|part| part.last() == start.last())
+}
+
+/// The seat and the record in a Sentinel's file.
+fn stored(lines: &[StateLine]) -> Option<(Seat, Record)> {
+    let value = |start: &str| lines.iter().find_map(|line| line.text.strip_prefix(start));
+    let id = u64::from_str_radix(value("sentinel insync-id m0 ")?, 16).ok()?;
+    Some((
+        Seat { run_id: value("sentinel myid ")?.into(), id },
+        Record::parse(value("sentinel insync-record m0 ")?)?,
+    ))
+}
+
+impl Promise {
+    pub(super) fn fresh_id(&mut self) -> u64 {
+        self.ids += 1;
+        self.ids
+    }
+
+    pub(super) fn reply_from(&self, log: &[Entry], is_write: bool) -> Reply {
+        let saw = log.iter().rposition(|entry| entry.beat.is_none()).map_or(0, |at| at + 1);
+        Reply { is_write, saw, is_behind: !begins_with(log, &self.history) }
+    }
+
+    /// The newest record that any disk has had.
+    pub fn newest(&self) -> Option<&Record> {
+        self.records.values().next_back()
+    }
+}
+
+impl World {
+    /// A client gets a reply of node `n`.
+    pub(super) fn check_reply(&mut self, n: usize, reply: &Reply) {
+        let (promise, saw) = (&mut self.promise, &self.stores[n].log[..reply.saw]);
+        if reply.is_write {
+            let pause = self.now - std::mem::replace(&mut promise.written_at, self.now);
+            promise.longest_pause = promise.longest_pause.max(pause);
+        }
+        if promise.is_waived {
+            return promise.history.clear();
+        }
+        if begins_with(saw, &promise.history) {
+            promise.history.extend(&saw[promise.history.len()..]);
+        } else if !begins_with(&promise.history, saw) {
+            self.violated(
+                Rule::Kept,
+                format!("{} answers without a write that a client knows of", self.node_name(n)),
+            );
+        } else if reply.is_behind {
+            self.violated(Rule::Fresh, format!("{} answers a read with an old value", self.node_name(n)));
+        }
+        self.check_members();
+    }
+
+    /// The nodes, dead or alive, that still have a copy of the newest record.
+    pub fn members(&self) -> Vec<usize> {
+        let set = self
+            .promise
+            .newest()
+            .filter(|record| record.settings.is_on())
+            .map(Record::set)
+            .unwrap_or_default();
+        (0..self.stores.len()).filter(|n| set.contains(self.stores[*n].member.copy())).collect()
+    }
+
+    pub(super) fn check_members(&mut self) {
+        let lacks =
+            |n: &usize| !self.promise.is_waived && !begins_with(&self.stores[*n].log, &self.promise.history);
+        if let Some(n) = self.members().into_iter().find(lacks) {
+            self.violated(
+                Rule::Kept,
+                format!(
+                    "{} is in the newest set, and lacks a write that a client knows of",
+                    self.node_name(n)
+                ),
+            );
+        }
+    }
+
+    /// A Sentinel's state has reached its disk.
+    pub(in crate::sim) fn check_record(&mut self, lines: &[StateLine]) {
+        let Some((seat, record)) = stored(lines) else { return };
+        let before = self.promise.on_disk.insert(seat, record.epoch);
+        if before > Some(record.epoch) {
+            self.violated(Rule::Recorded, format!("a Sentinel's record goes back to epoch {}", record.epoch));
+        }
+        match self.promise.records.insert(record.epoch, record.clone()) {
+            Some(other) if other != record => {
+                self.violated(Rule::Recorded, format!("two records: {other} and {record}"))
+            }
+            Some(_) => {}
+            None => self.trace(|_| format!("a disk has the record {record}")),
+        }
+        self.check_members();
+    }
+
+    /// A master was told the record of `epoch`.
+    pub(super) fn check_told(&mut self, epoch: u64) {
+        let have = self
+            .promise
+            .on_disk
+            .iter()
+            .filter(|(_, newest)| **newest >= epoch)
+            .map(|(seat, _)| seat.clone())
+            .collect();
+        if !self.promise.records.get(&epoch).is_some_and(|record| record.is_majority(&have)) {
+            self.violated(
+                Rule::Recorded,
+                format!("a master is told the record of epoch {epoch}, which no majority has"),
+            );
+        }
+    }
+
+    /// The record on a Sentinel's disk.
+    pub fn record_of(&self, s: usize) -> Option<Record> {
+        stored(&self.sentinels[s].disk).map(|(_, record)| record)
+    }
+
+    /// Whether each Sentinel's record lists exactly the Sentinels that there are.
+    pub fn all_count(&self) -> bool {
+        let files: Vec<(Seat, Record)> =
+            self.sentinels.iter().filter_map(|sentinel| stored(&sentinel.disk)).collect();
+        let seats: BTreeSet<Seat> = files.iter().map(|(seat, _)| seat.clone()).collect();
+        files.len() == self.sentinels.len()
+            && files.iter().all(|(_, record)| record.seats == seats && record.former_seats.is_empty())
+    }
+
+    /// Whether a master acknowledges writes, with a whole set where there is one.
+    pub(in crate::sim) fn serves(&self, n: usize) -> Result<(), String> {
+        let Some(store) = self.stores.get(n) else { return Ok(()) };
+        let (status, settings) = (store.member.status(), store.member.terms().settings);
+        let wanted = settings.replicas().min(self.plan.replicas as u32);
+        let is_whole = status.state == State::Serving
+            && status.set.as_ref().is_some_and(|set| set.replicas() == wanted)
+            && self.all_count();
+        let writes = self.now < self.promise.written_at + 2 * (SECOND + self.plan.down_after_ms * MS);
+        let is_calm = status.wish.is_none() && self.stores.iter().all(|store| store.restarts_at.is_none());
+        if (is_whole || status.state == State::Off) && writes && is_calm {
+            return Ok(());
+        }
+        Err(format!(
+            "node {n} says {status:?}; writes go on: {writes}; all Sentinels count: {}",
+            self.all_count()
+        ))
+    }
+
+    /// An operator accepts the loss if no copy of the set is left, and only then.
+    pub(in crate::sim) fn rescue(&mut self) {
+        if self.promise.newest().is_some() && self.members().is_empty() {
+            self.trace(|_| "an operator accepts the loss".into());
+            self.promise.is_waived = true;
+            self.command(0, &["SENTINEL", "FAILOVER", "m0", "ACCEPT-LOSS"]);
+        }
+    }
+}
