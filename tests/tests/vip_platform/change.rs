@@ -73,3 +73,31 @@ fn with_netns_news_that_was_lost_is_not_replaced_by_older_news() {
         });
     });
 }
+
+#[test]
+fn with_netns_a_client_that_comes_between_two_holders_is_refused_and_not_left_waiting() {
+    isolated(
+        "change::with_netns_a_client_that_comes_between_two_holders_is_refused_and_not_left_waiting",
+        || {
+            let net = Net::new(2).unwrap();
+            let (a, b) = (net.host(0), net.host(1));
+            let _listener = a.run(|| std::net::TcpListener::bind(("::", 7)).unwrap());
+            for address in [vip(), vip6()] {
+                let to = SocketAddr::new(address.address, 7);
+                let connect = || {
+                    b.run(|| {
+                        std::net::TcpStream::connect_timeout(&to, ms(5000)).map(drop).map_err(|e| e.kind())
+                    })
+                };
+                on(a, vec![address.clone()], async |platform| {
+                    for _ in 0..2 {
+                        platform.hold(&address, clock::now() + ms(30_000)).unwrap();
+                        assert_eq!(connect(), Ok(()));
+                        platform.release(&address).unwrap();
+                        assert_eq!(connect(), Err(std::io::ErrorKind::ConnectionRefused));
+                    }
+                });
+            }
+        },
+    );
+}

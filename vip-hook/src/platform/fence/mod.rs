@@ -23,6 +23,11 @@
 //!
 //! Deleting and adding are one transaction: packets see the old element or the new one, never a gap.
 //!
+//! # Between two holders
+//!
+//! For some milliseconds after a release, clients still send to this host. A dropped SYN would cost them a second. So for a moment
+//! the address is in the set `left`, and TCP to it is reset: the client tries again at once. That needs Linux 5.11.
+//!
 //! # Other ways in
 //!
 //! Linux answers for a local address on any interface (`arp_ignore` 0), and a second one may be in the same network.
@@ -59,6 +64,9 @@ pub const SHORTEST: Duration = Duration::from_millis(20);
 const TOLERANCE: Duration = Duration::from_millis(5);
 /// How often an element is shortened before the fence is closed instead.
 const ATTEMPTS: usize = 3;
+
+/// For so long TCP to an address that was let go is reset.
+const RESET_FOR: Duration = Duration::from_secs(2);
 
 /// What the kernel does for an agent that no longer renews.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -192,16 +200,23 @@ impl Kernel {
         };
         let what = || format!("cannot install the fence on {}", interfaces.join(", "));
         match self.connection.batch(build()) {
-            Ok(()) => Ok(()),
+            Ok(()) => {}
             // A chain whose interface went and came again is in the way.
             Err(error) if matches!(error.errno, Errno::EEXIST | Errno::EOPNOTSUPP | Errno::EBUSY) => {
                 for interface in interfaces {
                     self.remove_chains(interface);
                 }
-                self.connection.batch(build()).map_err(|e| PlatformError::kernel(what())(e.errno))
+                self.connection.batch(build()).map_err(|e| PlatformError::kernel(what())(e.errno))?;
             }
-            Err(error) => Err(PlatformError::kernel(what())(error.errno)),
+            Err(error) => return Err(PlatformError::kernel(what())(error.errno)),
         }
+        for interface in interfaces {
+            let mut batch = Batch::new(TABLE);
+            batch.resets(interface);
+            // A kernel that cannot reset drops.
+            let _ = self.connection.batch(batch.finish());
+        }
+        Ok(())
     }
 
     /// Removes the chains of an interface, if there are any.
@@ -282,6 +297,13 @@ impl Kernel {
 
     /// Ends what an address was permitted, at once; nothing happens if it was not.
     pub fn close(&mut self, address: IpAddr) -> Result<()> {
+        // After a lease that has run out the address may well come back, and its connections with it.
+        if self.live.get(&address).is_some_and(|&ends| ends > clock::now()) {
+            let mut batch = Batch::new(TABLE);
+            batch.put(Place::Netdev, Set::Left, address, Some(RESET_FOR));
+            // By itself, so that its failure cannot keep the fence open.
+            let _ = self.connection.batch(batch.finish());
+        }
         let mut batch = Batch::new(TABLE);
         batch.put(Place::Netdev, Set::Live, address, None);
         for &place in &self.others {

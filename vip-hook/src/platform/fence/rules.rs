@@ -68,9 +68,11 @@ pub(super) enum Set {
     Live,
     /// Those for which a proof waits to be used; opens nothing.
     Permit,
+    /// Those that this host has just let go.
+    Left,
 }
 
-const SETS: [Set; 3] = [Set::Guarded, Set::Live, Set::Permit];
+const SETS: [Set; 4] = [Set::Guarded, Set::Live, Set::Permit, Set::Left];
 
 /// Which kind of address a set holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,6 +111,8 @@ impl Set {
             (Set::Live, Kind::V6) => "live6",
             (Set::Permit, Kind::V4) => "permit4",
             (Set::Permit, Kind::V6) => "permit6",
+            (Set::Left, Kind::V4) => "left4",
+            (Set::Left, Kind::V6) => "left6",
         }
     }
 }
@@ -171,6 +175,13 @@ impl<'a> Batch<'a> {
         self.base_chain(Place::Netdev, &chain_name(interface, egress), hook, Some(interface), rules);
     }
 
+    /// Puts the rules that reset connections before the others of an interface's ingress.
+    pub(super) fn resets(&mut self, interface: &str) {
+        for rule in RESETS {
+            self.rule(Place::Netdev, &chain_name(interface, false), 0, rule);
+        }
+    }
+
     /// The chain of a place that knows no interfaces, likewise.
     pub(super) fn host_chain(&mut self, place: Place) {
         let rules: &[Rule] = if place == Place::Arp { &ARP_INPUT } else { &PREROUTING };
@@ -197,12 +208,17 @@ impl<'a> Batch<'a> {
             a.text(2, name);
         });
         for rule in rules {
-            self.push(place, NEWRULE, NLM_F_CREATE | NLM_F_APPEND, |a| {
-                a.text(1, table);
-                a.text(2, name);
-                a.nest(4, rule);
-            });
+            self.rule(place, name, NLM_F_APPEND, *rule);
         }
+    }
+
+    fn rule(&mut self, place: Place, chain: &str, flags: u16, rule: Rule) {
+        let table = self.table;
+        self.push(place, NEWRULE, NLM_F_CREATE | flags, |a| {
+            a.text(1, table);
+            a.text(2, chain);
+            a.nest(4, rule);
+        });
     }
 
     pub(super) fn delete_chain(&mut self, interface: &str, egress: bool) {
@@ -347,6 +363,10 @@ const PREROUTING: [Rule; 2] = [
     },
 ];
 
+/// TCP for an address that has left.
+const RESETS: [Rule; 2] =
+    [|a| reset_if_left(a, ETHERTYPE_IPV4, 16, Kind::V4), |a| reset_if_left(a, ETHERTYPE_IPV6, 24, Kind::V6)];
+
 /// What would tell others that this host has an address.
 const EGRESS: [Rule; 2] = [
     |a| {
@@ -384,6 +404,21 @@ fn neighbour_discovery(a: &mut Attributes<'_>, kind: u8) {
     // The target.
     payload(a, Header::Transport, 8, 16);
     drop_unless_live(a, Kind::V6);
+}
+
+fn reset_if_left(a: &mut Attributes<'_>, protocol: [u8; 2], destination_at: u32, kind: Kind) {
+    const META_PKTTYPE: u32 = 19;
+    const PACKET_HOST: u8 = 0;
+    const IPPROTO_TCP: u8 = 6;
+    const REJECT_TCP_RST: u32 = 1;
+    ethertype(a, protocol);
+    // A switch may flood frames that are meant for the new holder.
+    meta_is(a, META_PKTTYPE, &[PACKET_HOST]);
+    meta_is(a, META_L4PROTO, &[IPPROTO_TCP]);
+    payload(a, Header::Network, destination_at, kind.length());
+    lookup(a, Set::Left.name(kind), false);
+    lookup(a, Set::Live.name(kind), true);
+    expression(a, "reject", |a| a.be32(1, REJECT_TCP_RST));
 }
 
 fn drop_unless_live(a: &mut Attributes<'_>, kind: Kind) {
