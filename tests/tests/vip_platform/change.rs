@@ -81,20 +81,21 @@ fn with_netns_a_client_that_comes_between_two_holders_is_refused_and_not_left_wa
         || {
             let net = Net::new(2).unwrap();
             let (a, b) = (net.host(0), net.host(1));
-            let _listener = a.run(|| std::net::TcpListener::bind(("::", 7)).unwrap());
+            let listener = a.run(|| std::net::TcpListener::bind(("::", 7)).unwrap());
             for address in [vip(), vip6()] {
                 let to = SocketAddr::new(address.address, 7);
-                let connect = || {
-                    b.run(|| {
-                        std::net::TcpStream::connect_timeout(&to, ms(5000)).map(drop).map_err(|e| e.kind())
-                    })
-                };
+                let connect =
+                    || b.run(|| std::net::TcpStream::connect_timeout(&to, ms(5000)).map_err(|e| e.kind()));
                 on(a, vec![address.clone()], async |platform| {
                     for _ in 0..2 {
                         platform.hold(&address, clock::now() + ms(30_000)).unwrap();
-                        assert_eq!(connect(), Ok(()));
+                        let mut waiting = connect().unwrap();
+                        let _served = listener.accept().unwrap();
                         platform.release(&address).unwrap();
-                        assert_eq!(connect(), Err(std::io::ErrorKind::ConnectionRefused));
+                        assert_eq!(connect().unwrap_err(), std::io::ErrorKind::ConnectionRefused);
+                        waiting.set_read_timeout(Some(ms(5000))).unwrap();
+                        let end = std::io::Read::read(&mut waiting, &mut [0]).unwrap_err();
+                        assert_eq!(end.kind(), std::io::ErrorKind::ConnectionReset);
                     }
                 });
             }

@@ -12,6 +12,7 @@
 
 pub mod addresses;
 pub mod capabilities;
+mod connections;
 pub mod error;
 pub mod facts;
 pub mod fence;
@@ -179,7 +180,12 @@ impl Platform {
 
     /// Stops answering for an address at once, then removes it where this program had added it.
     pub fn release(&mut self, address: &VirtualAddress) -> Result<()> {
+        let was_open = self.fence.as_ref().is_ok_and(|fence| fence.is_open(address.address));
         let closed = self.close_fence(address);
+        if was_open {
+            // Where the kernel cannot, clients find out by their timeouts.
+            let _ = connections::reset(address.address);
+        }
         self.kept.remove(address);
         let caught_up = self.monitor.catch_up();
         let there: Vec<Assigned> = self.monitor.assigned(address.address).cloned().collect();

@@ -243,9 +243,14 @@ impl Kernel {
         Err(too_late(address))
     }
 
+    /// Whether this process has let an address answer, and that time is not over.
+    pub fn is_open(&self, address: IpAddr) -> bool {
+        self.live.get(&address).is_some_and(|&ends| ends > clock::now())
+    }
+
     /// Sets the element in `live`, by renewal if it is there; returns for how long.
     fn set(&mut self, address: IpAddr, until: Now) -> Result<Duration> {
-        if self.live.get(&address).is_some_and(|&ends| ends > clock::now())
+        if self.is_open(address)
             && let Some(left) = self.carry_out(self.renewal(address, until)?)?
         {
             return Ok(left);
@@ -298,7 +303,7 @@ impl Kernel {
     /// Ends what an address was permitted, at once; nothing happens if it was not.
     pub fn close(&mut self, address: IpAddr) -> Result<()> {
         // After a lease that has run out the address may well come back, and its connections with it.
-        if self.live.get(&address).is_some_and(|&ends| ends > clock::now()) {
+        if self.is_open(address) {
             let mut batch = Batch::new(TABLE);
             batch.put(Place::Netdev, Set::Left, address, Some(RESET_FOR));
             // By itself, so that its failure cannot keep the fence open.

@@ -33,6 +33,8 @@ pub enum Family {
     Route,
     /// nf_tables.
     Netfilter,
+    /// The sockets of this host.
+    Sockets,
 }
 
 /// A netlink socket.
@@ -58,6 +60,7 @@ impl Connection {
         let protocol = match family {
             Family::Route => SockProtocol::NetlinkRoute,
             Family::Netfilter => SockProtocol::NetlinkNetFilter,
+            Family::Sockets => SockProtocol::NetlinkSockDiag,
         };
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let fd = socket(AddressFamily::Netlink, SockType::Raw, flags, protocol)?;

@@ -1,0 +1,56 @@
+//! Resets the TCP connections of an address that leaves this host.
+//!
+//! Once the address is gone, this host cannot tell their clients anything. A client that waits for a reply sends nothing, so the
+//! new holder does not reset it either, and it waits for its own timeout. Numbers and layouts are those of linux/inet_diag.h.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::{Duration, Instant};
+
+use nix::errno::Errno;
+use nix::libc::{AF_INET, AF_INET6, IPPROTO_TCP};
+
+use super::netlink::message::Builder;
+use super::netlink::{Connection, Family};
+
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const SOCK_DESTROY: u16 = 21;
+const ESTABLISHED: u32 = 1 << 1;
+/// The next holder waits meanwhile, and so do the leases of other masters.
+const LIMIT: Duration = Duration::from_millis(50);
+
+/// Ports, addresses, interface and cookie of a socket.
+type SocketId = [u8; 48];
+
+/// Resets the connections whose local address is `address`, as many as [`LIMIT`] allows. It needs INET_DIAG_DESTROY in the kernel.
+pub(super) fn reset(address: IpAddr) -> Result<(), Errno> {
+    let deadline = Instant::now() + LIMIT;
+    let mut kernel = Connection::open(Family::Sockets, 0)?;
+    // A socket of IPv6 takes clients of IPv4 too.
+    for family in [AF_INET, AF_INET6].into_iter().skip(usize::from(address.is_ipv6())) {
+        let request = |kind, id: &SocketId| {
+            let fixed =
+                [&[family as u8, IPPROTO_TCP as u8, 0, 0][..], &ESTABLISHED.to_ne_bytes(), id].concat();
+            Builder::one(kind, 0, &fixed, |_| ())
+        };
+        let mut found: Vec<SocketId> = Vec::new();
+        kernel.dump(request(SOCK_DIAG_BY_FAMILY, &[0; 48]), |message| {
+            let id = message.payload.get(4..).and_then(<[u8]>::first_chunk);
+            found.extend(id.filter(|id| local_address(family, id) == Some(address)));
+        })?;
+        for id in found.iter().take_while(|_| Instant::now() < deadline) {
+            match kernel.request(request(SOCK_DESTROY, id)) {
+                // It has ended meanwhile.
+                Ok(()) | Err(Errno::ENOENT) => {}
+                Err(errno) => return Err(errno),
+            }
+        }
+    }
+    Ok(())
+}
+
+fn local_address(family: i32, id: &SocketId) -> Option<IpAddr> {
+    Some(match family {
+        AF_INET => Ipv4Addr::from(*id[4..].first_chunk::<4>()?).into(),
+        _ => Ipv6Addr::from(*id[4..].first_chunk::<16>()?).to_canonical(),
+    })
+}
