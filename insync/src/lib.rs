@@ -25,6 +25,7 @@
 //! 9. A reply also needs a proof: every copy that counts has acknowledged something that entered the stream less than 1.8 T before
 //!    the command ran, or later. A new master answers nothing until 2 T after the old one fed it last.
 //! 10. Nothing else makes a master. Nodes refuse a plain `REPLICAOF NO ONE`, and masters that know an older epoch than they do.
+//!     A former master takes data only from a later epoch than its own.
 //!
 //! # Why no write is lost
 //!

@@ -134,6 +134,8 @@ pub struct Member {
     promised: u64,
     /// The epoch in which the node has agreed to be the master, if it has been one ever since.
     agreed: Option<u64>,
+    /// The epoch of the last record that this node was told as the master.
+    reigned: u64,
     /// The offset as a replica, and when it last moved: no master has a younger proof from this copy.
     fed: (u64, Ms),
     paused: bool,
@@ -158,6 +160,7 @@ impl Member {
             is_unsure: settings.is_on(),
             promised: 0,
             agreed: None,
+            reigned: 0,
             fed: (0, now),
             paused: false,
             hands_over_until: None,
@@ -260,7 +263,7 @@ impl Member {
     /// An operator takes the node out of the mode without the Sentinels. It goes on under a new id.
     pub fn forget(&mut self, copy: CopyId) {
         self.replace_copy(copy);
-        (self.terms, self.promised) = (Terms::default(), 0);
+        (self.terms, self.promised, self.reigned) = (Terms::default(), 0, 0);
         self.adopt(Settings::default());
         self.configure(Settings::default());
     }
@@ -283,7 +286,8 @@ impl Member {
     /// A master that this replica has connected to knows these terms. Returns whether the replica may take its data.
     #[must_use]
     pub fn greeted(&mut self, terms: Terms) -> bool {
-        if self.is_on() && terms.epoch < self.terms.epoch {
+        // Whoever knows no later record than the one that made us the master has its data from us, and may lack some.
+        if self.is_on() && (terms.epoch < self.terms.epoch || terms.epoch == self.reigned) {
             return false;
         }
         // A replica that missed the end of the mode would start it again as a master.
@@ -366,6 +370,7 @@ impl Member {
     fn take_record(&mut self, terms: Terms, set: &crate::Set) {
         let Role::Reigning(reign) = &mut self.role else { return };
         (self.terms, self.is_unsure) = (terms, false);
+        self.reigned = terms.epoch;
         reign.told(terms, set, &mut self.outputs);
         let (epoch, replicas) = (terms.epoch, reign.replica_names().join(", "));
         let line = if !terms.settings.is_on() {
@@ -432,8 +437,9 @@ impl Member {
     pub fn update(&mut self, now: Ms, facts: &Facts<'_>) {
         self.paused = facts.paused;
         self.note_feeding(now, facts.end);
+        let target = self.target();
         if let Role::Reigning(reign) = &mut self.role {
-            reign.update(now, facts, self.settings.replicas(), &mut self.outputs);
+            reign.update(now, facts, target, &mut self.outputs);
         }
         if self.hands_over_until.take_if(|until| now >= *until).is_some() {
             self.outputs.push_back(Output::Warning("No Sentinel has moved the mastership in time".into()));
@@ -463,9 +469,16 @@ impl Member {
         self.outputs.pop_front()
     }
 
+    /// How many replicas the set should have. A master that leaves takes a spare in, if its successor would else have too few.
+    fn target(&self) -> u32 {
+        let floor =
+            if self.hands_over_until.is_some() && self.settings.min > 0 { self.settings.min + 1 } else { 0 };
+        self.settings.replicas().max(floor).min(crate::MOST_REPLICAS)
+    }
+
     fn wish(&self) -> Option<Wish> {
         match &self.role {
-            Role::Reigning(reign) => reign.wish(self.settings, self.paused),
+            Role::Reigning(reign) => reign.wish(self.settings, self.target(), self.paused),
             Role::Plain | Role::Waiting if self.settings.is_on() && !self.is_on() => {
                 Some(Wish { set: [self.copy].into_iter().collect(), settings: self.settings })
             }
@@ -493,7 +506,7 @@ impl Member {
             set: self.reign().map(|reign| reign.set.clone()),
             unacknowledged_bytes: self.reign().map_or(0, Reign::unacknowledged_bytes),
             wish: self.wish(),
-            hands_over: self.hands_over_until.is_some(),
+            hands_over: self.hands_over_until.is_some() && !self.reign().is_some_and(Reign::is_joining),
         }
     }
 }

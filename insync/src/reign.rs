@@ -231,22 +231,27 @@ impl Reign {
         outputs.push_back(Output::Void);
     }
 
+    /// Whether a replica is about to be wished for.
+    pub fn is_joining(&self) -> bool {
+        self.followers.iter().any(|follower| matches!(follower.seat, Seat::Joining(_)))
+    }
+
     /// The record to ask for, if the present one will not do.
-    pub fn wish(&self, settings: Settings, paused: bool) -> Option<Wish> {
+    pub fn wish(&self, settings: Settings, target: u32, paused: bool) -> Option<Wish> {
         let is_settled = |follower: &Follower| match follower.seat {
             Seat::In => self.keeps_up(follower),
             seat => seat == Seat::Out,
         };
         let is_content = settings == self.terms.settings
             && (paused || !self.has_yielded)
-            && self.set.replicas() <= settings.replicas()
+            && self.set.replicas() <= target
             && self.followers.iter().all(is_settled);
         // In a moment one record can both take a replica in and leave another out.
-        if is_content || self.followers.iter().any(|follower| matches!(follower.seat, Seat::Joining(_))) {
+        if is_content || self.is_joining() {
             return None;
         }
         let seated = |seat| self.followers.iter().filter(move |f| f.seat == seat && self.keeps_up(f));
-        let replicas = seated(Seat::In).chain(seated(Seat::Wished)).take(settings.replicas() as usize);
+        let replicas = seated(Seat::In).chain(seated(Seat::Wished)).take(target as usize);
         Some(Wish { set: replicas.map(|follower| follower.copy).chain([self.me]).collect(), settings })
     }
 

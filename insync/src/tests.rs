@@ -305,3 +305,10 @@ fn only_one_leader_may_ask_in_an_epoch() {
     stage.order(1, Step::Ask(set(&[A]))).unwrap();
     assert!(stage.order(1, Step::Ask(set(&[A]))).unwrap_err().contains("already"));
 }
+
+#[test]
+fn a_master_that_is_told_to_follow_its_own_replica_keeps_its_data() {
+    let mut member = Stage::pair(ONE).member;
+    member.demoted();
+    assert!(!member.greeted(terms(1)) && member.greeted(terms(2)));
+}
