@@ -30,9 +30,9 @@ fn log_of(file: &Path) -> String {
 }
 
 /// A copy of the files that a released version wrote, in a folder of its own.
-fn stored(name: &str) -> (tempfile::TempDir, PathBuf) {
+fn stored(version: &str, name: &str) -> (tempfile::TempDir, PathBuf) {
     let folder = tempfile::tempdir().unwrap();
-    let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/991e51f");
+    let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored").join(version);
     for entry in fs::read_dir(from).unwrap().flatten() {
         fs::copy(entry.path(), folder.path().join(entry.file_name())).unwrap();
     }
@@ -43,7 +43,7 @@ fn stored(name: &str) -> (tempfile::TempDir, PathBuf) {
 #[test]
 fn what_a_released_version_stored_is_all_known() {
     for name in ["sentinel.conf", "sentinel.yaml"] {
-        let (_folder, file) = stored(name);
+        let (_folder, file) = stored("991e51f", name);
         let old = fs::read_to_string(&file).unwrap();
         let words = |option: &str| -> Vec<Vec<String>> {
             let lines = old.lines().filter(|line| !line.trim_start().starts_with('#'));
@@ -99,6 +99,33 @@ fn what_a_released_version_stored_is_all_known() {
         for line in old.lines().map(str::trim) {
             assert!(new.contains(line), "{name} has lost {line}:\n{new}");
         }
+    }
+}
+
+#[test]
+fn a_stored_record_of_an_in_sync_set_outlives_a_reset_and_goes_with_its_master() {
+    for name in ["sentinel.conf", "sentinel.yaml"] {
+        let (_folder, file) = stored("insync", name);
+        let lines = || -> Vec<String> {
+            fs::read_to_string(&file)
+                .unwrap()
+                .lines()
+                .filter(|line| line.contains("insync-"))
+                .map(Into::into)
+                .collect()
+        };
+        let old = lines();
+        let (_process, mut client) = start(&file, free_port(), &[], None);
+        let mut say = |line: &str| client.ask(&line.split(' ').collect::<Vec<_>>()).unwrap();
+        say("SENTINEL RESET mymaster");
+        assert_eq!(text(&say("SENTINEL FLUSHCONFIG")), "OK");
+        let set = say("SENTINEL INSYNC mymaster");
+        let shown =
+            ["epoch", "master", "replicas", "sentinels", "sentinels-in-reach"].map(|name| field(&set, name));
+        assert_eq!(shown, ["32", "127.0.0.1:6402", "127.0.0.1:6401", "3", "1"]);
+        assert_eq!((old.len(), lines()), (2, old));
+        assert_eq!(text(&say("SENTINEL REMOVE mymaster")), "OK");
+        assert!(lines().is_empty());
     }
 }
 

@@ -8,12 +8,12 @@
 //! All of it happens within one pause or not at all. The pause is short enough that no Sentinel takes the
 //! master for down because of it, and ends by itself should the leader die. When it is nearly
 //! over and the new master is not there, the failover is given up and the old master goes on; a promotion that
-//! happened all the same is undone as that of any stray, and nobody was told of it.
+//! happened all the same is undone at once, and nobody was told of it.
 
 use super::info::Info;
 use super::link::Pending;
 use super::links::words;
-use super::model::{FailoverState, Handover, MasterId, Target};
+use super::model::{Cause, FailoverState, Handover, MasterId, Target};
 use super::refusals::as_one_line;
 use super::timers::{Due, Ms};
 use super::value::Value;
@@ -21,6 +21,8 @@ use super::{Core, Level};
 
 /// The longest pause of writes; half of down-after if that is shorter.
 const PAUSE_MS: Ms = 1000;
+/// The pause of a master that has asked for it. Such a node lets hello messages pass, so no Sentinel takes it for down.
+const LEAVING_PAUSE_MS: Ms = 4000;
 /// How often a replica that lags is asked how far it is.
 const POLL_MS: Ms = 2;
 
@@ -32,7 +34,11 @@ impl Core {
 
     /// How long writes are paused at most.
     pub(super) fn pause_ms(&self, m: usize) -> Ms {
-        (self.masters[m].cfg.down_after_ms / 2).clamp(1, PAUSE_MS)
+        let master = &self.masters[m];
+        if master.failover.as_ref().map(|f| f.cause).or(master.insync.cause()) == Some(Cause::Handover) {
+            return LEAVING_PAUSE_MS;
+        }
+        (master.cfg.down_after_ms / 2).clamp(1, PAUSE_MS)
     }
 
     /// For a failover that paused the writes of its master: how long its promotion may take.
@@ -130,6 +136,19 @@ impl Core {
             if let Some(target) = self.promoted_target(m) {
                 self.ask_info(m, &target, false, now);
             }
+        }
+    }
+
+    /// Takes back a promotion that came too late, behind it on the same connection. The master must not be left without a replica.
+    pub(super) fn undo_promotion(&mut self, m: usize) {
+        let was_sent = self.masters[m].failover.as_ref().is_some_and(|f| f.sent && f.handover.is_some());
+        if let Some(target) = self.promoted_target(m).filter(|_| was_sent && self.can_hand_over(m)) {
+            let addr = &self.masters[m].me.addr;
+            self.send_slaveof(
+                m,
+                &target,
+                Some((addr.announced(self.globals.announce_hostnames).to_string(), addr.port)),
+            );
         }
     }
 

@@ -161,6 +161,7 @@ impl Core {
                 self.select_replica(m, now);
                 return true;
             }
+            self.undo_promotion(m);
             self.abort_failover(m, "-failover-abort-slave-timeout", now);
         }
         false

@@ -7,10 +7,11 @@
 
 use redoubt_insync::State;
 
+use super::Record;
 use super::plan::Plan;
 use super::record::HIGHEST_EPOCH;
 use crate::core::Core;
-use crate::core::link::Pending;
+use crate::core::link::{LinkKey, Pending};
 use crate::core::model::{Cause, Replica, Role};
 use crate::core::timers::{CANDIDACY_STEP_MS, Due, Ms};
 
@@ -18,6 +19,11 @@ impl Core {
     /// The highest config epoch that any Sentinel is known to tell its clients.
     pub(super) fn highest_named(&self, m: usize) -> u64 {
         self.masters[m].newest_config_epoch().max(self.masters[m].insync.named_elsewhere)
+    }
+
+    /// Whether we name another node than `master` in the record's own config epoch, as a new file may make us.
+    pub(super) fn misnames(&self, m: usize, record: &Record, master: LinkKey) -> bool {
+        self.masters[m].config_epoch == record.config_epoch && self.masters[m].me.link != master
     }
 
     /// The Sentinel `from` names a master in this config epoch.

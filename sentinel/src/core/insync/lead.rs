@@ -39,6 +39,11 @@ impl InSync {
             .is_some_and(|draft| draft.plan.yielder.is_some())
     }
 
+    /// The cause of the failover that we are at.
+    pub(in crate::core) fn cause(&self) -> Option<Cause> {
+        if let Purpose::Replace(cause) = self.change.as_ref()?.purpose { Some(cause) } else { None }
+    }
+
     /// Whether we are about to move the mastership.
     pub(in crate::core) fn is_failing_over(&self) -> bool {
         self.order.is_some() || self.change.as_ref().is_some_and(Change::is_failover)
@@ -52,6 +57,8 @@ impl Core {
         let base = change.base.as_ref().filter(|base| base.settings.is_on());
         if let Some(base) = base.filter(|_| plan.purpose != Purpose::Replace(Cause::AcceptLoss)) {
             self.check_majority(m, base, &change.voters)?;
+        } else if plan.purpose == Purpose::Start {
+            self.check_everybody(m, &change.voters)?;
         }
         let nodes = self.nodes(m, Some(change.step.number), now);
         let record = self.next_record(m, change, &plan, &nodes).ok_or("the master is gone")?;
@@ -77,7 +84,8 @@ impl Core {
 
     fn next_record(&self, m: usize, change: &Change, plan: &Plan, nodes: &[Node<'_>]) -> Option<Record> {
         let (entry, epoch) = (&self.masters[m], change.epoch);
-        let base = change.base.as_ref().filter(|base| base.settings.is_on());
+        let base =
+            change.base.as_ref().filter(|base| base.settings.is_on() || plan.purpose == Purpose::Reappoint);
         let amended = base.filter(|_| matches!(plan.purpose, Purpose::Amend | Purpose::Tidy));
         let master = nodes.iter().find(|node| node.key == plan.node)?;
         let addr_of = |node: &Node<'_>| {
@@ -99,6 +107,7 @@ impl Core {
             _ => (change.voters.clone(), BTreeSet::new()),
         };
         let unmoved = match base {
+            Some(base) if self.misnames(m, base, plan.node) => None,
             Some(base) => base.master.is_at(master.addr).then_some(base.config_epoch),
             None => (plan.node == entry.me.link).then_some(entry.config_epoch),
         };

@@ -35,6 +35,8 @@ mod stand;
 pub use nodes::Seen;
 pub use record::{Record, Report, Seat};
 
+use redoubt_insync::CopyId;
+
 use super::Core;
 use super::model::Cause;
 use super::timers::Ms;
@@ -58,6 +60,10 @@ pub struct InSync {
     at_work: Option<(String, u64, Ms)>,
     /// An operator's failover that has not begun, and when it lapses.
     order: Option<(Cause, Ms)>,
+    /// The copies that have not obeyed when we asked them, the latest last. Others are asked first.
+    disobedient: Vec<CopyId>,
+    /// How often the present master has yielded to us in vain, and when it may be paused again.
+    yields: (u32, Ms),
     /// The config epoch of the last failover that we led, and its cause.
     led: Option<(u64, Cause)>,
     /// A record's `appointed`, and when we first saw that master serve.

@@ -127,7 +127,7 @@ impl Core {
         let (epoch, insync) = (record.epoch, &mut self.masters[m].insync);
         debug_assert!(epoch > insync.epoch());
         if insync.record.as_ref().is_some_and(|old| old.master.copy != record.master.copy) {
-            insync.order = None;
+            (insync.order, insync.disobedient, insync.yields) = Default::default();
         }
         (insync.record, insync.is_concerned) = (Some(record), true);
         self.promise(m, epoch);

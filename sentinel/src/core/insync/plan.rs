@@ -109,17 +109,37 @@ impl Core {
             }
             Some(master) => {
                 let cause = master.seen.status.hands_over.then_some(Cause::Handover).or(order);
-                let handover = cause.filter(|_| master.seen.status.wish.is_none());
-                let handover = handover.and_then(|cause| plan_handover(base, master, &members, cause));
+                let handover = cause
+                    .filter(|_| master.seen.status.wish.is_none() && now >= self.masters[m].insync.yields.1);
+                let handover = handover.and_then(|cause| {
+                    plan_handover(base, master, &self.willing(m, &members, Some(master)), cause)
+                });
                 Ok(handover.or_else(|| self.plan_amendment(m, base, master, nodes, now)))
             }
             None => {
                 match self.why_replace(m, base, nodes).or(order.filter(|cause| *cause == Cause::Operator)) {
-                    Some(cause) => self.plan_successor(m, base, &members, cause),
+                    Some(cause) => self.plan_successor(m, base, &self.willing(m, &members, None), cause),
                     None => Ok(None),
                 }
             }
         }
+    }
+
+    /// The members without those that have disobeyed. If no successor is left then, the one that did so first gets another try.
+    fn willing<'a>(
+        &self,
+        m: usize,
+        members: &[&'a Node<'a>],
+        yielder: Option<&Node<'_>>,
+    ) -> Vec<&'a Node<'a>> {
+        let place = |node: &Node<'_>| {
+            self.masters[m].insync.disobedient.iter().position(|copy| *copy == node.seen.status.copy)
+        };
+        let successors = members
+            .iter()
+            .filter(|node| node.seen.priority != 0 && yielder.is_none_or(|old| old.key != node.key));
+        let first = successors.map(|node| place(node)).min().flatten();
+        members.iter().copied().filter(|node| place(node) <= first).collect()
     }
 
     /// No record is in force. The master may want one, or a node may have missed the end of the last.
@@ -129,6 +149,10 @@ impl Core {
             return Ok(None);
         };
         let status = &master.seen.status;
+        if master.seen.reigns() {
+            // The leader that wrote the end did not live to tell it.
+            return Ok(Some(Plan::new(Purpose::Reappoint, master, Settings::default())));
+        }
         let missed_end =
             status.state != State::Off || nodes.iter().any(|node| node.seen.knows_set_after(status.epoch));
         let settings = match &status.wish {
@@ -184,6 +208,7 @@ impl Core {
         let seats = Some(self.seats_wanted(m, base, now)).filter(|seats| *seats != base.seats);
         // Only a shorter T is a reason, or Sentinels with different settings would take turns for ever.
         let is_untidy = seats.is_some()
+            || self.misnames(m, base, master.key)
             || self.patience_ms(m) < base.patience_ms
             || self.highest_named(m) > base.config_epoch;
         is_untidy.then_some(Plan { purpose: Purpose::Tidy, seats, ..same })

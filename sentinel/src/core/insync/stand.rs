@@ -9,7 +9,7 @@ use super::lead::Draft;
 use super::plan::{Plan, Purpose};
 use super::record::HIGHEST_EPOCH;
 use super::{Record, Seat};
-use crate::core::model::{Cause, MasterId, Target};
+use crate::core::model::{Cause, MasterId, Replica, Target};
 use crate::core::persist::Deferred;
 use crate::core::timers::{CANDIDACY_STEP_MS, Due, FRESH_INFO_MS, Ms};
 use crate::core::{Core, Level};
@@ -127,7 +127,11 @@ impl Core {
     }
 
     fn check_voters(&self, m: usize, purpose: Purpose, seats: &BTreeSet<Seat>) -> Result<(), String> {
-        let Some(record) = self.masters[m].insync.in_force() else { return self.check_everybody(m, seats) };
+        let record = self.masters[m].insync.record.as_ref();
+        let Some(record) = record.filter(|record| record.settings.is_on() || purpose == Purpose::Reappoint)
+        else {
+            return self.check_everybody(m, seats);
+        };
         match (self.check_majority(m, record, seats), purpose) {
             (Err(_), Purpose::Replace(Cause::AcceptLoss)) => self.check_everybody(m, seats),
             (Ok(()), Purpose::Replace(Cause::Down)) if seats.len() < self.masters[m].cfg.quorum as usize => {
@@ -141,6 +145,7 @@ impl Core {
         if self.masters[m].insync.order.take_if(|(_, until)| due.passed(now, *until)).is_some() {
             self.event(Level::Warning, "-failover-abort-not-elected", m, &Target::Master, "");
         }
+        due.passed(now, self.masters[m].insync.yields.1);
         self.seat(m);
         let purpose = self.purpose_due(m, now);
         self.note_obstacle(m, purpose.as_ref().err(), now, due);
@@ -316,6 +321,7 @@ impl Core {
                 format!("Gave up changing the in-sync set of {name} in epoch {epoch}: {why}"),
             );
         }
+        self.learn_from_failure(m, now);
         if is_failover {
             let event =
                 if is_elected { "-failover-abort-slave-timeout" } else { "-failover-abort-not-elected" };
@@ -326,6 +332,22 @@ impl Core {
         if epoch > 0 || self.purpose_due(m, now) != Ok(None) {
             let from = now + self.short_pause(turn.failures);
             self.masters[m].insync.turn = Some(Turn { from, failures: turn.failures + 1, ..turn });
+        }
+    }
+
+    /// Notes what has to outlive the small changes that come between two attempts at a failover.
+    fn learn_from_failure(&mut self, m: usize, now: Ms) {
+        let insync = &mut self.masters[m].insync;
+        let Some(Change { phase, draft: Some(Draft { plan, .. }), .. }) = &insync.change else { return };
+        if *phase == Phase::Ask {
+            insync.disobedient.retain(|copy| {
+                *copy != plan.copy && insync.record.as_ref().is_some_and(|record| record.has(*copy))
+            });
+            insync.disobedient.push(plan.copy);
+        }
+        if plan.yielder.is_some() {
+            let failures = if now < insync.yields.1 + ORDER_MS { insync.yields.0 + 1 } else { 1 };
+            self.masters[m].insync.yields = (failures, now + self.short_pause(failures + 1));
         }
     }
 
@@ -351,12 +373,23 @@ impl Core {
             format!("NOQUORUM A master with an in-sync set is not replaced without votes: {why}")
         })?;
         self.masters[m].insync.order = Some((cause, now + ORDER_MS));
+        self.refresh_nodes(m, now);
+        // What a member that has just joined says of itself may still be on its way.
+        let master = &self.masters[m];
+        let is_member = |r: &Replica| {
+            master
+                .insync
+                .in_force()
+                .is_some_and(|record| record.replicas.iter().any(|holder| holder.is_at(&r.me.addr)))
+        };
+        let has_member =
+            self.can_hand_over(m) && master.replicas.values().any(|r| is_member(r) && !r.me.s_down());
         let why = match self.purpose_due(m, now) {
-            Ok(Some(_)) => {
+            Ok(purpose) if purpose.is_some() || has_member => {
                 (self.masters[m].insync.turn, self.masters[m].due) = (None, now);
                 return Ok(());
             }
-            Ok(None) => "no other node of the in-sync set can take over from the master".into(),
+            Ok(_) => "no other node of the in-sync set can take over from the master".into(),
             Err(why) => why,
         };
         self.masters[m].insync.order = None;

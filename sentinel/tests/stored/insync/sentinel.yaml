@@ -1,0 +1,15 @@
+sentinel:
+  - monitor mymaster 127.0.0.1 6402 2
+  - down-after-milliseconds mymaster 1000
+  - failover-timeout mymaster 10000
+  - parallel-syncs mymaster 1
+  - known-replica mymaster 127.0.0.1 6401
+  - known-replica mymaster 127.0.0.1 6403
+  - myid a55344f6aa2ca7be066ef087590dee58323ffecd
+  - config-epoch mymaster 30
+  - leader-epoch mymaster 32
+  - current-epoch 30
+  - insync-id mymaster 55de7b94a1400007
+  - known-sentinel mymaster 127.0.0.1 26402 0ac11926d77446457eb19728598670cc92d5292f
+  - known-sentinel mymaster 127.0.0.1 26403 6d7f0c53e40571089b9da6fe517d95c849927ee5
+  - insync-record mymaster 32 30 30 1,0,0 500 60c358f9ce900831@127.0.0.1:6402 2fe314243a95d64b@127.0.0.1:6401 0ac11926d77446457eb19728598670cc92d5292f/ac83ba2ceca7e1ea,6d7f0c53e40571089b9da6fe517d95c849927ee5/d788bb7c99f53625,a55344f6aa2ca7be066ef087590dee58323ffecd/55de7b94a1400007 -
