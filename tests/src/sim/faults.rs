@@ -87,6 +87,10 @@ impl Nemesis {
         match self.rng.random_range(0..8) {
             _ if world.nodes[n].life != Life::Running => {}
             0 | 1 => world.restart_gently(n),
+            2 if world.stores[n].member.status().set.is_some() && self.rng.random() => {
+                world.trace(|w| format!("an operator makes {} a replica", w.node_name(n)));
+                world.set_role(n, Some((n + 1) % world.nodes.len()));
+            }
             2 => {
                 world.stores[n].lacks_backlog = true;
                 world.close_links(n);

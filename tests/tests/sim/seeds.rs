@@ -12,6 +12,7 @@ use redoubt_lab::sim::run::Trace;
 const STORMS: u64 = 450;
 const MIXED: u64 = 450;
 const OUTAGES: u64 = 55;
+const IN_SYNC: u64 = 80;
 /// Within so many runs a planted mistake has to be found.
 const TO_FIND: u64 = 150;
 
@@ -65,6 +66,11 @@ fn twenty_masters_that_die_at_once_again_and_again_break_no_rule() {
 #[test]
 fn further_outages_of_twenty_masters_break_no_rule() {
     sound(Scenario::Outage, OUTAGES, OUTAGES, 30 * OUTAGES);
+}
+
+#[test]
+fn storms_do_not_break_the_promise_of_an_in_sync_set() {
+    sound(Scenario::InSync, 0, IN_SYNC, 5 * IN_SYNC);
 }
 
 #[test]

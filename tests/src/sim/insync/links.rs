@@ -129,6 +129,7 @@ impl World {
                 && let Some(packet) = queue.pop_front()
             {
                 self.take_word(n, (from, packet.connection), packet.word);
+                self.settle_store(n);
             }
         }
         if let Some(of) = self.nodes[n].of.filter(|_| self.now >= self.stores[n].uplink.retry_at) {
@@ -153,14 +154,9 @@ impl World {
             (Word::Accepted(terms, snapshot), _) if store.member.greeted(terms) => match snapshot {
                 None => self.take_word(n, from, Word::Stream(Vec::new())),
                 Some(_) => {
-                    store.member.replace_copy(CopyId(self.promise.fresh_id()));
-                    (store.log, store.uplink.snapshot, store.uplink.retry_at) =
-                        (Vec::new(), snapshot, deadline);
+                    (store.uplink.snapshot, store.uplink.retry_at) = (snapshot, deadline);
                     self.nodes[n].loading_until = self.now + self.rng.random_range(1..=self.plan.sync);
-                    self.trace(|w| {
-                        format!("{} drops its data for copy {}", w.node_name(n), w.stores[n].member.copy())
-                    });
-                    self.check_members();
+                    self.drop_data(n);
                 }
             },
             (Word::Stream(entries), _) => {
@@ -178,9 +174,20 @@ impl World {
         }
     }
 
+    /// A replica begins a full sync.
+    pub fn drop_data(&mut self, n: usize) {
+        self.stores[n].member.replace_copy(CopyId(self.promise.fresh_id()));
+        self.stores[n].log.clear();
+        self.trace(|w| format!("{} drops its data for copy {}", w.node_name(n), w.stores[n].member.copy()));
+        self.check_members();
+    }
+
     fn attach(&mut self, n: usize, replica: (usize, u64), length: usize, last: Option<Entry>) {
         let (address, store) = (self.node_ip(replica.0), &mut self.stores[n]);
-        if self.nodes[n].of.is_some() || self.nodes[n].guarded || store.member.is_waiting() {
+        if (self.nodes[n].of.is_some() && !store.uplink.is_up)
+            || self.nodes[n].guarded
+            || store.member.is_waiting()
+        {
             return self.post(n, replica, Word::Closed);
         }
         let continues = !std::mem::take(&mut store.lacks_backlog)

@@ -154,7 +154,7 @@ impl World {
         self.settle_store(n);
     }
 
-    /// A node's timer, and a client's command.
+    /// A node's timer, a read and a write.
     pub(super) fn tick(&mut self, n: usize) {
         let longest = (self.plan.down_after_ms * MS / 16).min(100 * MS);
         self.queue.push(self.now + self.rng.random_range(1..longest), Event::Tick(n));
@@ -165,15 +165,17 @@ impl World {
             self.kill_node(n);
             self.start_node(n);
         }
+        self.execute(n, false);
         self.work(n);
-        // In every third second a node has only readers: no write of its own holds their replies back.
-        let writes = self.rng.random()
-            && !self.promise.only_reads.contains(&n)
-            && !(self.plan.rounds > 0 && (self.now / SECOND + n as u64).is_multiple_of(3));
-        self.execute(n, writes);
+        // In every third second of a storm a node has only readers: no write of its own holds their replies back.
+        let is_quiet = self.plan.rounds > 0 && (self.now / SECOND + n as u64).is_multiple_of(3);
+        if !is_quiet && !self.promise.only_reads.contains(&n) {
+            self.execute(n, true);
+        }
     }
 
-    fn execute(&mut self, n: usize, writes: bool) {
+    /// A client's command reaches a node.
+    pub fn execute(&mut self, n: usize, writes: bool) {
         let (now, node, store) = (self.node_ms(n), &self.nodes[n], &mut self.stores[n]);
         let is_paused = self.now < node.paused_until && (writes || store.member.has_yielded());
         let is_refused =
@@ -209,7 +211,7 @@ impl World {
                     self.update_member(n);
                 }
                 Output::Wake => {
-                    drop(self.publish(n, &["PUBLISH", "__sentinel__:hello", WAKE].map(Vec::from)))
+                    self.publish(n, &["PUBLISH", "__sentinel__:hello", WAKE].map(Vec::from));
                 }
                 Output::Adopt(_) => {}
                 Output::Notice(text) | Output::Warning(text) => {

@@ -1,0 +1,290 @@
+//! Runs in which a simpler protocol loses an acknowledged write.
+
+use super::*;
+
+#[test]
+fn a_master_that_restarted_empty_does_not_speak_for_its_address() {
+    tell(pair(), &[(Flaw::Node(Mistake::ServesUntold), Rule::Fresh)], |w| {
+        cut(w, w.host_of_node(A), &[0, 1, 2]);
+        restart(w, A, Disk::Empty);
+        takes_over(w, B);
+    });
+}
+
+#[test]
+fn a_member_that_dropped_its_data_for_a_full_sync_is_not_promoted() {
+    tell(pair(), &[(Flaw::Node(Mistake::KeepsItsId), Rule::Kept)], |w| {
+        w.stores[A].lacks_backlog = true;
+        w.close_links(B);
+        until(w, |w| w.offset(B) == 0);
+        w.kill_node(A);
+        nothing_is_acknowledged(w);
+    });
+}
+
+#[test]
+fn an_order_does_not_reach_another_copy_at_the_same_address() {
+    tell(pair(), &[(Flaw::Node(Mistake::ObeysForAnother), Rule::Kept)], |w| {
+        // The Sentinels have lost A, but B has not. It takes a full sync while the order is on its way.
+        cut(w, w.host_of_node(A), &[0, 1, 2]);
+        w.ways.set_slow(w.host_of_node(B), 150 * MS);
+        until_asked(w);
+        w.ways.set_slow(w.host_of_node(B), 0);
+        w.drop_data(B);
+        w.close_links(B);
+        w.kill_node(A);
+        nothing_is_acknowledged(w);
+    });
+}
+
+#[test]
+fn a_replica_that_restarted_empty_is_not_promoted() {
+    tell(pair(), &[(Flaw::Sentinel(Planted::PromotesOutsider), Rule::Kept)], |w| {
+        w.kill_node(A);
+        restart(w, B, Disk::Empty);
+        nothing_is_acknowledged(w);
+    });
+}
+
+/// A goes on alone, and Sentinel 2 does not hear of it. Then A's host dies with Sentinel 0.
+fn one_sentinel_sleeps_through_a_change(w: &mut World) {
+    w.crash_sentinel(2);
+    leave_out(w, B);
+    w.kill_node(A);
+    w.crash_sentinel(0);
+}
+
+#[test]
+fn the_newest_set_counts_even_if_one_voter_alone_has_it() {
+    tell(pair(), &[], |w| {
+        one_sentinel_sleeps_through_a_change(w);
+        w.start_sentinel(2);
+        nothing_is_acknowledged(w);
+        expect(w, w.record_of(2) == w.record_of(1));
+    });
+}
+
+#[test]
+fn a_leader_does_not_go_by_the_set_that_it_knew_before_the_vote() {
+    tell(pair(), &[(Flaw::Sentinel(Planted::VoteWithoutRecord), Rule::Kept)], |w| {
+        cut(w, 2, &[0, 1]);
+        leave_out(w, B);
+        w.kill_node(A);
+        w.crash_sentinel(0);
+        w.crash_sentinel(2);
+        w.partition(&[w.host_of_node(A)]);
+        w.start_sentinel(2);
+        nothing_is_acknowledged(w);
+    });
+}
+
+#[test]
+fn a_new_master_has_its_own_set_on_disk_before_it_serves() {
+    tell(pair(), &[(Flaw::Sentinel(Planted::TellsBeforeWrite), Rule::Recorded)], |w| {
+        w.stop_node(A);
+        w.plan.write = 50 * MS;
+        takes_over(w, B);
+        w.stop_node(B);
+        w.continue_node(A);
+        nothing_is_acknowledged(w);
+    });
+}
+
+/// B has joined A, and one Sentinel has that on disk when all of them die.
+fn a_minority_takes_a_replica_in(w: &mut World) {
+    leave_out(w, B);
+    w.partition(&[]);
+    until(w, |w| w.members() == [A, B]);
+    for s in 0..3 {
+        w.sentinels[s].bad_disk = true;
+        w.crash_sentinel(s);
+        w.sentinels[s].bad_disk = false;
+    }
+}
+
+#[test]
+fn a_change_that_got_no_answer_is_not_given_up() {
+    tell(pair(), &[(Flaw::Node(Mistake::NewcomerCountsLate), Rule::Kept)], |w| {
+        a_minority_takes_a_replica_in(w);
+        cut_nodes(w, A, B);
+        nothing_is_acknowledged(w);
+    });
+}
+
+#[test]
+fn a_change_that_a_minority_knows_is_good_for_a_failover() {
+    tell(pair(), &[], |w| {
+        a_minority_takes_a_replica_in(w);
+        writes_go_on(w);
+        w.kill_node(A);
+        (0..3).for_each(|s| w.start_sentinel(s));
+        takes_over(w, B);
+    });
+}
+
+#[test]
+fn a_newcomer_has_caught_up_only_with_all_that_its_master_holds() {
+    tell(pair(), &[(Flaw::Node(Mistake::WishesTooEarly), Rule::Kept)], |w| {
+        w.kill_node(A);
+        takes_over(w, B);
+        w.nodes[A].lag = 220 * MS;
+        restart(w, A, Disk::Empty);
+        for _ in 0..3 {
+            until(w, |w| w.members() == [A, B]);
+            w.stop_node(A);
+            until(w, |w| w.members() == [B]);
+            w.run(100 * MS);
+            w.continue_node(A);
+        }
+    });
+}
+
+#[test]
+fn a_silent_member_counts_until_the_sentinels_have_struck_it() {
+    tell(pair(), &[(Flaw::Node(Mistake::LeavesUntold), Rule::Kept)], |w| {
+        w.partition(&[w.host_of_node(A)]);
+        takes_over(w, B);
+        until(w, |w| state(w, A) == State::Stalled && w.promise.uncommitted > 0);
+    });
+}
+
+#[test]
+fn a_sentinel_with_a_fresh_file_has_no_vote() {
+    tell(pair(), &[(Flaw::Sentinel(Planted::CountsByHearsay), Rule::Kept)], |w| {
+        one_sentinel_sleeps_through_a_change(w);
+        w.lose_file(1);
+        (1..3).for_each(|s| w.start_sentinel(s));
+        // As after any election for another master. The lost record's epoch is not used again.
+        say(w, 2, "IS-MASTER-DOWN-BY-ADDR 10.0.0.0 6379 50 nobody");
+        nothing_is_acknowledged(w);
+        says(w, 2, "CKQUORUM m0", "only 1 of the 3 Sentinels that keep the record");
+    });
+}
+
+#[test]
+fn a_sentinel_that_was_reset_is_no_majority_of_one() {
+    tell(Plan { quorum: 1, ..pair() }, &[], |w| {
+        w.partition(&[2, w.host_of_node(B)]);
+        say(w, 2, "RESET m0");
+        w.run(4 * SECOND);
+        expect(w, state(w, B) == State::Following && w.members() == [A] && w.record_of(2).is_some());
+    });
+}
+
+#[test]
+fn a_forced_failover_needs_votes() {
+    tell(pair(), &[], |w| {
+        w.partition(&[2, w.host_of_node(B)]);
+        says(w, 2, "FAILOVER m0", "OK");
+        w.run(7 * SECOND);
+        says(w, 2, "FAILOVER m0", "NOQUORUM");
+        expect(w, state(w, B) == State::Following && w.members() == [A]);
+    });
+}
+
+#[test]
+fn an_order_that_arrives_after_its_failover_was_given_up_makes_no_master() {
+    tell(pair(), &[], |w| {
+        says(w, 0, "FAILOVER m0 COORDINATED", "OK");
+        until_asked(w);
+        w.stop_node(B);
+        cut_nodes(w, A, B);
+        writes_go_on(w);
+        w.continue_node(B);
+        expect(w, state(w, B) == State::Waiting && w.members() == [A]);
+    });
+}
+
+#[test]
+fn a_classic_sentinel_that_leads_promotes_nobody() {
+    tell(plan(3, 1), &[], |w| {
+        w.lose_file(2);
+        w.sentinels[2].kind = Kind::Classic;
+        w.start_sentinel(2);
+        w.run(2 * SECOND);
+        w.fail_over(2, 0, false);
+        until(w, |w| w.count("+selected-slave") > 0);
+        // Had it promoted a redis-server, its hello would say so.
+        let hello = format!("10.1.0.2,26379,{},90,m0,10.0.0.2,6379,90", w.sentinels[2].id);
+        w.ask(0, &["PUBLISH", "__sentinel__:hello", &hello]);
+        w.run(2 * SECOND);
+        says(w, 0, "MASTER m0", "config-epoch 91");
+        expect(w, w.count("+switch-master") == 0 && w.promotions.is_empty());
+        w.lose_file(2);
+        w.sentinels[2].kind = Kind::Redoubt;
+    });
+}
+
+/// Reads from replicas are not promised, but the choice by offset keeps what the member in front has shown.
+#[test]
+fn what_was_read_from_a_replica_is_not_lost_to_a_better_priority() {
+    tell(plan(3, 2), &[], |w| {
+        w.nodes[C].priority = 1;
+        cut_nodes(w, A, C);
+        until(w, |w| w.offset(B) > w.offset(C) + 1);
+        w.kill_node(A);
+        takes_over(w, B);
+    });
+}
+
+#[test]
+fn the_settings_outlive_the_master() {
+    tell(pair(), &[], |w| {
+        w.kill_node(A);
+        w.stores[B].settings = target(0);
+        restart(w, B, Disk::Whole);
+        takes_over(w, B);
+        mend(w);
+        expect(w, w.members() == [A, B]);
+    });
+}
+
+#[test]
+fn a_member_on_a_second_link_is_still_one_member() {
+    tell(plan(3, 2), &[], |w| {
+        (0..3).for_each(|s| w.crash_sentinel(s));
+        w.stop_node(C);
+        w.close_links(B);
+        nothing_is_acknowledged(w);
+    });
+}
+
+#[test]
+fn a_master_that_is_being_voted_out_changes_no_set() {
+    tell(pair(), &[], |w| {
+        w.partition(&[w.host_of_node(A)]);
+        until_asked(w);
+        expect(w, w.stores[A].member.status().wish.is_some());
+        w.partition(&[]);
+        takes_over(w, B);
+    });
+}
+
+#[test]
+fn an_acknowledgement_in_another_mastership_releases_no_reply() {
+    tell(pair(), &[], |w| {
+        cut_nodes(w, A, B);
+        w.run(300 * MS);
+        w.stop_node(A);
+        takes_over(w, B);
+        mend(w);
+        says(w, 1, "FAILOVER m0", "OK");
+        takes_over(w, A);
+        expect(w, w.promise.uncommitted > 0);
+    });
+}
+
+#[test]
+fn a_branch_with_the_larger_offset_does_not_win() {
+    tell(plan(3, 2), &[], |w| {
+        w.partition(&[w.host_of_node(A)]);
+        until(w, |w| w.members() == [B, C]);
+        w.run(100 * MS);
+        let (new, other) = if w.nodes[B].of.is_none() { (B, C) } else { (C, B) };
+        writes_go_on(w);
+        w.kill_node(new);
+        w.partition(&[]);
+        expect(w, w.offset(A) > w.offset(other));
+        takes_over(w, other);
+    });
+}

@@ -1,0 +1,239 @@
+//! Starting and ending the mode, changing Sentinels, and planned restarts.
+
+use super::*;
+
+#[test]
+fn a_change_of_the_set_is_no_failover_to_scripts_and_agents() {
+    tell(pair(), &[], |w| {
+        says(w, 1, "INSYNC m0", "master 10.0.0.0:6379 replicas 10.0.0.1:6379");
+        leave_out(w, B);
+        mend(w);
+        w.run(3 * SECOND);
+        for s in 0..3 {
+            let events = w.history.iter().flatten().filter(|p| p.by == s).map(|p| p.event.as_str());
+            assert_eq!(events.collect::<Vec<_>>(), ["-insync", "+insync-alone", "+insync"]);
+            says(w, s, "MASTER m0", "config-epoch 0");
+        }
+    });
+}
+
+#[test]
+fn the_first_record_needs_every_sentinel() {
+    for (kind, why) in
+        [(Kind::Classic, "All have to be redoubt-sentinels"), (Kind::Redoubt, "is out of reach")]
+    {
+        let w = &mut begun(Plan { sentinels: vec![Kind::Redoubt, Kind::Redoubt, kind], ..pair() });
+        w.start();
+        if kind == Kind::Redoubt {
+            w.crash_sentinel(2);
+        }
+        nothing_is_acknowledged(w);
+        says(w, 0, "INSYNC m0", why);
+    }
+}
+
+#[test]
+fn sentinels_that_have_not_met_make_one_first_record() {
+    let w = &mut begun(Plan { introduced: false, quorum: 1, ..pair() });
+    for s in 0..3 {
+        w.start_sentinel(s);
+        w.run(700 * MS);
+    }
+    until(w, |w| w.promise.newest().is_some());
+    assert_eq!(w.promise.newest().unwrap().seats.len(), 3);
+    mend(w);
+}
+
+#[test]
+fn the_mode_does_not_start_with_a_master_that_came_back_with_less() {
+    tell(plan(2, 0), &[], |w| {
+        says(w, 0, "FAILOVER m0 ACCEPT-LOSS", "has no in-sync set");
+        until(w, |w| w.offset(A) == w.offset(B));
+        w.stores[A].settings = target(1);
+        restart(w, A, Disk::Older);
+        nothing_is_acknowledged(w);
+        says(w, 0, "INSYNC m0", "holds more than the master");
+        says(w, 0, "FAILOVER m0 ACCEPT-LOSS", "OK");
+        takes_over(w, B);
+    });
+}
+
+#[test]
+fn sentinels_that_have_all_lost_their_files_do_not_start_over() {
+    for master_restarts in [false, true] {
+        tell(pair(), &[], |w| {
+            (0..3).for_each(|s| w.lose_file(s));
+            if master_restarts {
+                restart(w, A, Disk::Empty);
+            }
+            w.start();
+            w.run(4 * SECOND);
+            says(w, 0, "INSYNC m0", "which this Sentinel lacks");
+            says(w, 0, "FAILOVER m0 ACCEPT-LOSS", "OK");
+            takes_over(w, if master_restarts { B } else { A });
+        });
+    }
+}
+
+#[test]
+fn all_sentinels_may_be_replaced_one_after_the_other() {
+    tell(pair(), &[], |w| {
+        for s in 0..2 {
+            w.lose_file(s);
+            w.sentinels[s].id = s.to_string().repeat(40);
+            mend(w);
+        }
+        says(w, 2, "REMOVE m0", "OK");
+        expect(w, w.record_of(2).is_none());
+        says(w, 2, "MONITOR m0 10.0.0.0 6379 2", "OK");
+        mend(w);
+        w.kill_node(A);
+        takes_over(w, B);
+    });
+}
+
+#[test]
+fn a_dead_sentinel_is_struck_when_all_others_were_reset_and_counts_again_when_it_returns() {
+    tell(Plan { sentinels: vec![Kind::Redoubt; 4], ..pair() }, &[], |w| {
+        w.crash_sentinel(3);
+        for s in 0..3 {
+            says(w, s, "INSYNC m0", "sentinels 4");
+            say(w, s, "RESET m0");
+            w.run(5 * SECOND);
+        }
+        says(w, 0, "INSYNC m0", "sentinels 3 sentinels-in-reach 3");
+    });
+}
+
+#[test]
+fn the_mode_ends_and_starts_again_although_a_sentinel_and_a_replica_missed_its_end() {
+    tell(pair(), &[], |w| {
+        w.promise.is_waived = true;
+        w.crash_sentinel(2);
+        cut_nodes(w, A, B);
+        w.stores[A].member.configure(target(0));
+        until(w, |w| state(w, A) == State::Off);
+        w.kill_node(A);
+        w.start_sentinel(2);
+        until(w, |w| w.nodes[B].of.is_none() && state(w, B) == State::Off);
+        mend(w);
+        says(w, 2, "INSYNC m0", "state off");
+        w.stores[B].member.configure(target(1));
+        until(w, |w| w.members() == [A, B]);
+    });
+}
+
+#[test]
+fn planned_restarts_in_quick_succession_take_one_election_each_and_lose_nothing() {
+    for (nodes, replicas_in_set) in [(2, 0), (3, 0), (2, 1), (3, 1), (3, 2)] {
+        tell(plan(nodes, replicas_in_set), &[], |w| {
+            for _ in 0..10 {
+                let master = w.nodes.iter().position(|node| node.of.is_none()).unwrap();
+                w.restart_gently(master);
+                assert!(
+                    w.run_until(200 * MS, |w| w.nodes[master].of.is_some()),
+                    "{nodes} nodes, {replicas_in_set}"
+                );
+                mend(w);
+            }
+            assert_eq!((w.count("+elected-leader"), w.promise.uncommitted), (10, 0));
+        });
+    }
+}
+
+#[test]
+fn a_handover_that_failed_is_tried_again() {
+    for replicas_in_set in [0, 1] {
+        tell(plan(2, replicas_in_set), &[], |w| {
+            w.nodes[B].refuses = true;
+            w.restart_gently(A);
+            w.run(SECOND);
+            w.nodes[B].refuses = false;
+            assert!(w.run_until(2 * SECOND, |w| w.nodes[A].of == Some(B)));
+        });
+    }
+}
+
+#[test]
+fn after_a_tie_of_the_two_that_are_left_one_stands_again_at_once() {
+    tell(plan(2, 0), &[], |w| {
+        w.promise.is_waived = true;
+        w.crash_sentinel(2);
+        w.kill_node(A);
+        until(w, |w| w.count("+odown") == 2);
+        w.ways.set_slow(0, 40 * MS);
+        until(w, |w| w.count("+try-failover") == 2);
+        w.ways.set_slow(0, 0);
+        assert!(w.run_until(200 * MS, |w| w.nodes[B].of.is_none()));
+    });
+}
+
+#[test]
+fn a_member_that_refuses_is_passed_over() {
+    for (refuser, other) in [(B, C), (C, B)] {
+        tell(plan(3, 2), &[], |w| {
+            w.nodes[refuser].refuses = true;
+            w.kill_node(A);
+            takes_over(w, other);
+            w.nodes[refuser].refuses = false;
+        });
+    }
+}
+
+#[test]
+fn a_handover_that_keeps_failing_is_tried_after_growing_pauses() {
+    tell(pair(), &[], |w| {
+        w.nodes[B].refuses = true;
+        says(w, 0, "FAILOVER m0", "OK");
+        w.run(8 * SECOND);
+        assert!((3..=7).contains(&w.count("+elected-leader")), "{}", w.count("+elected-leader"));
+    });
+}
+
+#[test]
+fn a_handover_waits_for_a_slow_promotion_and_takes_back_one_that_is_too_slow() {
+    for (takes, master) in [(SECOND, B), (3500 * MS, A)] {
+        tell(Plan { down_after_ms: 5000, ..plan(2, 0) }, &[], |w| {
+            w.restart_gently(A);
+            until(w, |w| w.count("+failover-state-wait-promotion") > 0);
+            w.stop_node(B);
+            w.run(takes);
+            w.continue_node(B);
+            assert_eq!(w.nodes[B].of.unwrap_or(B), master);
+            assert!(w.run_until(SECOND, |w| w.nodes[A].of == Some(B)));
+        });
+    }
+}
+
+#[test]
+fn a_master_that_leaves_takes_a_spare_in_where_its_successor_needs_one() {
+    tell(Plan { insync: Some(Settings { min: 1, ..target(1) }), ..plan(3, 1) }, &[], |w| {
+        w.restart_gently(A);
+        until(w, |w| w.nodes[A].of.is_some());
+        mend(w);
+        assert_eq!((w.count("+insync-alone"), w.members()), (0, vec![B, C]));
+    });
+}
+
+#[test]
+fn a_new_sentinel_that_was_given_a_replica_names_the_master_of_the_record() {
+    tell(pair(), &[], |w| {
+        w.lose_file(2);
+        w.start_sentinel(2);
+        says(w, 2, "REMOVE m0", "OK");
+        says(w, 2, "MONITOR m0 10.0.0.1 6379 2", "OK");
+        w.run(6 * SECOND);
+        assert_eq!(w.told(2, 0), Some(A));
+    });
+}
+
+#[test]
+fn a_majority_finishes_an_end_of_the_mode_that_was_never_told() {
+    tell(pair(), &[], |w| {
+        w.promise.is_waived = true;
+        w.stores[A].member.configure(target(0));
+        until(w, |w| w.members().is_empty());
+        w.crash_sentinel((0..3).min_by_key(|s| &w.sentinels[*s].id).unwrap());
+        until(w, |w| state(w, A) == State::Off);
+    });
+}
