@@ -203,7 +203,7 @@ impl<S: Socket> Connection<S> {
                 // serves all; what is acknowledged below is in the replicas' sockets by then.
                 tokio::task::yield_now().await;
                 self.place.shared.flush_replicas();
-                if let (Some(delay), None) = (self.place.shared.write_delay(), &self.replica) {
+                if let (Some(delay), None) = (self.place.shared.write_delay(self.place.id), &self.replica) {
                     Box::pin(sleep(delay)).await;
                 }
             }

@@ -56,6 +56,13 @@ fn set(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if let Some((name, why)) = change.config.insync_misfit() {
         return Err(CommandError::new(ChangeError::failed(name, why).to_string()));
     }
+    if change.config.insync() != cx.engine.config.insync()
+        && !cx.engine.is_master()
+        && cx.engine.replication.feed.insync.is_on()
+    {
+        let why = "a replica takes the in-sync set's directives from its master: change them there";
+        return Err(CommandError::new(ChangeError::failed(changed[0], why).to_string()));
+    }
     let previous = cx.engine.adopt(change.config, Some(cx.session));
     if changed.iter().any(|name| needs_the_outside(name)) {
         cx.pend(Task::ConfigApply { changed, previous: Box::new(previous) }, reply);

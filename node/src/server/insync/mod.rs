@@ -138,7 +138,10 @@ impl Core {
             engine.replication.feed.insync.replace_copy(copy);
         }
         if engine.replication.feed.insync.is_waiting() {
-            notice!("This master refuses commands about keys until the Sentinels tell it its in-sync set");
+            notice!(
+                "This master refuses commands about keys until the Sentinels tell it its in-sync set. It knows of one from its directives, or from the file {}.insync.",
+                engine.config.dbfilename
+            );
         }
         self.insync.file = Some(MemoryFile::new(&engine.config, memory));
         self.remember_insync();

@@ -108,10 +108,14 @@ impl Shared {
         Delivered { fed, on_disk_at: self.wait_for_disk(core), hold: None }
     }
 
-    /// How long a client that has written is to wait, while a replica is far behind.
-    pub fn write_delay(&self) -> Option<Duration> {
+    /// How long a client that has written is to wait, while a replica is far behind. A Sentinel's PING must not wait behind its hello.
+    pub fn write_delay(&self, client: ClientId) -> Option<Duration> {
         let delay_ms = self.write_delay_ms.load(Ordering::Relaxed);
-        (delay_ms > 0).then(|| Duration::from_millis(delay_ms))
+        let is_sentinel = || {
+            let core = self.visit();
+            core.engine.clients.get(client).is_some_and(|session| session.name.starts_with(b"sentinel-"))
+        };
+        (delay_ms > 0 && !is_sentinel()).then(|| Duration::from_millis(delay_ms))
     }
 
     /// Writes what is new in the stream to where it has to be before anybody is told of it: to the append-only file, and to all

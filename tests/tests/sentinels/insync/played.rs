@@ -181,6 +181,7 @@ async fn a_replica_that_must_not_be_promoted_is_wished_away() {
     assert_eq!(say(&replica, "CONFIG SET replica-priority 0").await, "OK");
     shows(&master, "insync_wanted", &field(&master, "insync_copy").await).await;
     refuses(&master, "CONFIG SET min-sync-replicas 2", "above target-sync-replicas").await;
+    refuses(&replica, "CONFIG SET target-sync-replicas 0", "from its master").await;
 }
 
 #[tokio::test]
