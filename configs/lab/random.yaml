@@ -17,7 +17,7 @@ cluster:
     - {kind: cluster, count: 3}
     - {kind: cluster, count: 1, cut-off: true}
 load:
-  rate: 100
+  rate: 300
   keys: 100
   read-percent: 30
 random:

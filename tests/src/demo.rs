@@ -131,9 +131,10 @@ async fn describe_role(addr: SocketAddr) -> String {
 }
 
 /// Starts a deployment, says how to reach it, and keeps it running until `down`, or until the future is dropped.
-pub async fn up(shape: &Shape, scratch: Scratch) -> Result<()> {
+pub async fn up(shape: &Shape, node_config: &[String], scratch: Scratch) -> Result<()> {
     println!("starting a master, {} replicas and {} Sentinels ...", shape.replicas, shape.sentinels);
-    let deployment = Deployment::start(shape, scratch).await?;
+    let node = |_, spec| node_config.iter().fold(spec, crate::server::ServerSpec::line);
+    let deployment = Deployment::start_adapted(shape, scratch, node, |_, sentinel| sentinel).await?;
     print!("{}", directions(&deployment));
     Standing::announce(deployment.scratch(), &deployment.nodes, &deployment.sentinels)?.hold(deployment).await
 }

@@ -65,6 +65,7 @@ struct Figures {
     outage_ms: f64,
     not_recovered: Option<String>,
     unchecked: bool,
+    lab_late_ms: f64,
 }
 
 /// Runs the experiments and prints a table for each. A promise that was not kept is a finding.
@@ -86,6 +87,7 @@ pub async fn run(runner: &Runner, options: &Options) -> Result<()> {
         }
     }
     let (folder, outcomes) = runner.run("loss", &orders).await?;
+    let warning = Outcomes::late_warning(&outcomes);
     let all_measured = Outcomes::all_measured(&outcomes);
     for (row, outcomes) in rows.iter_mut().zip(outcomes) {
         row.lab_failures = outcomes.lab_failures;
@@ -97,6 +99,7 @@ pub async fn run(runner: &Runner, options: &Options) -> Result<()> {
                 outage_ms: round.outage.length_ms(),
                 not_recovered: round.not_recovered,
                 unchecked: round.unchecked,
+                lab_late_ms: round.lab_late_ms,
             }
         }));
     }
@@ -106,6 +109,7 @@ pub async fn run(runner: &Runner, options: &Options) -> Result<()> {
     let path = folder.join("results.json");
     write_json(&path, &rows)?;
     println!("\nOutages in ms. Every round's figures: {}", path.display());
+    warning.iter().for_each(|warning| println!("{warning}"));
     let promised = rows.iter().filter(|row| row.target_sync_replicas > 0).flat_map(|row| &row.rounds);
     let broken =
         promised.filter(|round| round.findings.keys_not_linearizable > 0 || round.not_recovered.is_some());

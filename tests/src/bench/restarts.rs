@@ -61,6 +61,7 @@ pub async fn run(runner: &Runner, options: &Options) -> Result<()> {
         }
     }
     let (folder, outcomes) = runner.run("restarts", &orders).await?;
+    let warning = Outcomes::late_warning(&outcomes);
     let (mut verdict, mut rows) = (Outcomes::all_measured(&outcomes), Vec::new());
     for (order, outcomes) in orders.iter().flatten().zip(outcomes) {
         outcomes.lab_failures.iter().for_each(|why| println!("Not measured, so not in the table: {why}"));
@@ -84,6 +85,7 @@ pub async fn run(runner: &Runner, options: &Options) -> Result<()> {
         row.not_recovered.iter().for_each(|why| println!("{}: not recovered: {why}", row.name));
     }
     println!("Pauses in ms. Every restart's pause: {}", path.display());
+    warning.iter().for_each(|warning| println!("{warning}"));
     verdict
 }
 

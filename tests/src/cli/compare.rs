@@ -69,6 +69,9 @@ pub async fn run(args: CompareArgs) -> Result<()> {
     let scenarios = Scenarios::load(&args.scenario, args.mode)?;
     scenarios.describe(args.run.seed);
     if args.dry_run {
+        if scenarios.have_directives() {
+            println!("The directives themselves are checked only when the servers start.");
+        }
         return Ok(());
     }
     scenarios.compare(&args.run.runner()?, args.rounds, &command_line()).await

@@ -21,6 +21,9 @@ pub struct UpArgs {
     /// Sentinels; a majority of them is the quorum [default: 3]
     #[arg(long, value_name = "N", value_parser = count(1..=100))]
     sentinels: Option<usize>,
+    /// A line for every node's configuration, e.g. 'target-sync-replicas 1'; repeat it
+    #[arg(long, value_name = "DIRECTIVE")]
+    node_config: Vec<String>,
     #[command(flatten)]
     deployment: DeploymentArgs,
 }
@@ -44,7 +47,7 @@ pub struct DownArgs {
 }
 
 pub async fn run(args: UpArgs) -> Result<()> {
-    let UpArgs { mode, deployment, masters, replicas, sentinels } = args;
+    let UpArgs { mode, deployment, masters, replicas, sentinels, node_config } = args;
     match mode {
         Mode::Sentinel => {
             mode.refuses(&[("--masters", masters.is_some())])?;
@@ -54,11 +57,12 @@ pub async fn run(args: UpArgs) -> Result<()> {
                 sentinels: sentinels.unwrap_or(usual.sentinels),
                 ..usual
             };
-            demo::up(&shape, Scratch::new(deployment.keep)?).await
+            demo::up(&shape, &node_config, Scratch::new(deployment.keep)?).await
         }
         Mode::Cluster => {
             mode.refuses(&[("--sentinels", sentinels.is_some())])?;
-            let shape = deployment.cluster_shape(masters.unwrap_or(3), replicas.unwrap_or(1))?;
+            let mut shape = deployment.cluster_shape(masters.unwrap_or(3), replicas.unwrap_or(1))?;
+            shape.lines.extend(node_config);
             cluster::demo::up(&shape, Scratch::new(deployment.keep)?).await
         }
     }

@@ -20,7 +20,7 @@ use super::hosts::{fill_disk, free_disk, set_clock};
 use super::results::FaultRegion;
 use super::round::Order;
 use super::schedule::{self, Action, Fault, Target};
-use super::stage::Stage;
+use super::stage::{ASK_LIMIT, Stage};
 use crate::error::{LabError, Result};
 use crate::history::ms;
 use crate::process::describe;
@@ -44,6 +44,8 @@ pub(super) struct Done {
     pub regions: Vec<FaultRegion>,
     /// Findings: a server crashed or did not start again, or the deployment did not get whole between two passes.
     pub troubles: Vec<String>,
+    /// The longest delay of a fault or its mending, without the waits for servers.
+    pub late_us: u64,
 }
 
 /// A fault that is not mended yet.
@@ -107,8 +109,14 @@ impl<'a> Injector<'a> {
         }
     }
 
-    async fn sleep_until(&self, at_us: u64) {
-        tokio::time::sleep(Duration::from_micros(at_us.saturating_sub(self.traffic.now_us()))).await;
+    async fn sleep_until(&mut self, at_us: u64) {
+        let now_us = self.traffic.now_us();
+        tokio::time::sleep(Duration::from_micros(at_us.saturating_sub(now_us))).await;
+        self.note_delay(at_us.max(now_us));
+    }
+
+    fn note_delay(&mut self, due_us: u64) {
+        self.done.late_us = self.done.late_us.max(self.traffic.now_us().saturating_sub(due_us));
     }
 
     async fn mend_until(&mut self, at_us: u64) -> Result<()> {
@@ -134,7 +142,9 @@ impl<'a> Injector<'a> {
     /// The hosts that a fault's targets mean now.
     async fn aim(&mut self, fault: &Fault, seed: u64) -> Vec<usize> {
         let cut_off = self.groups(Action::Partition).concat();
+        let due_us = self.traffic.now_us() + ASK_LIMIT.as_micros() as u64;
         let infos = self.stage.look(&cut_off).await;
+        self.note_delay(due_us);
         let (stage, taken) = (&*self.stage, self.groups(fault.action).concat());
         let (master, half) = (stage.masters[0], &stage.masters[..stage.masters.len().div_ceil(2)]);
         let is_replica = |host: usize| host != master && stage.shard(0).any(|node| node == host);

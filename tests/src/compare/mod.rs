@@ -22,8 +22,8 @@ use std::time::SystemTime;
 
 use crate::error::{LabError, Result};
 use results::{Comparison, Mode, Round, ScenarioText, Series};
-use runner::Outcomes;
 pub use runner::Runner;
+use runner::{Outcomes, Progress};
 use scenario::Scenario;
 pub use system::System;
 
@@ -64,8 +64,9 @@ impl Scenarios {
                 all.push((scenario, text));
             }
         }
-        all.retain_mut(|(scenario, _)| {
+        all.retain_mut(|(scenario, text)| {
             scenario.modes.retain(|mode| only.is_none_or(|only| only == *mode));
+            text.directives = scenario.directives();
             !scenario.modes.is_empty()
         });
         if all.is_empty() {
@@ -83,6 +84,7 @@ impl Scenarios {
             for mode in &scenario.modes {
                 println!("  {} mode: {}", mode.name(), scenario.deployment(*mode));
             }
+            text.directives.iter().for_each(|line| println!("  {line}"));
             println!(
                 "  {}{}",
                 text.load,
@@ -97,23 +99,57 @@ impl Scenarios {
     /// Runs so many rounds of each on all systems, writes the reports, and prints the summary. `command` repeats the run.
     pub async fn compare(&self, runner: &Runner, rounds: usize, command: &str) -> Result<()> {
         let started_unix_s = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        let subfolder =
-            |text: &ScenarioText| if self.0.len() > 1 { format!("{}/", text.name) } else { String::new() };
         let mut orders = Vec::new();
         for (scenario, text) in &self.0 {
             for (system, mode) in pairs(runner, scenario) {
-                let folder = format!("{}{}-{}", subfolder(text), system.name, mode.name());
+                let folder = format!("{}{}-{}", self.subfolder(text), system.name, mode.name());
                 orders.push(runner.series(scenario, system, mode, rounds, &folder));
             }
         }
-        let (folder, outcomes) = runner.run("compare", &orders).await?;
-        let all_measured = Outcomes::all_measured(&outcomes);
-        if outcomes.iter().all(|outcomes| outcomes.measured.is_empty()) {
-            return all_measured;
+        let mut run = Run { scenarios: self, runner, command, started_unix_s, progress: Progress::default() };
+        runner.run_into("compare", &orders, &mut run.progress).await?;
+        let all_measured = Outcomes::all_measured(&run.progress.outcomes);
+        let comparisons = run.save()?;
+        if !comparisons.is_empty() {
+            println!("\n{}", crate::report::write(&comparisons, &run.progress.folder)?.trim_end());
         }
-        let (mut outcomes, mut comparisons) = (outcomes.into_iter(), Vec::new());
-        for (scenario, text) in &self.0 {
-            let subfolder = subfolder(text);
+        all_measured
+    }
+
+    /// Whether any of them adds directives.
+    pub fn have_directives(&self) -> bool {
+        self.0.iter().any(|(_, text)| !text.directives.is_empty())
+    }
+
+    fn subfolder(&self, text: &ScenarioText) -> String {
+        if self.0.len() > 1 { format!("{}/", text.name) } else { String::new() }
+    }
+}
+
+/// A comparison under way. If it is dropped, as at Ctrl-C, it saves the rounds that have finished.
+struct Run<'a> {
+    scenarios: &'a Scenarios,
+    runner: &'a Runner,
+    command: &'a str,
+    started_unix_s: u64,
+    progress: Progress,
+}
+
+impl Run<'_> {
+    fn rounds(&self) -> usize {
+        self.progress.outcomes.iter().map(|outcomes| outcomes.measured.len()).sum()
+    }
+
+    /// Moves the outcomes into a `results.json` for each scenario that has some, unless no round was measured.
+    fn save(&mut self) -> Result<Vec<Comparison>> {
+        let Run { scenarios, runner, command, started_unix_s, .. } = *self;
+        let (rounds, mut comparisons) = (self.rounds(), Vec::new());
+        let mut outcomes = std::mem::take(&mut self.progress.outcomes).into_iter();
+        if rounds == 0 {
+            return Ok(comparisons);
+        }
+        for (scenario, text) in &scenarios.0 {
+            let subfolder = scenarios.subfolder(text);
             let beside_report =
                 |round: Round| Round { folder: round.folder[subfolder.len()..].into(), ..round };
             let series =
@@ -140,13 +176,37 @@ impl Scenarios {
                 jobs: runner.jobs,
                 series: series.collect(),
             };
-            let copy = folder.join(&subfolder).join(format!("{}.yaml", text.name));
+            if comparison
+                .series
+                .iter()
+                .all(|series| series.rounds.is_empty() && series.lab_failures.is_empty())
+            {
+                continue;
+            }
+            let copy = self.progress.folder.join(&subfolder).join(format!("{}.yaml", text.name));
             std::fs::write(&copy, &text.yaml).map_err(LabError::file("write", &copy))?;
             round::write_compact(&copy.with_file_name("results.json"), &comparison)?;
             comparisons.push(comparison);
         }
-        println!("\n{}", crate::report::write(&comparisons, &folder)?.trim_end());
-        all_measured
+        Ok(comparisons)
+    }
+}
+
+impl Drop for Run<'_> {
+    fn drop(&mut self) {
+        if self.progress.outcomes.is_empty() {
+            return;
+        }
+        match (self.rounds(), self.save()) {
+            (0, _) => eprintln!("\nStopped before any round was measured."),
+            (rounds, Ok(_)) => eprintln!(
+                "\nStopped early. The finished rounds ({rounds}) are kept. For their report:\n  redoubt-lab report {}",
+                self.progress.folder.display()
+            ),
+            (_, Err(error)) => {
+                eprintln!("\nStopped early, and the finished rounds could not be kept: {error}")
+            }
+        }
     }
 }
 

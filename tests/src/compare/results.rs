@@ -53,6 +53,9 @@ pub struct ScenarioText {
     pub load: String,
     /// `down-after-milliseconds` and `cluster-node-timeout`.
     pub down_after_ms: u64,
+    /// The directives that it adds, a line for each kind of server that gets some.
+    #[serde(default)]
+    pub directives: Vec<String>,
     /// Its file.
     pub yaml: String,
 }
@@ -123,12 +126,35 @@ pub struct Round {
     pub not_recovered: Option<String>,
     /// The keys could not be read in the end, so losses and stale reads are unknown, and stand as 0 in `findings`.
     pub unchecked: bool,
+    /// The longest delay with which the lab itself sent a request or came to a fault.
+    #[serde(default)]
+    pub lab_late_ms: f64,
     /// Measured before the load, unless the scenario leaves it out.
     pub cost: Option<Cost>,
     /// In the order of their times.
     pub events: Vec<Event>,
     /// Every request, in the order in which they were due.
     pub requests: Vec<Point>,
+}
+
+impl Round {
+    /// Whether the lab ran so late that the servers on its machine may have stalled too.
+    pub fn lab_ran_late(&self) -> bool {
+        self.lab_late_ms > 1_000.0
+    }
+}
+
+/// What a reader must know if the lab ran late in some of these rounds.
+pub(crate) fn late_warning<'a>(rounds: impl Iterator<Item = &'a Round>) -> Option<String> {
+    let late = Vec::from_iter(rounds.filter(|round| round.lab_ran_late()));
+    let worst = late.iter().max_by(|a, b| a.lab_late_ms.total_cmp(&b.lab_late_ms))?;
+    Some(format!(
+        "Warning: the lab itself ran late in {} of the rounds, by up to {:.1} s ({}). Outages and failures to recover \
+         may come from a stalled machine; lost writes still count. Repeat with fewer --jobs, or on a quiet machine.",
+        late.len(),
+        worst.lab_late_ms / 1e3,
+        worst.folder
+    ))
 }
 
 /// A fault, from when it was done until it was mended.

@@ -76,7 +76,8 @@ async fn measure(order: &Order, folder: &Path) -> Result<Measured> {
     }
     println!("load");
     let traffic = stage.start_load(order)?;
-    let Done { regions, mut troubles } = Injector::new(order, &mut stage, &traffic, &mut logs).run().await?;
+    let Done { regions, mut troubles, late_us } =
+        Injector::new(order, &mut stage, &traffic, &mut logs).run().await?;
 
     println!("waiting until the deployment is whole");
     let (mended, limit, groups) =
@@ -98,6 +99,8 @@ async fn measure(order: &Order, folder: &Path) -> Result<Measured> {
     history.requests.sort_by_key(|request| request.due_us);
     history.keep_in(&Scratch::at(folder))?;
 
+    let delays = history.requests.iter().map(|request| request.sent_us.saturating_sub(request.due_us));
+    round.lab_late_ms = ms(delays.fold(late_us, u64::max));
     round.not_recovered = troubles.into_iter().next();
     (round.faults, round.events) = (regions, logs.events(&stage, &traffic));
     Ok(reckon(round, &history, &groups, &stage))

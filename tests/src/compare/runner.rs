@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::System;
-use super::results::{Mode, Round};
+use super::results::{Mode, Round, late_warning};
 use super::round::{MEASURED_FILE, Measured, ORDER_FILE, Order, VERB, read_json};
 use super::scenario::Scenario;
 use super::schedule::Action;
@@ -51,6 +51,14 @@ pub(crate) struct Outcomes {
     pub lab_failures: Vec<String>,
 }
 
+/// What a run has brought so far.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    pub folder: PathBuf,
+    /// By series.
+    pub outcomes: Vec<Outcomes>,
+}
+
 struct Running<'a> {
     series: usize,
     number: usize,
@@ -81,6 +89,18 @@ impl Runner {
 
     /// Runs the series in turns, so that a change in the machine's load hits all alike. Returns the run's folder too.
     pub(crate) async fn run(&self, verb: &str, series: &[Vec<Order>]) -> Result<(PathBuf, Vec<Outcomes>)> {
+        let mut progress = Progress::default();
+        self.run_into(verb, series, &mut progress).await?;
+        Ok((progress.folder, progress.outcomes))
+    }
+
+    /// The same, for a caller that wants the finished rounds even if the run is cut short.
+    pub(crate) async fn run_into(
+        &self,
+        verb: &str,
+        series: &[Vec<Order>],
+        progress: &mut Progress,
+    ) -> Result<()> {
         let numbered = series.iter().enumerate().flat_map(|(series, orders)| {
             (1..).zip(orders).map(move |(number, order)| (number, series, order))
         });
@@ -94,7 +114,9 @@ impl Runner {
             self.seed,
             folder.display()
         ));
-        let mut outcomes = Vec::from_iter(series.iter().map(|_| Outcomes::default()));
+        progress.folder.clone_from(&folder);
+        let outcomes = &mut progress.outcomes;
+        outcomes.resize_with(series.len(), Outcomes::default);
         let (mut running, mut ended) = (Vec::new(), 0);
         while ended < total {
             if running.len() < self.jobs
@@ -132,7 +154,7 @@ impl Runner {
             view.show(state);
         }
         view.finish();
-        Ok((folder, outcomes))
+        Ok(())
     }
 
     fn make_folder(&self, verb: &str) -> Result<PathBuf> {
@@ -192,6 +214,11 @@ impl Outcomes {
         }
     }
 
+    /// The warning, if the lab ran late in any round.
+    pub fn late_warning(all: &[Outcomes]) -> Option<String> {
+        late_warning(all.iter().flat_map(|outcomes| &outcomes.measured).map(|measured| &measured.round))
+    }
+
     /// Fails if any round could not be measured.
     pub fn all_measured(all: &[Outcomes]) -> Result<()> {
         let failures = Vec::from_iter(all.iter().flat_map(|outcomes| &outcomes.lab_failures));
@@ -206,8 +233,13 @@ impl Outcomes {
 fn in_a_line(round: &Round) -> String {
     let lost = if round.unchecked { "an unknown number".into() } else { round.findings.lost.to_string() };
     let end = if round.not_recovered.is_some() { "; not recovered" } else { "" };
+    let late = if round.lab_ran_late() {
+        format!("; the lab itself ran {:.1} s late", round.lab_late_ms / 1e3)
+    } else {
+        String::new()
+    };
     format!(
-        "outage {:.0} ms, {lost} of {} writes lost{end}",
+        "outage {:.0} ms, {lost} of {} writes lost{end}{late}",
         round.outage.length_ms(),
         round.findings.acknowledged
     )

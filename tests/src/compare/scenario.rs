@@ -235,9 +235,25 @@ impl Scenario {
             description: self.description.replace(char::is_control, " ").trim().into(),
             load: self.load.in_words(),
             down_after_ms: self.down_after_ms,
+            directives: self.directives(),
             yaml: yaml.into(),
         };
         (self, text)
+    }
+
+    /// The directives that it adds in its modes, in words.
+    pub fn directives(&self) -> Vec<String> {
+        let [sentinel, cluster] = [Mode::Sentinel, Mode::Cluster].map(|mode| self.modes.contains(&mode));
+        [
+            (true, "all nodes", &self.node_config),
+            (sentinel, "Redoubt's nodes in Sentinel mode", &self.sentinel.redoubt_config),
+            (sentinel, "Sentinels", &self.sentinel.sentinel_config),
+            (cluster, "Redoubt's nodes in Cluster mode", &self.cluster.redoubt_config),
+        ]
+        .into_iter()
+        .filter(|(runs, _, lines)| *runs && !lines.is_empty())
+        .map(|(_, who, lines)| format!("{who}: {}", lines.join(", ").replace(char::is_control, " ")))
+        .collect()
     }
 
     pub fn clients(&self, mode: Mode) -> &[Clients] {

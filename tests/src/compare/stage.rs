@@ -23,7 +23,7 @@ use crate::traffic::{Group, Kind, Traffic};
 use crate::vip::site::{NODE_PORT, SENTINEL_PORT, VIP, agent_config};
 use crate::{binaries, wait};
 
-const ASK_LIMIT: Duration = Duration::from_secs(1);
+pub(super) const ASK_LIMIT: Duration = Duration::from_secs(1);
 const VIRTUAL: SocketAddr = SocketAddr::new(VIP, NODE_PORT);
 
 pub(super) struct Stage {

@@ -45,6 +45,12 @@ impl History {
 
     /// Reads a file, and refuses one on which a check would say something wrong.
     pub fn load(path: &Path) -> Result<History> {
+        if path.is_dir() {
+            return Err(LabError::Other(format!(
+                "{} is a folder: name the history of one round, such as redoubt-sentinel/1/history-1.jsonl in a run of `compare`",
+                path.display()
+            )));
+        }
         let file = File::open(path).map_err(LabError::file("open", path))?;
         History::parse(BufReader::new(file))
             .map_err(|what| LabError::Other(format!("{}: {what}", path.display())))

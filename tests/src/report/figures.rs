@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::metrics::{self, Metric, PHASES};
 use super::verdict;
 use crate::bench::median;
-use crate::compare::results::{Comparison, Mode, Round, ScenarioText, Series};
+use crate::compare::results::{Comparison, Mode, Round, ScenarioText, Series, late_warning};
 
 const PERCENTILES: [f64; 12] = [50.0, 70.0, 80.0, 90.0, 95.0, 98.0, 99.0, 99.5, 99.8, 99.9, 99.97, 99.99];
 /// Servers that log the same words within this time tell of one event.
@@ -16,6 +16,8 @@ const SAME_EVENT_MS: f64 = 500.0;
 #[derive(Serialize)]
 pub struct Report<'a> {
     pub verdict: String,
+    /// Why the verdict may say more about the machine than about the systems.
+    pub warning: Option<String>,
     /// What the tables do not say about the systems.
     pub findings: Vec<String>,
     /// Rounds that the lab could not measure.
@@ -122,6 +124,7 @@ impl Report<'_> {
             chrono::DateTime::from_timestamp(comparison.started_unix_s as i64, 0).unwrap_or_default();
         Report {
             verdict: verdict::of(&series),
+            warning: late_warning(comparison.series.iter().flat_map(|series| &series.rounds)),
             findings,
             lab_failures,
             scenario: &comparison.scenario,

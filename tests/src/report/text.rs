@@ -14,6 +14,8 @@ pub fn summary(report: &Report<'_>) -> String {
         wrapped(&format!("Scenario {}. {}", report.scenario.name, report.scenario.description)),
         wrapped(&report.verdict),
     ];
+    parts.extend(report.warning.as_deref().map(wrapped));
+    parts.extend(setting(report).as_deref().map(wrapped));
     for columns in report.series.chunk_by(|a, b| a.system == b.system) {
         let corner = format!("{}: median (range)", columns[0].system);
         let mut table = table(&corner, columns.iter().map(|column| column.mode_name().into()));
@@ -38,7 +40,9 @@ pub fn markdown(reports: &[Report<'_>]) -> String {
     let described = |report: &Report<'_>| {
         let [name, what] =
             [&report.scenario.name, &report.scenario.description].map(|text| markdown_text(text));
-        format!("- **{name}**: {what}\n")
+        let notes = setting(report).into_iter().chain(report.warning.clone());
+        let notes = String::from_iter(notes.map(|note| format!("  - {}\n", markdown_text(&note))));
+        format!("- **{name}**: {what}\n{notes}")
     };
     let mut text = format!("### Scenarios\n\n{}\n", String::from_iter(reports.iter().map(described)));
     for metric in &HEADLINE {
@@ -52,7 +56,10 @@ pub fn markdown(reports: &[Report<'_>]) -> String {
                 })
         };
         let (zero, others): (Vec<_>, Vec<_>) = reports.iter().partition(is_zero);
-        others.iter().for_each(|report| table.row(across(report, &report.scenario.name, metric)));
+        for report in &others {
+            let late = if report.warning.is_some() { " (the lab ran late)" } else { "" };
+            table.row(across(report, &format!("{}{late}", report.scenario.name), metric));
+        }
         let body = match (others.is_empty(), zero.is_empty()) {
             (true, _) => "None in any round.\n".into(),
             (false, true) => table.markdown(),
@@ -92,6 +99,11 @@ pub fn markdown(reports: &[Report<'_>]) -> String {
     text += "\n";
     text.extend(facts.iter().map(|fact| format!("- {}\n", markdown_text(fact))));
     text
+}
+
+fn setting(report: &Report<'_>) -> Option<String> {
+    let lines = &report.scenario.directives;
+    (!lines.is_empty()).then(|| format!("Directives for {}.", clipped(&lines.join("; for "), 1_000)))
 }
 
 fn remarks(report: &Report<'_>) -> impl Iterator<Item = String> {

@@ -2,6 +2,8 @@
 
 use std::process::Stdio;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use redoubt_lab::cluster::LIMIT;
 use redoubt_lab::compare::results::Comparison;
 use redoubt_lab::scratch::Scratch;
@@ -95,6 +97,8 @@ fn with_netns_a_later_fault_does_not_hide_that_a_node_ended_by_itself() {
 fn a_failure_of_the_lab_is_no_finding() {
     let scratch = with_scenario("node-config: [no-such-directive 1]");
     for (line, status, complaint) in [
+        ("compare --scenario own.yaml --dry-run", 0, "all nodes: no-such-directive 1"),
+        ("compare --scenario own.yaml --dry-run", 0, "checked only when the servers start"),
         (COMPARE, 1, "could not measure 2 of the rounds"),
         (COMPARE, 1, "run is not empty"),
         ("compare --scenario absent.yaml", 1, "absent.yaml: No such file"),
@@ -102,6 +106,41 @@ fn a_failure_of_the_lab_is_no_finding() {
     ] {
         let said = ends(status, &mut lab(&scratch, line));
         assert!(said.contains(complaint), "{said}");
+    }
+}
+
+#[tokio::test]
+async fn an_interrupted_run_keeps_its_rounds_and_their_report_names_a_stall_and_the_directives() {
+    let scratch = with_scenario(
+        "{modes: [sentinel], idle-ms: 0, duration-ms: 2000, load: {rate: 50},
+          sentinel: {replicas: 1, sentinels: 1, redoubt-config: [maxclients 500]},
+          faults: [{do: hang, target: replica, at-ms: 0, for-ms: 1}]}",
+    );
+    let mut command = tokio::process::Command::from(lab(&scratch, "compare --scenario own.yaml --out run"));
+    let running = command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let reaches = async |round: usize, step: &str| {
+        let steps = || read(&scratch, &format!("run/redoubt-sentinel/{round}/lab.log"));
+        wait::until(step, LIMIT, async || steps().find(step).ok_or_else(steps)).await.unwrap();
+    };
+    reaches(1, "hang replica").await;
+    let folder = scratch.path().join("run/redoubt-sentinel/1").canonicalize().unwrap();
+    let mut processes = std::fs::read_dir("/proc").unwrap().flatten();
+    let round =
+        processes.find(|process| process.path().join("cwd").read_link().is_ok_and(|cwd| cwd == folder));
+    let round = Pid::from_raw(round.unwrap().file_name().to_str().unwrap().parse().unwrap());
+    kill(round, Signal::SIGSTOP).unwrap();
+    tokio::time::sleep(std::time::Duration::from_millis(1_500)).await;
+    kill(round, Signal::SIGCONT).unwrap();
+    reaches(2, "starting").await;
+    kill(Pid::from_raw(running.id().unwrap() as i32), Signal::SIGINT).unwrap();
+
+    let output = running.wait_with_output().await.unwrap();
+    assert_eq!(output.status.code(), Some(130));
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(said.contains("the lab itself ran") && said.contains("redoubt-lab report run"), "{said}");
+    let summary = ends(0, &mut lab(&scratch, "report run"));
+    for text in [summary, read(&scratch, "run/report.html"), read(&scratch, "run/comparison.md")] {
+        assert!(text.contains("itself ran late") && text.contains("Sentinel mode: maxclients 500"), "{text}");
     }
 }
 

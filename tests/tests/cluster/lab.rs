@@ -50,6 +50,7 @@ fn a_finding_is_told_apart_from_a_mistake_in_the_call() {
     let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/history.jsonl");
     assert!(ends(3, lab(&scratch, "history check").arg(stored)).contains("acknowledged writes lost: 1"));
     for (line, complaint) in [
+        ("history check .", "is a folder: name the history of one round"),
         ("history check absent", "cannot open absent"),
         ("up --mode cluster --sentinels 3", "--sentinels needs --mode sentinel"),
         ("up --masters 4", "--masters needs --mode cluster"),

@@ -217,6 +217,7 @@ fn stored_results_give_the_summary_and_the_tables_again() {
     ] {
         assert!(said.contains(part), "{said}");
     }
+    assert!(!said.contains("Warning"), "{said}");
     assert!(said.lines().all(|line| line.chars().count() <= 80), "{said}");
     let tables = fs::read_to_string(scratch.path().join("comparison.md")).unwrap();
     assert!(

@@ -30,6 +30,15 @@ fn pid_of(server: &str, status: &str) -> i32 {
     line.split_whitespace().nth(2).unwrap().parse().unwrap()
 }
 
+#[test]
+fn directives_reach_the_nodes_of_both_modes() {
+    for mode in ["sentinel", "cluster"] {
+        let line = format!("up --mode {mode} --node-config");
+        let said = ends(1, lab(&crate::scratch(), &line).arg("no-such-directive 1"));
+        assert!(said.contains("no-such-directive"), "{said}");
+    }
+}
+
 #[tokio::test]
 async fn status_follows_a_failover_and_down_leaves_nothing() {
     let scratch = crate::scratch();
