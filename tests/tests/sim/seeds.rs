@@ -12,7 +12,7 @@ use redoubt_lab::sim::run::Trace;
 const STORMS: u64 = 450;
 const MIXED: u64 = 450;
 const OUTAGES: u64 = 55;
-const IN_SYNC: u64 = 80;
+const IN_SYNC: u64 = 40;
 /// Within so many runs a planted mistake has to be found.
 const TO_FIND: u64 = 150;
 

@@ -102,7 +102,10 @@ impl Core {
             fields.add("role-reported-time", now - i.role_reported_at);
         }
         match target {
-            Target::Master => master_fields(master, &mut fields),
+            Target::Master => {
+                master_fields(master, &mut fields);
+                fields.0.extend(self.set_summary(m, now));
+            }
             Target::Replica(name) => replica_fields(master, name, &mut fields),
             Target::Peer(id) => peer_fields(master, id, now, &mut fields),
         }
@@ -175,8 +178,8 @@ impl Core {
         let usable = usize::from(!self.fails_to_save()) + master.peers.iter().filter(usable).count();
         let quorum = usable >= master.cfg.quorum as usize;
         let voters = master.peers.len() + 1;
-        let set = self.check_set(m);
-        let majority = if master.insync.in_force().is_some() { set.is_ok() } else { usable > voters / 2 };
+        let set = self.check_set(m, call.now);
+        let majority = set.is_ok() && (master.insync.in_force().is_some() || usable > voters / 2);
         let mut told = Vec::new();
         if quorum && majority {
             told.push("Quorum and failover authorization can be reached".to_string());
@@ -184,7 +187,7 @@ impl Core {
         if !quorum {
             told.push("Not enough available Sentinels to reach the specified quorum for this master".into());
         }
-        if !majority {
+        if !majority && set.is_ok() {
             told.push("Not enough available Sentinels to reach the majority and authorize a failover".into());
         }
         // What may stop a failover all the same.
@@ -311,12 +314,6 @@ fn master_fields(master: &Master, fields: &mut Fields) {
     if !master.cfg.vips.is_empty() {
         let vips: Vec<String> = master.cfg.vips.iter().map(ToString::to_string).collect();
         fields.add("vip", vips.join(" "));
-    }
-    if let Some(record) = master.insync.in_force() {
-        fields.add("insync-replicas", record.replicas.len());
-        if let Some(text) = record.warning() {
-            fields.add("insync-warning", text);
-        }
     }
 }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use redoubt_insync::{CopyId, LONGEST_PATIENCE_MS, Set, Settings, State};
 
 use super::nodes::Node;
+use super::record::Holder;
 use super::{Record, Seat};
 use crate::core::Core;
 use crate::core::config::Planted;
@@ -22,7 +23,7 @@ pub(super) enum Purpose {
     Start,
     /// The master serves the newest record, and gets the next one.
     Amend,
-    /// The same without haste: for the list of Sentinels, T, or the config epoch.
+    /// The same without haste: for the list of Sentinels, T, an address, or the config epoch.
     Tidy,
     /// The record's master has to be asked and told again.
     Reappoint,
@@ -91,7 +92,7 @@ impl Core {
         let matters = |node: &&Node<'_>| in_force.is_none_or(|base| base.has(node.seen.status.copy));
         if let Some(node) = nodes.iter().filter(matters).find(|node| node.seen.knows_set_after(epoch)) {
             return Err(format!(
-                "{} knows a record of epoch {}, which this Sentinel lacks. Start the Sentinels that have it. If their files are lost: {}",
+                "{} knows a record of epoch {}, which this Sentinel lacks. Start the Sentinels that have it. If their files are lost: {}. For a fresh start, stop the nodes and remove their *.insync files",
                 node.addr.name(true),
                 node.seen.status.epoch,
                 self.way_out(m)
@@ -206,8 +207,12 @@ impl Core {
             return Some(same);
         }
         let seats = Some(self.seats_wanted(m, base, now)).filter(|seats| *seats != base.seats);
+        let is_found = |holder: &Holder| {
+            holder.addr.is_none() && nodes.iter().any(|node| node.seen.status.copy == holder.copy)
+        };
         // Only a shorter T is a reason, or Sentinels with different settings would take turns for ever.
         let is_untidy = seats.is_some()
+            || base.replicas.iter().any(is_found)
             || self.misnames(m, base, master.key)
             || self.patience_ms(m) < base.patience_ms
             || self.highest_named(m) > base.config_epoch;

@@ -11,9 +11,13 @@ use crate::core::{Core, Level};
 /// An obstacle that lasts this long goes into the log.
 const LASTING_MS: Ms = 1000;
 
+fn cannot_change(why: String) -> String {
+    format!("The in-sync set cannot change: {why}")
+}
+
 impl Record {
     /// What an operator should know of a set in force.
-    pub(in crate::core) fn warning(&self) -> Option<&'static str> {
+    fn warning(&self) -> Option<&'static str> {
         self.replicas.is_empty().then_some(
             "The master is alone in its in-sync set: no node can take over until a replica has joined",
         )
@@ -92,19 +96,73 @@ impl Core {
             ]);
             fields.extend(record.warning().map(|text| ("warning", text.to_owned())));
         }
-        fields.extend(purpose.err().map(|why| ("why", why)));
+        fields.extend(purpose.err().or_else(|| self.why_incomplete(m, now)).map(|why| ("why", why)));
         fields
+    }
+
+    /// Why there is no set, or a smaller one than the settings ask for, although no change is blocked.
+    fn why_incomplete(&self, m: usize, now: Ms) -> Option<String> {
+        let master = &self.masters[m];
+        if let Some(refusal) = self.standing_refusals(master, now).into_iter().next() {
+            return Some(refusal);
+        }
+        let seen = |key| self.links.get(&key)?.seen.as_ref();
+        let addr = master.me.addr.name(true);
+        let Some(own) = seen(master.me.link) else {
+            return Some(format!("the master {addr} is out of reach, refuses INFO, or is no redoubt-node"));
+        };
+        let Some(record) = master.insync.in_force() else {
+            return (!own.wants_start()).then(|| {
+                format!("nobody has asked for a set: CONFIG SET target-sync-replicas 1 on the master {addr}")
+            });
+        };
+        let outsiders = master.replicas.iter().filter_map(|(name, replica)| {
+            let why = match seen(replica.me.link) {
+                Some(seen) if record.has(seen.status.copy) => return None,
+                None => "is out of reach, or is no redoubt-node",
+                Some(seen) if seen.priority == 0 => "has replica-priority 0",
+                Some(_) if !replica.link_up || !replica.follows(&master.me.addr) => {
+                    "has no link to the master"
+                }
+                Some(_) => "is behind, is writable, or evicts by itself",
+            };
+            Some(format!("{name} has not joined: it {why}"))
+        });
+        let why = outsiders
+            .reduce(|all, one| format!("{all}; {one}"))
+            .unwrap_or_else(|| "the master has too few replicas".into());
+        (record.replicas.len() < record.settings.replicas() as usize).then_some(why)
+    }
+
+    /// Fails if a set is in force somewhere, and a change of it is blocked.
+    fn check_unblocked(&self, m: usize, now: Ms) -> Result<(), String> {
+        let insync = &self.masters[m].insync;
+        let is_in_force = insync.in_force().is_some()
+            || self.nodes(m, None, now).iter().any(|node| node.seen.knows_set_after(insync.epoch()));
+        if is_in_force { self.purpose_due(m, now).map(drop).map_err(cannot_change) } else { Ok(()) }
+    }
+
+    /// For SENTINEL MASTER.
+    pub(in crate::core) fn set_summary(
+        &self,
+        m: usize,
+        now: Ms,
+    ) -> impl Iterator<Item = (&'static str, String)> {
+        let record = self.masters[m].insync.in_force();
+        let warning = self.check_unblocked(m, now).err().or_else(|| Some(record?.warning()?.to_owned()));
+        let replicas = record.map(|record| ("insync-replicas", record.replicas.len().to_string()));
+        replicas.into_iter().chain(warning.map(|text| ("insync-warning", text)))
     }
 
     /// For SENTINEL CKQUORUM: warnings about the set.
     ///
     /// # Errors
     /// Why the Sentinels in reach cannot change the record.
-    pub(in crate::core) fn check_set(&self, m: usize) -> Result<Vec<String>, String> {
+    pub(in crate::core) fn check_set(&self, m: usize, now: Ms) -> Result<Vec<String>, String> {
+        self.check_unblocked(m, now)?;
         let master = &self.masters[m];
         let Some(record) = master.insync.in_force() else { return Ok(Vec::new()) };
-        self.check_majority(m, record, &self.seats_in_reach(m))
-            .map_err(|why| format!("The in-sync set cannot change: {why}"))?;
+        self.check_majority(m, record, &self.seats_in_reach(m)).map_err(cannot_change)?;
         let own = self
             .globals
             .announce_ip

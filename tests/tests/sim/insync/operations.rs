@@ -48,6 +48,7 @@ fn sentinels_that_have_not_met_make_one_first_record() {
 fn the_mode_does_not_start_with_a_master_that_came_back_with_less() {
     tell(plan(2, 0), &[], |w| {
         says(w, 0, "FAILOVER m0 ACCEPT-LOSS", "has no in-sync set");
+        says(w, 0, "INSYNC m0", "CONFIG SET target-sync-replicas 1 on the master 10.0.0.0:6379");
         until(w, |w| w.offset(A) == w.offset(B));
         w.stores[A].settings = target(1);
         restart(w, A, Disk::Older);
@@ -69,6 +70,8 @@ fn sentinels_that_have_all_lost_their_files_do_not_start_over() {
             w.start();
             w.run(4 * SECOND);
             says(w, 0, "INSYNC m0", "which this Sentinel lacks");
+            says(w, 0, "CKQUORUM m0", "NOQUORUM");
+            says(w, 0, "MASTER m0", "insync-warning The in-sync set cannot change");
             says(w, 0, "FAILOVER m0 ACCEPT-LOSS", "OK");
             takes_over(w, if master_restarts { B } else { A });
         });

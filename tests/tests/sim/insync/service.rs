@@ -65,6 +65,7 @@ fn a_master_that_died_alone_is_replaced_only_if_an_operator_accepts_the_loss() {
     tell(pair(), &[], |w| {
         leave_out(w, B);
         says(w, 0, "MASTER m0", "insync-warning The master is alone");
+        says(w, 0, "INSYNC m0", "why 10.0.0.1:6379 has not joined");
         restart(w, A, Disk::Empty);
         nothing_is_acknowledged(w);
         says(w, 0, "INSYNC m0", "why no node of the in-sync set (10.0.0.0:6379)");
