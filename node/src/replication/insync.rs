@@ -57,7 +57,7 @@ impl ReplicaLink {
         let ours = insync.terms().epoch;
         let text = match self.greeting.take() {
             Some(Ok(terms)) if !insync.greeted(terms) => format!(
-                "This replica keeps its data: it knows the in-sync set of epoch {ours}, its master only that of epoch {}. The Sentinels will name the right master. To follow this one all the same: REPLICAOF INSYNC FORGET.",
+                "This replica keeps its data: its master may lack acknowledged writes (epoch of the in-sync set: {ours} here, {} there). The Sentinels will name the right master. To follow this one all the same: REPLICAOF INSYNC FORGET.",
                 terms.epoch
             ),
             Some(Err(error)) if insync.is_on() => format!(

@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     /// As the first version with the file wrote it.
-    const STORED: &str = include_str!("../../../tests/stored/dump.rdb.insync");
+    const STORED: &str = include_str!("../../../tests/stored/f73b8ef/dump.rdb.insync");
 
     #[test]
     fn the_file_reads_as_it_was_written_and_as_an_editor_leaves_it() {
@@ -252,6 +252,17 @@ mod tests {
         assert_eq!(Memory::parse(&format!("\u{feff}{}", STORED.replace('\n', " # x\r\n"))), Ok(memory));
         assert_eq!(Memory::parse(&STORED.replace("snapshot", "snap")), Err("line 3 is damaged".into()));
         assert!(Memory::parse("").is_err());
+    }
+
+    #[test]
+    fn a_stored_claim_holds_for_its_snapshot_alone() {
+        let stored = |commit| Config {
+            dir: format!("{}/tests/stored/{commit}", env!("CARGO_MANIFEST_DIR")).into(),
+            ..Config::default()
+        };
+        let memory = Memory::read(&stored("f73b8ef")).unwrap();
+        assert!(memory.copy_in(Dataset::Snapshot, &stored("f73b8ef")).is_some());
+        assert_eq!(memory.copy_in(Dataset::Snapshot, &stored("991e51f")), None);
     }
 
     #[test]
