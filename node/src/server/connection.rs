@@ -12,20 +12,19 @@
 //! its last command, and a socket that takes no more bytes ends the writing, not the reading. Only who waits in WAIT, for a key or
 //! for the end of a pause is forgotten when it goes, as in Redis.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::io;
 use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use redoubt_wire::quoting::quote_always;
 use redoubt_wire::resp::request::Limits;
 use redoubt_wire::warning;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::{Sleep, sleep, timeout};
+use tokio::time::{Sleep, sleep};
 
 use super::outbox::{Close, Mail, Outbox, Overrun, Verdict};
 use super::replication::writer::ReplicaWriter;
@@ -48,8 +47,6 @@ const AHEAD_BYTES: usize = 1024 * 1024;
 const HELD_BYTES: usize = 1024 * 1024;
 /// More than this never waits for a client that has yet to authenticate.
 const UNAUTHENTICATED_BYTES: usize = 64 * 1024;
-/// A client that is to be closed may take so long for the next bytes of its last replies.
-const LAST_REPLIES: Duration = Duration::from_secs(10);
 
 /// A socket of any kind.
 pub trait Socket: AsyncRead + AsyncWrite + AsFd + Unpin + Send + 'static {}
@@ -331,27 +328,6 @@ impl<S: Socket> Connection<S> {
         self.poll_read(cx, wanted, most)
     }
 
-    /// Lets go the replies whose writes are safe, and asks to be woken for the next.
-    fn poll_barriers(&mut self, cx: &mut Context<'_>) {
-        let Some(work) = &mut self.work else { return };
-        let on_disk = &self.place.shared.on_disk;
-        loop {
-            let is_over = match work.replies.barrier() {
-                Some(place) => on_disk.poll(place, &mut work.disk, cx).is_ready(),
-                None => work.replies.hold().is_some_and(|hold| hold.poll(cx).is_ready()),
-            };
-            if !is_over {
-                return;
-            }
-            work.replies.lift(on_disk.reached());
-        }
-    }
-
-    /// Whether the in-sync set has failed to confirm a reply.
-    fn has_failed(&self) -> bool {
-        self.work.as_ref().is_some_and(|work| work.replies.has_failed())
-    }
-
     fn poll_read(&mut self, cx: &mut Context<'_>, wanted: usize, most: usize) -> Poll<Event> {
         let work = self.work.get_or_insert_with(Workspace::take);
         if most == 0 || work.input.pending().len() >= most && !self.input_ended {
@@ -529,99 +505,9 @@ impl<S: Socket> Connection<S> {
         let client = client::line(session, clock::unix_ms());
         warning!("Replica generated a reply to command '{command}', disconnecting it: {client}");
     }
-
-    /// Sends what is left, for as long as the client goes on taking it.
-    async fn finish(&mut self) {
-        self.closing = true;
-        self.input_ended = true;
-        while self.waiting() > 0 {
-            let before = self.waiting();
-            match timeout(LAST_REPLIES, self.wait(READ_BYTES, 0)).await {
-                Ok(Event::Close(Close::Now)) => return,
-                Err(_) if self.waiting() == before && self.has_output() => return,
-                Ok(_) | Err(_) => {}
-            }
-        }
-    }
-
-    /// Bytes that wait to be sent.
-    fn waiting(&self) -> usize {
-        self.work.as_ref().map_or(0, |work| work.replies.waiting())
-    }
-
-    /// Bytes among them that a barrier holds back.
-    fn behind_barrier(&self) -> usize {
-        self.work.as_ref().map_or(0, |work| work.replies.behind_barrier())
-    }
-
-    /// Whether there are bytes that may leave now.
-    fn has_output(&self) -> bool {
-        self.work.as_ref().is_some_and(|work| !work.replies.sendable().is_empty())
-    }
-
-    /// Writes what it can without waiting.
-    fn send(&mut self) {
-        // `wait` polls again with the task's own waker.
-        let _ = self.poll_write(&mut Context::from_waker(std::task::Waker::noop()));
-    }
-
-    /// Writes what may leave; pending while there is more of it than the socket takes.
-    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let Some(work) = &mut self.work else { return Poll::Ready(()) };
-        let replies = &mut work.replies;
-        if replies.is_barred() {
-            replies.lift(self.place.shared.on_disk.reached());
-        }
-        let mut result = Poll::Ready(());
-        while !replies.sendable().is_empty() {
-            if self.output_ended {
-                replies.discard();
-                break;
-            }
-            match Pin::new(&mut self.socket).poll_write(cx, replies.sendable()) {
-                Poll::Ready(Ok(n)) if n > 0 => {
-                    self.traffic.written(n);
-                    replies.advance(n);
-                }
-                Poll::Ready(_) => self.output_ended = true,
-                Poll::Pending => {
-                    result = Poll::Pending;
-                    break;
-                }
-            }
-        }
-        let unsent = if result.is_pending() { replies.charged() } else { 0 };
-        if unsent == 0 {
-            self.overrun = Overrun::default();
-            self.patience = None;
-        }
-        if unsent != self.unsent {
-            self.unsent = unsent;
-            self.outbox.set_unsent(unsent);
-            // CLIENT LIST and INFO would show the old figure until the client's next command.
-            if let Some(session) = self.place.shared.visit().engine.clients.get_mut(self.place.id) {
-                session.buffers.output = replies.waiting();
-                session.buffers.unsent = unsent;
-            }
-        }
-        result
-    }
-
-    /// Ready when more has waited, or for longer, than `client-output-buffer-limit` allows.
-    fn poll_patience(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let now_ms = clock::unix_ms();
-        if self.overrun.judge(self.unsent, &self.limit, now_ms) == Verdict::TooMuch {
-            return Poll::Ready(());
-        }
-        let Some(left_ms) = self.overrun.left_ms(&self.limit, now_ms) else {
-            self.patience = None;
-            return Poll::Pending;
-        };
-        let left = Duration::from_millis(left_ms as u64 + 1);
-        self.patience.get_or_insert_with(|| Box::pin(sleep(left))).as_mut().poll(cx)
-    }
 }
 
+mod sending;
 #[cfg(test)]
 mod tests;
 mod waiting;
