@@ -15,6 +15,9 @@ use super::lineage::{ReplId, random_hex};
 use super::options::{Capabilities, RdbFilter};
 use super::retry::pause_ms;
 
+/// Shorter than a replica's longest pause, since this one holds up every replica.
+const LONGEST_PAUSE_MS: u64 = 30_000;
+
 /// Where the snapshots stand.
 #[derive(Debug, Default)]
 pub(super) struct Snapshot {
@@ -73,7 +76,7 @@ impl Snapshot {
 
     fn failed(&mut self, now_ms: u64) {
         self.failures = self.failures.saturating_add(1);
-        self.not_before = now_ms + pause_ms(self.failures);
+        self.not_before = now_ms + pause_ms(self.failures).min(LONGEST_PAUSE_MS);
     }
 }
 
