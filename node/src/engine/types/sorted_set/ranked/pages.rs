@@ -1,12 +1,12 @@
-//! A growing array whose `clone()` takes constant time: pages of 32 items under a trie of shared branches.
+//! A growing array whose `clone()` takes constant time: pages of 256 items under a trie of shared branches.
 //!
-//! An item is found by its number, five bits of it a level. What is written to copies the page that it lies on and
+//! An item is found by its number, eight bits of it a level. What is written to copies the page that it lies on and
 //! the short path above it, if a frozen copy still shares them.
 
 use triomphe::Arc;
 
-/// Bits of an item's number that a level looks at.
-const BITS: u32 = 5;
+/// Bits of an item's number that a level looks at. Two levels serve two million members, and the upper one stays in the cache.
+const BITS: u32 = 8;
 /// Items of a page, and children of a branch.
 const FANOUT: usize = 1 << BITS;
 
@@ -105,7 +105,7 @@ impl<T: Clone> Pages<T> {
 
     /// Bytes that the pages and branches take, without what the items own.
     pub(super) fn memory_usage(&self) -> usize {
-        let page = size_of::<usize>() + size_of::<Page<T>>() + FANOUT * size_of::<T>();
+        let page = size_of::<usize>() + size_of::<Page<T>>() + self.len.next_power_of_two().min(FANOUT) * size_of::<T>();
         self.len.div_ceil(FANOUT) * page
     }
 }
@@ -177,7 +177,7 @@ mod tests {
         let many = FANOUT * FANOUT + 3 * FANOUT + 1;
         let mut frozen = Vec::new();
         for number in 0..many {
-            if number % 100 == 0 {
+            if number % (many / 11) == 0 {
                 frozen.push((number, pages.clone()));
             }
             pages.push(number);
