@@ -105,7 +105,9 @@ impl<T: Clone> Pages<T> {
 
     /// Bytes that the pages and branches take, without what the items own.
     pub(super) fn memory_usage(&self) -> usize {
-        let page = size_of::<usize>() + size_of::<Page<T>>() + self.len.next_power_of_two().min(FANOUT) * size_of::<T>();
+        let page = size_of::<usize>()
+            + size_of::<Page<T>>()
+            + self.len.next_power_of_two().min(FANOUT) * size_of::<T>();
         self.len.div_ceil(FANOUT) * page
     }
 }
