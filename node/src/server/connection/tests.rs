@@ -9,6 +9,7 @@ use redoubt_wire::resp::reply::{Protocol, Reply};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::task::{JoinHandle, yield_now};
+use tokio::time::timeout;
 
 use super::*;
 use crate::config::{Config, OutputLimits};
