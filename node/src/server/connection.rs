@@ -74,8 +74,8 @@ enum Turn {
     Idle(usize),
     /// There is more to execute; others go first.
     More,
-    /// These holes have to be filled first.
-    Holes(Holes),
+    /// These holes have to be filled first. In a box, since the task of every connection has room for a turn.
+    Holes(Box<Holes>),
     /// A pause holds the next command back.
     Paused,
     /// The last command waits for keys, up to this Unix time in ms if it has a limit.
@@ -221,7 +221,7 @@ impl<S: Socket> Connection<S> {
                     tokio::task::yield_now().await;
                 }
                 Turn::Holes(holes) => {
-                    if !Box::pin(self.fill(holes)).await {
+                    if !Box::pin(self.fill(*holes)).await {
                         return None;
                     }
                     if self.closing {
@@ -430,12 +430,12 @@ impl<S: Socket> Connection<S> {
             if batch.engine.has_holes() {
                 let list = batch.engine.take_holes();
                 let in_reply = list.first().is_some_and(|hole| hole.at > start);
-                turn = Turn::Holes(Holes {
+                turn = Turn::Holes(Box::new(Holes {
                     list,
                     in_reply,
                     silent: batch.silent,
                     is_held: batch.engine.saw_keys,
-                });
+                }));
                 break;
             }
             let waiting = replies.charged();
