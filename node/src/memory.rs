@@ -195,7 +195,11 @@ pub fn usable_bytes(layout: Layout) -> usize {
 /// The usable size of an allocation of `size` bytes: `size` rounded up to jemalloc's next class.
 #[inline]
 pub const fn size_class(size: usize) -> usize {
-    class_size(class_index(size))
+    if size <= 8 {
+        return 8;
+    }
+    let step = 1 << (((size - 1) | 64).ilog2() - 2);
+    ((size - 1) | (step - 1)) + 1
 }
 
 /// The number of jemalloc's size class that holds `size` bytes, counted from 0 for 8 bytes.

@@ -163,7 +163,11 @@ impl Effects {
     }
 
     /// Ends the unit: wraps it if it holds more than one effect. Returns how many it held.
+    #[inline]
     pub fn end_unit(&mut self) -> usize {
+        if self.unit_effects == 0 || !self.wanted {
+            return std::mem::take(&mut self.unit_effects);
+        }
         self.end_unit_for(if self.own { Audience::File } else { Audience::All })
     }
 

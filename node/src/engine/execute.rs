@@ -327,6 +327,7 @@ impl Engine {
 
     /// What a command pushed to its own client follows its reply, which begins at `start`, whatever became of that. Only what tells
     /// of keys that were evicted to make room for it comes before.
+    #[inline(always)]
     pub(super) fn append_own_pushes(&mut self, start: usize, reply: &mut Reply) {
         if self.own_pushes.is_empty() {
             return;

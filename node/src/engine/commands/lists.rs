@@ -180,12 +180,15 @@ fn pop(cx: &mut Cx<'_>, args: &[&[u8]], end: End, reply: &mut Reply) -> Handled 
     };
     let list = as_list_mut(&mut object)?;
     let wanted = count.unwrap_or(1).min(list.len());
-    if count.is_some() {
+    let removed = if count.is_some() {
         reply_end(list, end, wanted, reply);
+        remove_end(list, end, wanted, &limits)
     } else {
-        list.with(if end == End::Left { 0 } else { list.len() - 1 }, |entry| reply_entry(entry, reply));
-    }
-    let removed = remove_end(list, end, wanted, &limits);
+        list.pop(if end == End::Left { Towards::Head } else { Towards::Tail }, &limits, |entry| {
+            reply_entry(entry, reply)
+        });
+        Removed::default()
+    };
     let is_empty = list.is_empty();
     drop(object);
     if wanted > 0 {

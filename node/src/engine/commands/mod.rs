@@ -171,7 +171,11 @@ impl CommandTable {
     pub fn is_call_of(&self, command: &Command, name: &[u8]) -> bool {
         match self.renames.get() {
             Some(renames) => renames.find(self, name).is_some_and(|called| called.index == command.index),
-            None => command.spec.name.as_bytes().eq_ignore_ascii_case(name),
+            None => {
+                let own = command.spec.name.as_bytes();
+                own.len() == name.len()
+                    && own.iter().zip(name).all(|(own, byte)| *own == byte.to_ascii_lowercase())
+            }
         }
     }
 

@@ -90,6 +90,7 @@ impl Engine {
         declared.unwrap_or(command.spec.flags)
     }
 
+    #[inline(never)]
     fn declared_flags(&self, command: &Command, named: &[u8]) -> Option<Flags> {
         let own = match command.spec.name {
             "eval" | "eval_ro" => ScriptFlags::of_script(named).ok()?.0,

@@ -149,7 +149,7 @@ impl List {
         for element in elements {
             match self.repr_mut() {
                 Repr::Small(pack) => pack.push_front(element),
-                Repr::Quick(rope) => node::insert_at(rope, 0, element, limits),
+                Repr::Quick(rope) => node::push(rope, Towards::Head, element, limits),
             }
         }
     }
@@ -164,24 +164,39 @@ impl List {
         for element in elements {
             match self.repr_mut() {
                 Repr::Small(pack) => pack.push_back(element),
-                Repr::Quick(rope) => node::insert_at(rope, rope.weight(), element, limits),
+                Repr::Quick(rope) => node::push(rope, Towards::Tail, element, limits),
             }
         }
     }
 
     /// Takes the first element.
     pub fn pop_front(&mut self, limits: &ListLimits) -> Option<Vec<u8>> {
-        let element = self.with(0, |element| element.to_bytes().into_owned())?;
-        self.remove_range(0, 1, limits);
-        Some(element)
+        self.pop(Towards::Head, limits, |element| element.to_bytes().into_owned())
     }
 
     /// Takes the last element.
     pub fn pop_back(&mut self, limits: &ListLimits) -> Option<Vec<u8>> {
-        let last = self.len().checked_sub(1)?;
-        let element = self.with(last, |element| element.to_bytes().into_owned())?;
-        self.remove_range(last, 1, limits);
-        Some(element)
+        self.pop(Towards::Tail, limits, |element| element.to_bytes().into_owned())
+    }
+
+    /// Shows `read` the element at one end, if there is one, and removes it.
+    #[inline]
+    pub fn pop<R>(
+        &mut self,
+        end: Towards,
+        limits: &ListLimits,
+        mut read: impl FnMut(Entry<'_>) -> R,
+    ) -> Option<R> {
+        if let Repr::Quick(rope) = self.repr_mut()
+            && let Some(result) = node::pop(rope, end, limits, &mut read)
+        {
+            self.become_small(limits, 2);
+            return Some(result);
+        }
+        let index = if end == Towards::Head { 0 } else { self.len().checked_sub(1)? };
+        let result = self.with(index, read)?;
+        self.remove_range(index, 1, limits);
+        Some(result)
     }
 
     /// Shows `read` the element at `index` from the head, if there is one.
@@ -333,7 +348,7 @@ impl Default for List {
 
 /// Whole nodes that were removed from a list. Freeing many of them takes longer than removing them did, so
 /// whoever removed a large part drops this where that holds nobody up.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Removed(Rope<ListNode>);
 
 impl Removed {

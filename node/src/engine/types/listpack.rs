@@ -67,11 +67,6 @@ impl ListPack {
         ListPack { bytes: Thin::new(&[HEADER as u8 + 1, 0, 0, 0, 0, 0, END]) }
     }
 
-    /// An empty listpack that is going to hold `entry_bytes` of encoded entries.
-    pub fn with_capacity(_entry_bytes: usize) -> Self {
-        Self::new()
-    }
-
     /// Takes over bytes from a file or a peer after checking every entry.
     pub fn from_bytes(bytes: impl AsRef<[u8]>) -> Result<Self, Corrupt> {
         let bytes = bytes.as_ref();
@@ -348,6 +343,7 @@ impl ListPack {
         }
     }
 
+    #[inline]
     fn insert_encoded(&mut self, at: usize, element: &Encoded<'_>) {
         let count = self.len() + 1;
         self.splice(at, at, element);
@@ -363,6 +359,7 @@ impl ListPack {
     }
 
     /// Replaces the bytes `from..to` by an encoded element.
+    #[inline]
     fn splice(&mut self, from: usize, to: usize, element: &Encoded<'_>) {
         self.resize(from, to - from, element.len());
         element.write_to(self.body_at(from, element.len()));
@@ -376,6 +373,7 @@ impl ListPack {
     }
 
     /// Makes the `old` bytes at `at` `new` ones, which are still to be written.
+    #[inline]
     fn resize(&mut self, at: usize, old: usize, new: usize) {
         let total = total_field(self.bytes.len() - old + new);
         self.bytes.splice(at, old, new, &total);

@@ -55,3 +55,13 @@ fn reserve_tight(bytes: &mut Vec<u8>, additional: usize) {
         bytes.reserve_exact(additional.max(bytes.len() / 8));
     }
 }
+
+/// The chunk, to be changed: a copy of it if a frozen value shares it. Unlike `Arc::make_mut` it costs no call otherwise.
+#[inline(always)]
+fn unshared<T: Clone>(chunk: &mut triomphe::Arc<T>) -> &mut T {
+    #[cold]
+    fn copy<T: Clone>(chunk: &mut triomphe::Arc<T>) -> &mut T {
+        triomphe::Arc::make_mut(chunk)
+    }
+    if chunk.is_unique() { triomphe::Arc::get_mut(chunk).expect("nobody else has it") } else { copy(chunk) }
+}

@@ -4,7 +4,7 @@
 //! weight is what the value counts in (bytes, elements), and every branch knows the weight of each
 //! of its children, so finding the leaf of an offset takes one short scan a level. `clone()`
 //! copies the root's handle; from then on a write copies the leaf it changes and the path above it
-//! (`Arc::make_mut`), whichever of the two copies writes.
+//! ([`unshared`]), whichever of the two copies writes.
 //!
 //! Invariants:
 //! - all leaves lie at one depth; a branch has 1 to [`FANOUT`] children; a root branch has at
@@ -23,6 +23,8 @@ mod tests;
 use std::cmp::Ordering;
 
 use triomphe::Arc;
+
+use super::unshared;
 
 /// Most children of a branch.
 const FANOUT: usize = 32;
@@ -107,18 +109,29 @@ impl<L: Leaf> Rope<L> {
 
     /// The first leaf.
     pub fn first(&self) -> Option<&L> {
-        self.locate(0).map(|(leaf, _)| leaf)
+        self.outermost(<[_]>::first)
     }
 
     /// The last leaf.
     pub fn last(&self) -> Option<&L> {
-        self.locate(self.weight().checked_sub(1)?).map(|(leaf, _)| leaf)
+        self.outermost(<[_]>::last)
+    }
+
+    #[inline]
+    fn outermost(&self, choose: impl Fn(&[Child<L>]) -> Option<&Child<L>>) -> Option<&L> {
+        let mut child = self.root.as_ref()?;
+        loop {
+            match &*child.node {
+                Node::Leaf(leaf) => return Some(leaf),
+                Node::Branch(children) => child = choose(children)?,
+            }
+        }
     }
 
     /// Lets `change` work on the leaf that holds `offset` and settles the weights above it; a
     /// leaf that weighs nothing afterwards is removed. `None` if `offset` lies behind the end.
     ///
-    /// This is the one way to write: it copies what a frozen copy still shares.
+    /// It copies what a frozen copy still shares.
     pub fn update<R>(&mut self, offset: usize, change: impl FnOnce(&mut L, usize) -> R) -> Option<R> {
         let root = self.root.as_mut().filter(|root| offset < root.weight)?;
         let result = root.update(offset, change);
@@ -128,6 +141,32 @@ impl<L: Leaf> Rope<L> {
             self.lower();
         }
         Some(result)
+    }
+
+    /// [`Rope::update`] for a change that leaves the leaf there, with a weight that is known to grow by `gain`. The weights are settled on
+    /// the way down.
+    ///
+    /// # Panics
+    /// If `offset` lies behind the end.
+    #[inline]
+    pub fn update_by(&mut self, offset: usize, gain: isize, change: impl FnOnce(&mut L)) {
+        let mut child = self.root.as_mut().filter(|root| offset < root.weight).expect("the leaf is there");
+        let mut inner = offset;
+        loop {
+            let before = child.weight;
+            child.weight = before.wrapping_add_signed(gain);
+            match unshared(&mut child.node) {
+                Node::Leaf(leaf) => {
+                    change(leaf);
+                    debug_assert!(leaf.weight() == child.weight && child.weight > 0, "the gain was another");
+                    return;
+                }
+                Node::Branch(children) => {
+                    let (index, within) = child_near_end(children, before, inner);
+                    (child, inner) = (&mut children[index], within);
+                }
+            }
+        }
     }
 
     /// Adds a leaf at the end.
@@ -336,7 +375,7 @@ impl<L: Leaf> Child<L> {
 
     /// The children of a branch, copied if they are shared.
     fn children_mut(&mut self) -> &mut Vec<Child<L>> {
-        match Arc::make_mut(&mut self.node) {
+        match unshared(&mut self.node) {
             Node::Branch(children) => children,
             Node::Leaf(_) => unreachable!("only branches are asked for children"),
         }
@@ -359,7 +398,7 @@ impl<L: Leaf> Child<L> {
 
     /// Changes the leaf at `offset`.
     fn update<R>(&mut self, offset: usize, change: impl FnOnce(&mut L, usize) -> R) -> R {
-        match Arc::make_mut(&mut self.node) {
+        match unshared(&mut self.node) {
             Node::Leaf(leaf) => {
                 let result = change(leaf, offset);
                 self.weight = leaf.weight();

@@ -77,6 +77,7 @@ struct Options {
 }
 
 impl Options {
+    #[inline(always)]
     fn parse(cx: &Cx<'_>, args: &[&[u8]], adds: bool) -> Result<Options, CommandError> {
         let mut options = Options { trim: None, must_exist: false, id: None, end: 2 };
         let mut limit = None;

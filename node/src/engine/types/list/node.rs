@@ -63,9 +63,13 @@ impl ListLimits {
     /// Whether `node` has room for one more element of `len` bytes.
     fn admits(&self, node: &ListNode, len: usize) -> bool {
         let stored = NodeRef::from(node);
-        stored.is_packed
-            && !self.stands_alone(len)
-            && !self.exceeded_by(stored.len + len + ELEMENT_OVERHEAD, node.weight() + 1)
+        stored.is_packed && self.holds(stored.len, node.weight() + 1, len)
+    }
+
+    /// Whether a listpack of `bytes` may take an element of `len` bytes, with which it has so many `elements`.
+    #[inline]
+    fn holds(&self, bytes: usize, elements: usize, len: usize) -> bool {
+        len < self.packed_threshold && !self.exceeded_by(bytes + len + ELEMENT_OVERHEAD, elements)
     }
 }
 
@@ -159,7 +163,7 @@ impl ListNode {
             ListNode::Packed(pack) => pack,
             ListNode::Interior(interior) => interior.as_node_ref().to_node().into_listpack(),
             ListNode::Plain(bytes) => {
-                let mut pack = ListPack::with_capacity(bytes.len() + ELEMENT_OVERHEAD);
+                let mut pack = ListPack::new();
                 pack.push_back(&bytes);
                 pack
             }
@@ -197,6 +201,49 @@ pub(super) fn visit_pack<E>(
     }
 }
 
+/// The node at one end if it is an open listpack, and the index of the element at that end.
+#[inline]
+fn end_pack(rope: &Rope<ListNode>, end: Towards) -> Option<(&ListPack, usize)> {
+    let (node, index) = match end {
+        Towards::Head => (rope.first()?, 0),
+        Towards::Tail => (rope.last()?, rope.weight() - 1),
+    };
+    if let ListNode::Packed(pack) = node { Some((pack, index)) } else { None }
+}
+
+/// Adds an element at one end. Mostly the node there has room, and the tree keeps its shape.
+#[inline]
+pub(super) fn push(rope: &mut Rope<ListNode>, end: Towards, element: &[u8], limits: &ListLimits) {
+    let room = end_pack(rope, end)
+        .filter(|(pack, _)| limits.holds(pack.as_bytes().len(), pack.len() + 1, element.len()));
+    let Some((_, index)) = room else {
+        return insert_at(rope, if end == Towards::Head { 0 } else { rope.weight() }, element, limits);
+    };
+    rope.update_by(index, 1, |node| match end {
+        Towards::Head => node.pack_mut().push_front(element),
+        Towards::Tail => node.pack_mut().push_back(element),
+    });
+    settle(rope, index, limits);
+}
+
+/// Shows `read` the element at one end and removes it, if the tree keeps its shape by that.
+#[inline]
+pub(super) fn pop<R>(
+    rope: &mut Rope<ListNode>,
+    end: Towards,
+    limits: &ListLimits,
+    read: impl FnOnce(Entry<'_>) -> R,
+) -> Option<R> {
+    let (pack, index) = end_pack(rope, end).filter(|(pack, _)| pack.len() > 1)?;
+    let mut cursor = if end == Towards::Head { pack.cursor() } else { pack.cursor_at_end() };
+    cursor.skip_back(1);
+    let position = cursor.position();
+    let result = read(pack.at(position));
+    rope.update_by(index, -1, |node| node.pack_mut().remove_at(position));
+    settle(rope, index, limits);
+    Some(result)
+}
+
 /// Inserts an element before the one at `index`, or at the end: into the node there, else into the one
 /// before if the place is between the two, else into a new node, for which a full one is split.
 pub(super) fn insert_at(rope: &mut Rope<ListNode>, index: usize, element: &[u8], limits: &ListLimits) {
@@ -224,7 +271,8 @@ pub(super) fn insert_at(rope: &mut Rope<ListNode>, index: usize, element: &[u8],
 /// Replaces the element at `index`, in place where the node has room for it.
 pub(super) fn replace_at(rope: &mut Rope<ListNode>, index: usize, element: &[u8], limits: &ListLimits) {
     let replaced = rope.update(index, |node, inner| match node.open() {
-        ListNode::Packed(pack) if limits.admits_in_place(pack, element.len()) => {
+        // Its bytes are judged as if they were added.
+        ListNode::Packed(pack) if limits.holds(pack.as_bytes().len(), pack.len(), element.len()) => {
             pack.replace(inner, element);
             true
         }
@@ -239,14 +287,6 @@ pub(super) fn replace_at(rope: &mut Rope<ListNode>, index: usize, element: &[u8]
         insert_at(rope, index, element, limits);
     } else {
         settle(rope, index, limits);
-    }
-}
-
-impl ListLimits {
-    /// Whether an element of `pack` may be replaced by one of `len` bytes, judged as if it were added.
-    fn admits_in_place(&self, pack: &ListPack, len: usize) -> bool {
-        !self.stands_alone(len)
-            && !self.exceeded_by(pack.as_bytes().len() + len + ELEMENT_OVERHEAD, pack.len())
     }
 }
 

@@ -3,8 +3,6 @@
 //! Structures that put several elements together (the entries of a stream) find their way with it, and change single
 //! elements where they stand.
 
-use smallvec::SmallVec;
-
 use super::encoding::{Encoded, read, step_back, step_forward};
 use super::{COUNT_UNKNOWN, END, Entry, HEADER, ListPack, Needle, Position, TOTAL};
 
@@ -17,6 +15,7 @@ pub struct Cursor<'a> {
 
 impl<'a> Cursor<'a> {
     /// The element behind the place, which moves past it.
+    #[inline]
     pub fn read(&mut self) -> Option<Entry<'a>> {
         if self.at_end() {
             return None;
@@ -93,26 +92,33 @@ impl ListPack {
         }
     }
 
-    /// Adds elements at the tail; faster than one by one.
-    pub fn push_back_all<'e>(&mut self, elements: impl Iterator<Item = Entry<'e>>) {
-        let mut encoded = SmallVec::<[Encoded<'_>; 16]>::new();
-        // Unlike `collect`, `for_each` runs through chained iterators without asking each link for each element.
-        elements.for_each(|element| match element {
-            Entry::Int(value) => encoded.push(Encoded::of_int(value)),
-            Entry::Str(bytes) => encoded.push(Encoded::of(&Needle::new(bytes))),
-        });
-        let (at, len) = (self.bytes.len() - 1, encoded.iter().map(Encoded::len).sum());
+    /// Adds a record at the tail: some numbers, some strings, and a last number. Faster than one by one.
+    #[inline]
+    pub fn push_record<'e>(
+        &mut self,
+        head: &[i64],
+        strings: impl ExactSizeIterator<Item = &'e [u8]> + Clone,
+        last: i64,
+    ) {
+        let added = head.len() + strings.len() + 1;
+        let head = head.iter().map(|number| Encoded::of_int(*number));
+        let strings = strings.map(|bytes| Encoded::of(&Needle::new(bytes)));
+        let last = Encoded::of_int(last);
+        let at = self.bytes.len() - 1;
+        let len = head.clone().chain(strings.clone()).fold(last.len(), |len, element| len + element.len());
         self.resize(at, 0, len);
         let mut rest = self.body_at(at, len);
-        for element in &encoded {
-            let (here, behind) = rest.split_at_mut(element.len());
-            element.write_to(here);
-            rest = behind;
+        for number in head {
+            rest = number.write_before(rest);
         }
+        for string in strings {
+            rest = string.write_before(rest);
+        }
+        last.write_to(rest);
         // So many that they are not counted only get more.
         let count = u16::from_le_bytes([self.bytes[TOTAL], self.bytes[TOTAL + 1]]);
         if count != COUNT_UNKNOWN {
-            self.set_count(usize::from(count) + encoded.len());
+            self.set_count(usize::from(count) + added);
         }
     }
 }
@@ -128,7 +134,8 @@ mod tests {
             elements in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..90), 0..20), value: i64,
         ) {
             let mut pack = ListPack::new();
-            pack.push_back_all(elements.iter().map(|element| Entry::Str(element)));
+            pack.push_record(&[7, value], elements.iter().map(Vec::as_slice), -1);
+            let elements = [vec![b"7".to_vec(), value.to_string().into_bytes()], elements, vec![b"-1".to_vec()]].concat();
             let one_by_one = elements.iter().fold(ListPack::new(), |mut pack, element| {
                 pack.push_back(element);
                 pack

@@ -21,17 +21,16 @@ const INT_24: u8 = 0xF2;
 const INT_32: u8 = 0xF3;
 const INT_64: u8 = 0xF4;
 
-/// Most bytes of an encoding byte with an integer, and of a string's head.
-const MAX_HEAD: usize = 9;
-
 /// An element ready to be written: a head (encoding, length or integer), a body, a backlen.
 pub(super) struct Encoded<'a> {
-    head: [u8; MAX_HEAD],
+    /// Its bytes from the lowest on. A number stays in registers.
+    head: u128,
     head_len: usize,
     body: &'a [u8],
 }
 
 impl<'a> Encoded<'a> {
+    #[inline(always)]
     pub(super) fn of(element: &Needle<'a>) -> Self {
         match element.int() {
             Some(value) => Self::of_int(value),
@@ -39,7 +38,7 @@ impl<'a> Encoded<'a> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn of_int(value: i64) -> Self {
         let le = value.to_le_bytes();
         match value {
@@ -52,6 +51,7 @@ impl<'a> Encoded<'a> {
         }
     }
 
+    #[inline(always)]
     fn of_str(bytes: &'a [u8]) -> Self {
         let len = u32::try_from(bytes.len()).expect("callers keep to ListPack::MAX_BYTES");
         let le = len.to_le_bytes();
@@ -62,10 +62,11 @@ impl<'a> Encoded<'a> {
         }
     }
 
+    #[inline(always)]
     fn new(head: &[u8], body: &'a [u8]) -> Self {
-        let mut padded = [0; MAX_HEAD];
+        let mut padded = [0; 16];
         padded[..head.len()].copy_from_slice(head);
-        Encoded { head: padded, head_len: head.len(), body }
+        Encoded { head: u128::from_le_bytes(padded), head_len: head.len(), body }
     }
 
     /// Bytes of the whole entry, its backlen included.
@@ -76,18 +77,25 @@ impl<'a> Encoded<'a> {
     }
 
     /// Writes the entry into `out`, which is [`Self::len`] bytes long.
-    #[inline]
+    #[inline(always)]
     pub(super) fn write_to(&self, out: &mut [u8]) {
-        if let [head, backlen] = out {
-            // A small integer, of which a stream's entry has four.
-            (*head, *backlen) = (self.head[0], 1);
-            return;
-        }
         let (head, rest) = out.split_at_mut(self.head_len);
         let (body, backlen) = rest.split_at_mut(self.body.len());
-        head.copy_from_slice(&self.head[..self.head_len]);
+        match head {
+            [only] => *only = self.head as u8,
+            [first, second] => [*first, *second] = (self.head as u16).to_le_bytes(),
+            _ => head.copy_from_slice(&self.head.to_le_bytes()[..self.head_len]),
+        }
         body.copy_from_slice(self.body);
         write_backlen(self.head_len + self.body.len(), backlen);
+    }
+
+    /// Writes the entry at the start of `out`, and returns what is left of that.
+    #[inline(always)]
+    pub(super) fn write_before<'o>(&self, out: &'o mut [u8]) -> &'o mut [u8] {
+        let (own, rest) = out.split_at_mut(self.len());
+        self.write_to(own);
+        rest
     }
 }
 
@@ -105,7 +113,12 @@ fn backlen_size(len: usize) -> usize {
 
 /// Writes `len` most significant group first; every byte but the first has its high bit set, so
 /// that a reader coming from behind knows where to stop.
+#[inline]
 fn write_backlen(len: usize, out: &mut [u8]) {
+    if let [only] = out {
+        *only = len as u8;
+        return;
+    }
     let mut rest = len;
     for byte in out.iter_mut().rev() {
         *byte = (rest & 0x7F) as u8 | 0x80;

@@ -93,7 +93,7 @@ pub(super) fn check(pack: ListPack) -> Result<ListPack, Corrupt> {
         return Ok(pack);
     }
     members.sort_by(order);
-    let mut sorted = ListPack::with_capacity(pack.as_bytes().len());
+    let mut sorted = ListPack::new();
     members.iter().for_each(|(member, score)| push(&mut sorted, member, *score));
     Ok(sorted)
 }

@@ -94,16 +94,9 @@ impl Log {
     pub fn push(&mut self, id: StreamId, pairs: &[&[u8]], limits: &NodeLimits) {
         debug_assert!(id > self.last_id, "{id} is not behind {}", self.last_id);
         let len = pairs.iter().map(|element| element.len()).sum();
-        let added = self.len().checked_sub(1).and_then(|last| {
-            self.nodes.update(last, |node, _| {
-                let room = node.has_room_for(len, limits);
-                if room {
-                    node.push_back(id, pairs);
-                }
-                room
-            })
-        });
-        if added != Some(true) {
+        if self.nodes.last().is_some_and(|node| node.has_room_for(len, limits)) {
+            self.nodes.update_by(self.len() - 1, 1, |node| node.push_back(id, pairs));
+        } else {
             self.nodes.push_back(Node::new(id, pairs));
         }
         self.last_id = id;

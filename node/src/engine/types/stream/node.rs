@@ -54,12 +54,9 @@ impl NodeLimits {
 impl Node {
     /// A node with one entry, whose fields and values alternate in `pairs`.
     pub fn new(id: StreamId, pairs: &[&[u8]]) -> Node {
-        let fields = pairs.iter().step_by(2);
+        let fields = pairs.as_chunks().0.iter().map(|[field, _]| *field);
         let mut pack = ListPack::new();
-        let counts = [0, 0, pairs.len() as i64 / 2].map(Entry::Int);
-        pack.push_back_all(
-            counts.into_iter().chain(fields.map(|field| Entry::Str(field))).chain([Entry::Int(0)]),
-        );
+        pack.push_record(&[0, 0, fields.len() as i64], fields, 0);
         let mut node = Node { id, pack, live: 0, deleted: 0 };
         node.push_back(id, pairs);
         node
@@ -158,32 +155,23 @@ impl Node {
 
     /// Adds an entry with an ID greater than all others.
     pub fn push_back(&mut self, id: StreamId, pairs: &[&[u8]]) {
-        let same = self.has_fields(pairs);
-        let head = [
-            if same { SAME_FIELDS } else { 0 },
-            id.ms.wrapping_sub(self.id.ms) as i64,
-            id.seq.wrapping_sub(self.id.seq) as i64,
-        ];
-        let count = (!same).then_some(pairs.len() as i64 / 2);
-        let (start, step) = if same { (1, 2) } else { (0, 1) };
-        let elements = pairs.iter().skip(start).step_by(step);
-        let len = head.len() + usize::from(!same) + if same { pairs.len() / 2 } else { pairs.len() };
-        self.pack.push_back_all(
-            head.into_iter()
-                .chain(count)
-                .map(Entry::Int)
-                .chain(elements.map(|element| Entry::Str(element)))
-                .chain([Entry::Int(len as i64)]),
-        );
+        let (ms, seq) = (id.ms.wrapping_sub(self.id.ms) as i64, id.seq.wrapping_sub(self.id.seq) as i64);
+        let count = pairs.len() as i64 / 2;
+        if self.has_fields(pairs) {
+            let values = pairs.as_chunks().0.iter().map(|[_, value]| *value);
+            self.pack.push_record(&[SAME_FIELDS, ms, seq], values, count + 3);
+        } else {
+            self.pack.push_record(&[0, ms, seq, count], pairs.iter().copied(), 2 * count + 4);
+        }
         self.live += 1;
-        self.write_counts();
+        self.write_live();
     }
 
     /// Whether an entry's fields are the node's, in their order.
     fn has_fields(&self, pairs: &[&[u8]]) -> bool {
         let (mut fields, count) = self.fields();
         count == pairs.len() / 2
-            && pairs.iter().step_by(2).all(|field| match fields.read() {
+            && pairs.as_chunks().0.iter().all(|[field, _]| match fields.read() {
                 Some(Entry::Str(bytes)) => bytes == *field,
                 Some(number) => number.with_bytes(|bytes| bytes == *field),
                 None => false,
@@ -198,9 +186,13 @@ impl Node {
         (cursor, count)
     }
 
-    fn write_counts(&mut self) {
+    fn write_live(&mut self) {
         let live = self.pack.cursor().position();
         self.pack.replace_int_at(live, self.live as i64);
+    }
+
+    fn write_counts(&mut self) {
+        self.write_live();
         let mut cursor = self.pack.cursor();
         cursor.skip(1);
         let deleted = cursor.position();

@@ -132,7 +132,7 @@ fn text_score(scanner: &mut Scanner) -> Scan<f64> {
 }
 
 fn from_ziplist(bytes: &[u8]) -> Option<ListPack> {
-    let mut pack = ListPack::with_capacity(bytes.len());
+    let mut pack = ListPack::new();
     for entry in read_ziplist(bytes)? {
         entry.with_bytes(|bytes| pack.push_back(bytes));
     }

@@ -37,6 +37,7 @@ pub use iter::Iter;
 use leaf::Leaf;
 use store::Store;
 
+use crate::engine::types::unshared;
 use crate::memory::{Ahead, prefetch_whole, size_class};
 
 /// Most children of a branch.
@@ -280,7 +281,7 @@ impl Ranked {
         place: Place<'_>,
         edit: impl FnOnce(&mut Store, &mut Vec<Child>, usize, usize) -> R,
     ) -> R {
-        let root = Arc::make_mut(&mut self.root);
+        let root = unshared(&mut self.root);
         let result = descend(&mut self.store, root, place, edit);
         if root.len() > FANOUT {
             let whole = std::mem::take(root);
@@ -325,7 +326,7 @@ fn descend<R>(
     };
     let Some(below) = &mut children[at].below else { return edit(store, children, at, rank) };
     let before = store.len();
-    let result = descend(store, Arc::make_mut(below), place, edit);
+    let result = descend(store, unshared(below), place, edit);
     children[at].count = children[at].count + store.len() - before;
     settle(children, at);
     result
@@ -341,10 +342,14 @@ fn children_before(store: &Store, children: &[Child], bound: &Bound<'_>) -> usiz
     }
 }
 
-/// How many children begin with a lower score.
+/// How many children begin with a lower score. Two rounds of comparisons that do not wait for each other are faster than five that do.
 #[inline]
 fn scores_below(children: &[Child], score: f64) -> usize {
-    children.partition_point(|child| child.first < score)
+    const STEP: usize = FANOUT.isqrt() + 1;
+    let Some(last) = children.len().checked_sub(1) else { return 0 };
+    let is_below = |at: usize| usize::from(children[at.min(last)].first < score);
+    let from = STEP * (1..STEP).map(|run| is_below(run * STEP - 1)).sum::<usize>();
+    (from + (0..STEP - 1).map(|at| is_below(from + at)).sum::<usize>()).min(children.len())
 }
 
 /// The child that a score belongs into, but for equal scores.
@@ -375,7 +380,7 @@ fn settle(children: &mut Vec<Child>, at: usize) {
         return;
     }
     if width > FANOUT {
-        let mut left = std::mem::take(Arc::make_mut(below));
+        let mut left = std::mem::take(unshared(below));
         let right = left.split_off(width / 2);
         left.shrink_to_fit();
         children[at] = Child::branch(left);

@@ -5,6 +5,8 @@
 
 use triomphe::Arc;
 
+use crate::engine::types::unshared;
+
 /// Bits of an item's number that a level looks at. Two levels serve two million members, and the upper one stays in the cache.
 const BITS: u32 = 8;
 /// Items of a page, and children of a branch.
@@ -68,7 +70,7 @@ impl<T: Clone> Pages<T> {
         let (mut page, mut level) = (&mut self.root, self.height);
         loop {
             let slot = index >> (BITS * level) & (FANOUT - 1);
-            match Arc::make_mut(page) {
+            match unshared(page) {
                 Page::Items(items) => return &mut items[slot],
                 Page::Branch(pages) => page = &mut pages[slot],
             }
@@ -91,7 +93,7 @@ impl<T: Clone> Pages<T> {
         if self.len == 0 {
             return None;
         }
-        let item = pop(Arc::make_mut(&mut self.root))?;
+        let item = pop(unshared(&mut self.root))?;
         self.len -= 1;
         while let Page::Branch(pages) = &*self.root
             && let [only] = pages.as_slice()
@@ -136,7 +138,7 @@ fn push<T: Clone>(page: &mut Arc<Page<T>>, level: u32, item: T) -> Result<(), T>
     if page.is_full() {
         return Err(item);
     }
-    match Arc::make_mut(page) {
+    match unshared(page) {
         Page::Items(items) => items.push(item),
         Page::Branch(pages) => {
             let rest = match pages.last_mut() {
@@ -155,7 +157,7 @@ fn pop<T: Clone>(page: &mut Page<T>) -> Option<T> {
     match page {
         Page::Items(items) => items.pop(),
         Page::Branch(pages) => {
-            let last = Arc::make_mut(pages.last_mut()?);
+            let last = unshared(pages.last_mut()?);
             let item = pop(last);
             let emptied = match last {
                 Page::Items(items) => items.is_empty(),

@@ -12,6 +12,7 @@ use super::index::Index;
 use super::leaf::{Leaf, MAX_BYTES, MAX_MEMBERS};
 use super::pages::Pages;
 use super::{Member, tag_of};
+use crate::engine::types::unshared;
 use crate::memory::{Ahead, prefetch, prefetch_whole};
 
 /// A number of a leaf, in use or free for the next one.
@@ -72,7 +73,7 @@ impl Store {
 
     fn leaf_mut(&mut self, id: u32) -> &mut Leaf {
         match self.slots.get_mut(id as usize) {
-            Slot::Leaf(leaf) => Arc::make_mut(leaf),
+            Slot::Leaf(leaf) => unshared(leaf),
             Slot::Free { .. } => unreachable!("only leaves in use are named"),
         }
     }
