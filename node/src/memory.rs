@@ -315,6 +315,17 @@ pub fn prefetch_whole<T: ?Sized>(value: &T) {
     (0..len.div_ceil(LINE)).for_each(|line| prefetch(start.wrapping_add(line * LINE)));
 }
 
+/// Starts loading bytes that will be compared. `memcmp` reads a whole register, however few they are.
+#[inline]
+pub fn prefetch_compared(bytes: &[u8]) {
+    const REGISTER: usize = 32;
+    if bytes.len() > REGISTER {
+        return prefetch_whole(bytes);
+    }
+    prefetch(bytes.as_ptr());
+    prefetch(bytes.as_ptr().wrapping_add(REGISTER - 1));
+}
+
 /// Starts loading the cache line at `p`, which need not be valid.
 #[inline]
 pub fn prefetch<T>(p: *const T) {

@@ -112,12 +112,13 @@ impl Effects {
         self.forget_selected();
     }
 
+    #[inline]
     fn add(&mut self, db: usize, args: &[&[u8]]) {
         self.unit_effects += 1;
-        if !self.wanted {
-            self.offset += u64::from(!self.own);
-            return;
-        }
+        if self.wanted { self.write(db, args) } else { self.offset += u64::from(!self.own) }
+    }
+
+    fn write(&mut self, db: usize, args: &[&[u8]]) {
         let start = self.bytes.len();
         if self.unit_effects == 1 {
             if self.own {

@@ -124,7 +124,7 @@ impl Engine {
     }
 
     /// Whether this node takes a write of a client's now.
-    #[inline]
+    #[inline(always)]
     pub(super) fn may_write(&self) -> Result<(), CommandError> {
         self.disk_is_sound()?;
         if !self.replication.feed.enough_good_replicas() {
@@ -139,12 +139,15 @@ impl Engine {
         self.replication.feed.insync.may_write(self.boot_ms).map_err(refused)
     }
 
-    #[inline]
+    #[inline(always)]
     fn disk_is_sound(&self) -> Result<(), CommandError> {
         if self.save_failed && self.config.stop_writes_on_bgsave_error && !self.config.save.is_empty() {
             return Err(error::MISCONF);
         }
-        self.facts.persistence.file.refusal().map_or(Ok(()), |text| Err(CommandError::new(text)))
+        match self.facts.persistence.file.refusal() {
+            Some(text) => Err(CommandError::new(text)),
+            None => Ok(()),
+        }
     }
 
     /// Whether this is a replica that has lost its master, and serves no data then.

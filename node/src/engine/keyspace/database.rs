@@ -113,7 +113,7 @@ impl Database {
     }
 
     /// The hash of a key, equal in all databases with the same layout and the same seeds.
-    #[inline]
+    #[inline(always)]
     pub fn hash(&self, key: &[u8]) -> u64 {
         let hash = Table::hash_with(&self.hasher, key);
         match self.tables {

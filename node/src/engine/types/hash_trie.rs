@@ -32,7 +32,7 @@ use branch::Child;
 pub use iter::Iter;
 use leaf::Leaf;
 
-use crate::memory::{Ahead, prefetch_whole};
+use crate::memory::{Ahead, prefetch_compared};
 
 /// Bits of the hash that a branch looks at.
 const BITS: u32 = 6;
@@ -201,7 +201,11 @@ impl<L: Layout> HashTrie<L> {
     pub fn prefetch(&self, keys: &[&[u8]]) {
         let hashes: Ahead<_> = keys.iter().map(|key| self.hasher.hash(key)).collect();
         let leaves = self.root.prefetch_leaves(&hashes);
-        leaves.iter().zip(&hashes).filter_map(|(leaf, hashed)| leaf.guess(hashed)).for_each(prefetch_whole);
+        leaves
+            .iter()
+            .zip(&hashes)
+            .filter_map(|(leaf, hashed)| leaf.guess(hashed))
+            .for_each(prefetch_compared);
     }
 
     /// Sets the value of `key`; says whether the key is new.

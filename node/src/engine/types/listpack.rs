@@ -373,7 +373,7 @@ impl ListPack {
     }
 
     /// Makes the `old` bytes at `at` `new` ones, which are still to be written.
-    #[inline]
+    #[inline(always)]
     fn resize(&mut self, at: usize, old: usize, new: usize) {
         let total = total_field(self.bytes.len() - old + new);
         self.bytes.splice(at, old, new, &total);

@@ -98,7 +98,7 @@ impl<H: Head> Thin<H> {
     ///
     /// # Panics
     /// If the bytes are not there or belong to the head, or if `head` does not give the new length.
-    #[inline]
+    #[inline(always)]
     pub fn splice(&mut self, at: usize, old: usize, new: usize, head: &[u8]) {
         let len = self.len();
         let tail = at + old;
@@ -126,9 +126,13 @@ impl<H: Head> Thin<H> {
     /// Makes the allocation, now of the class of `len`, one of the class of `new_len`.
     #[inline]
     fn reallocate(&mut self, len: usize, new_len: usize) {
-        if len.max(new_len) <= size_class(len.min(new_len)) {
-            return;
+        if len.max(new_len) > size_class(len.min(new_len)) {
+            self.change_class(len, new_len);
         }
+    }
+
+    #[inline(never)]
+    fn change_class(&mut self, len: usize, new_len: usize) {
         let (old, new) = (Self::layout(len), Self::layout(new_len));
         // SAFETY: the allocation is of the layout `old`, and both have the same alignment.
         let moved = unsafe { realloc(address(self.word), old, new.size()) };

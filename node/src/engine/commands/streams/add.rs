@@ -189,6 +189,7 @@ fn discard(cx: &mut Cx<'_>, removed: Log) {
 }
 
 /// Replicates the call with the ID that was given out, and with what its trim has left in the place of what it was asked for.
+#[inline(always)]
 fn effect(
     cx: &mut Cx<'_>,
     args: &[&[u8]],

@@ -82,6 +82,7 @@ impl ListPack {
     }
 
     /// Puts an integer in the place of the element at `position`.
+    #[inline]
     pub fn replace_int_at(&mut self, position: Position, value: i64) {
         let end = step_forward(&self.bytes, position.0);
         let encoded = Encoded::of_int(value);
@@ -93,7 +94,7 @@ impl ListPack {
     }
 
     /// Adds a record at the tail: some numbers, some strings, and a last number. Faster than one by one.
-    #[inline]
+    #[inline(always)]
     pub fn push_record<'e>(
         &mut self,
         head: &[i64],
@@ -105,7 +106,8 @@ impl ListPack {
         let strings = strings.map(|bytes| Encoded::of(&Needle::new(bytes)));
         let last = Encoded::of_int(last);
         let at = self.bytes.len() - 1;
-        let len = head.clone().chain(strings.clone()).fold(last.len(), |len, element| len + element.len());
+        let add = |len, element: Encoded<'_>| len + element.len();
+        let len = head.clone().fold(0, add) + strings.clone().fold(0, add) + last.len();
         self.resize(at, 0, len);
         let mut rest = self.body_at(at, len);
         for number in head {

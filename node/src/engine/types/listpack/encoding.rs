@@ -148,7 +148,11 @@ fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
 }
 
 /// Offset of what follows the entry at `at`.
+#[inline]
 pub(super) fn step_forward(bytes: &[u8], at: usize) -> usize {
+    if bytes[at] < STR_6 {
+        return at + 2;
+    }
     let len = entry_len(bytes, at);
     at + len + backlen_size(len)
 }

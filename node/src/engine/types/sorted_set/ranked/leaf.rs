@@ -17,7 +17,7 @@ use std::ops::Range;
 use memchr::{memchr, memchr_iter};
 
 use super::{Bound, Member, reserve};
-use crate::memory::prefetch_whole;
+use crate::memory::{prefetch_compared, prefetch_whole};
 
 /// Most members of a leaf.
 pub(super) const MAX_MEMBERS: usize = 64;
@@ -141,7 +141,13 @@ impl Leaf {
 
     /// Starts loading the first member with this tag.
     pub(super) fn prefetch_tagged(&self, tag: u8) {
-        memchr(tag, self.tags()).inspect(|at| prefetch_whole(self.member(*at)));
+        memchr(tag, self.tags()).inspect(|at| prefetch_compared(self.member(*at)));
+    }
+
+    /// Starts loading the member that a new one of this score will be compared with, if they tie.
+    pub(super) fn prefetch_rival(&self, score: f64) {
+        let lower = partition(0..self.len() - 1, |at| self.score(at) < score);
+        prefetch_compared(self.member(lower));
     }
 
     /// Bytes of all members.

@@ -127,10 +127,11 @@ impl Ranked {
         let leaf = |(score, children): &(f64, &[Child])| child_of_score(children, *score).head;
         // Scores alone are asked for by ranges, which read many members.
         let part = if members.is_empty() { Leaf::prefetch } else { Leaf::prefetch_marks };
-        self.store.prefetch_leaves(ways.iter().map(leaf), part);
-        if !ways.is_empty() {
+        let new = self.store.prefetch_leaves(ways.iter().map(leaf), part);
+        if !ways.is_empty() && !members.is_empty() {
             // Members that get a new score are counted out of the branches above their old place.
             self.prefetch_branches(old.iter().map(|leaf| leaf.score(0).next_up()));
+            new.iter().zip(&ways).for_each(|(leaf, (score, _))| leaf.prefetch_rival(*score));
         }
     }
 
