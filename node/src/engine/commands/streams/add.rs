@@ -223,7 +223,8 @@ pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         return Err(CommandError::new("ERR The ID specified in XADD must be greater than 0-0"));
     }
     let (limits, now_ms) = (cx.engine.stream_limits(), cx.now_ms());
-    let add = |log: &mut Log| {
+    let mut trimmed = None;
+    let mut add = |log: &mut Log| {
         if log.last_id == StreamId::MAX {
             return Err(CommandError::new(
                 "ERR The stream has exhausted the last possible ID, unable to add more items",
@@ -238,9 +239,12 @@ pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             return Err(CommandError::new("ERR Elements are too large to be stored"));
         }
         log.push(id, pairs, &limits);
-        Ok((id, options.trim.map(|option| (option, trim(log, &option.trim)))))
+        if let Some(option) = options.trim {
+            trimmed = Some((option, trim(log, &option.trim)));
+        }
+        Ok(id)
     };
-    let (id, trimmed) = if let Some(mut object) = cx.open(key) {
+    let id = if let Some(mut object) = cx.open(key) {
         add(&mut as_stream_mut(&mut object)?.log)?
     } else if options.must_exist {
         reply.null();
