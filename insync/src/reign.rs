@@ -140,7 +140,10 @@ impl Reign {
         self.judge_stall(outputs);
         let has_listeners = !(facts.links.is_empty() && self.followers.is_empty());
         let stands_still = self.has_yielded && facts.paused;
-        if self.awaited > facts.end || (now >= self.beat_at && has_listeners && !stands_still) {
+        // Once all have everything the successor may leave. A beat that it lacks would cost the others a full synchronisation.
+        let is_sealed = stands_still && held >= facts.end;
+        if (self.awaited > facts.end && !is_sealed) || (now >= self.beat_at && has_listeners && !stands_still)
+        {
             (self.beat_at, self.awaited) = (now + patience_ms.div_ceil(2), 0);
             outputs.push_back(Output::Beat(self.terms));
         }

@@ -312,3 +312,17 @@ fn a_master_that_is_told_to_follow_its_own_replica_keeps_its_data() {
     member.demoted();
     assert!(!member.greeted(terms(1)) && member.greeted(terms(2)));
 }
+
+#[test]
+fn a_late_reply_adds_nothing_to_a_stream_that_the_successor_may_have_left() {
+    let mut stage = Stage::pair(ONE);
+    stage.paused = true;
+    stage.order(2, Step::Yield).unwrap();
+    let end = stage.end;
+    let place = stage.command(0);
+    stage.pass(10, &[B]);
+    assert!(stage.end == end && stage.kept < place);
+    stage.paused = false;
+    stage.pass(100, &[B]);
+    assert!(stage.kept >= place);
+}

@@ -223,6 +223,7 @@ impl Engine {
             session.blocked = true;
             return Executed::Paused;
         }
+        let saw_keys = self.saw_keys;
         let allowed = match command.spec.accepts(args.len()) {
             true => self.gates(session, command, args),
             false => Err(error::wrong_arity(&command.full_name)),
@@ -237,6 +238,8 @@ impl Engine {
             return Executed::Done;
         }
         if self.pauses.any() && self.held_back(session, command, args) {
+            // It has seen nothing yet, so it needs no proof from the in-sync set.
+            self.saw_keys = saw_keys;
             session.blocked = true;
             return Executed::Paused;
         }

@@ -254,3 +254,15 @@ async fn a_master_that_asks_for_a_successor_answers_hellos_during_the_pause() {
     assert_eq!(say(&master, "FAILOVER ABORT").await, "OK");
     assert_eq!(field(&master, "master_handover").await, "");
 }
+
+#[tokio::test]
+async fn commands_that_a_handover_holds_back_leave_the_stream_as_it_is() {
+    let pair = pair("1,0,0", &[]).await;
+    let master = &pair.master;
+    assert_eq!(say(master, "CLIENT PAUSE 60000 WRITE").await, "OK");
+    let order = format!("2 {} yield", field(master, "insync_copy").await);
+    let () = master.ask(&["SLAVEOF", "INSYNC", &order]).await.unwrap();
+    let offset = field(master, "master_repl_offset").await;
+    let _held = (send(master, "INCR k\r\n", "incr").await, send(master, "GET k\r\n", "get").await);
+    assert_eq!(field(master, "master_repl_offset").await, offset);
+}
