@@ -194,15 +194,16 @@ impl Attempt<'_> {
             self.sleep(POLL).await?;
         }
         notice!("User requested shutdown...");
-        // A client is told that the node cannot end yet. Nobody would send a signal again.
+        if options.failover {
+            self.hand_over().await?;
+        }
+        // A handover may have led to a full synchronisation, so this comes after it. A client is told that the node cannot end yet.
+        // Nobody would send a signal again.
         if by_signal && !options.force && first_base_comes(&self.shared.lock()) {
             notice!("Waiting for the first base of the append-only file before shutting down.");
             while first_base_comes(&self.shared.lock()) {
                 self.sleep(POLL).await?;
             }
-        }
-        if options.failover {
-            self.hand_over().await?;
         }
         let Some(deadline_ms) = self.begin_to_wait(options) else { return Ok(()) };
         loop {

@@ -100,3 +100,26 @@ async fn sigterm_after_a_full_synchronisation_waits_for_the_new_base_and_ends() 
     replica.restart().await.unwrap();
     assert_eq!(digest(&replica).await, held);
 }
+
+#[tokio::test]
+async fn a_full_synchronisation_in_a_handover_does_not_call_the_shutdown_off() {
+    let scratch = scratch();
+    let lines = [&LINES[..], &["shutdown-on-sigterm failover"]].concat();
+    let (old, replica) = (start(&scratch, "a", &lines).await, start(&scratch, "b", &LINES).await);
+    let new = start(&scratch, "c", &LINES).await;
+    write(&new).await;
+    follow(&replica, &old).await;
+    write(&old).await;
+    in_step(&old, &replica).await;
+    let client = redis::Client::open(format!("redis://{}", old.addr())).unwrap();
+    let mut sentinel = client.get_async_pubsub().await.unwrap();
+    sentinel.subscribe("__sentinel__:hello").await.unwrap();
+    let () = old.ask(&["CONFIG", "SET", "rdb-key-save-delay", "100000000"]).await.unwrap();
+    kill(Pid::from_raw(old.pid().unwrap() as i32), Signal::SIGTERM).unwrap();
+    logged(&old, "Asking for a failover").await;
+    follow(&old, &new).await;
+    logged(&old, "Waiting for the first base").await;
+    // The node may end before it answers.
+    let _ = old.ask::<()>(&["CONFIG", "SET", "rdb-key-save-delay", "0"]).await;
+    logged(&old, "ready to exit, bye bye").await;
+}
