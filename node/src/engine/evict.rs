@@ -13,15 +13,17 @@ use rand::seq::IteratorRandom;
 
 use super::Engine;
 use super::keyspace::object::Object;
-use super::keyspace::trash::SIZE_SAMPLES;
 use super::load::Loading;
 use super::lru::lfu_decayed;
 use crate::config::{KeyspaceEvents, MaxmemoryPolicy};
 
 /// Buckets looked at for one sample of keys with an expiry.
 const SAMPLE_BUCKETS: usize = 16;
-/// Keys evicted between two looks at the clock.
+/// Keys evicted between two looks at the clock, unless one of them has so many bytes.
 const EVICTIONS_PER_STEP: usize = 16;
+const BYTES_PER_STEP: usize = 256 * 1024;
+/// Chunks by which a victim's size is judged. They are many, since other keys would go for what a guess has missed.
+const WEIGHED_CHUNKS: usize = 2048;
 /// More samples choose no better key, and would make an eviction slow. Redis 7.4 has this limit too.
 const MOST_SAMPLES: usize = 64;
 /// Candidates that are remembered.
@@ -80,6 +82,9 @@ impl Engine {
                 }
                 let Some(bytes) = self.evict_one() else { return Room::Full };
                 excess = excess.saturating_sub(bytes);
+                if bytes >= BYTES_PER_STEP && excess > 0 {
+                    break;
+                }
             }
             if (self.ticks)().saturating_sub(start) >= turn_ns(self.config.maxmemory_eviction_tenacity) {
                 return Room::Unfinished;
@@ -99,8 +104,8 @@ impl Engine {
     fn evict_one(&mut self) -> Option<usize> {
         let (db, key) = self.choose_victim()?;
         let object = self.keyspace.remove(db, &key)?;
-        let bytes = object.memory_usage(SIZE_SAMPLES);
-        self.keyspace.discard(object);
+        let bytes = object.memory_usage(WEIGHED_CHUNKS);
+        self.keyspace.discard_weighed(object, bytes);
         self.stats.evicted_keys += 1;
         self.commit(db, &key, KeyspaceEvents::EVICTED, "evicted");
         let verb: &[u8] = if self.config.lazyfree_lazy_eviction { b"UNLINK" } else { b"DEL" };
@@ -336,5 +341,20 @@ mod tests {
         assert!(run(&mut e, c, 0, "SET b 1").starts_with("-OOM"));
         assert_eq!(run(&mut e, c, 0, "EXISTS stays soon"), ":1\r\n");
         assert_eq!(e.stats.evicted_keys, 1);
+    }
+
+    #[test]
+    fn a_victim_whose_size_is_uneven_takes_no_other_keys_along() {
+        let _turn = TURN.lock().unwrap();
+        USED.store(0, Relaxed);
+        let (mut e, c) = engine(MaxmemoryPolicy::AllkeysLru);
+        (e.config.maxmemory_samples, e.config.maxmemory) = (64, 3_000_000);
+        (0..2000).for_each(|_| drop(run(&mut e, c, 1_000, "XADD uneven * f v")));
+        run(&mut e, c, 1_000, &format!("XADD uneven * f {}", "x".repeat(2_000_000)));
+        run(&mut e, c, 900_000, "SET young 1");
+        USED.store(4_000_000, Relaxed);
+        let replies = ["SET new 1", "SET new 2"].map(|line| run(&mut e, c, 900_000, line));
+        USED.store(0, Relaxed);
+        assert_eq!((replies.concat().as_str(), e.stats.evicted_keys), ("+OK\r\n+OK\r\n", 1));
     }
 }

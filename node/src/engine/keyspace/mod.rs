@@ -191,8 +191,16 @@ impl Keyspace {
 
     /// Drops `object` here if that is quick, else leaves it to be freed outside of the lock.
     pub fn discard(&mut self, object: Object) {
-        if object.value().is_outside() && object.memory_usage(SIZE_SAMPLES) >= LARGE_VALUE_BYTES {
-            self.trash.push(Trash::Object(object));
+        if object.value().is_outside() {
+            let bytes = object.memory_usage(SIZE_SAMPLES);
+            self.discard_weighed(object, bytes);
+        }
+    }
+
+    /// [`Keyspace::discard`] for an object that is known to have so many `bytes`.
+    pub fn discard_weighed(&mut self, object: Object, bytes: usize) {
+        if object.value().is_outside() && bytes >= LARGE_VALUE_BYTES {
+            self.trash.push_counted(Trash::Object(object), 1, bytes);
         }
     }
 

@@ -88,10 +88,14 @@ impl Bin {
         let (objects, bytes) = match &trash {
             Trash::Object(object) => (1, object.memory_usage(SIZE_SAMPLES)),
             Trash::Database(keys) => (keys.len(), estimate_bytes(keys)),
-            // It is another bin's, whose items get new receipts here.
             Trash::Other(objects, _) => (*objects, 0),
+            // It is another bin's, whose items get new receipts here.
             Trash::Receipt(_) => return,
         };
+        self.push_counted(trash, objects, bytes);
+    }
+
+    pub(super) fn push_counted(&mut self, trash: Trash, objects: usize, bytes: usize) {
         self.freeing.pending_objects.fetch_add(objects, Relaxed);
         self.freeing.pending_bytes.fetch_add(bytes, Relaxed);
         self.items.extend([trash, Trash::Receipt(Receipt { objects, bytes, freeing: self.freeing.clone() })]);
