@@ -36,12 +36,12 @@ use crate::config::OutputLimit;
 use crate::engine::commands::client;
 use crate::engine::execute::Executed;
 use crate::engine::request::{Hole, Unblock};
-use crate::engine::session::Buffers;
+use crate::engine::session::{Buffers, Session};
 use crate::memory::LOOK_AHEAD;
 
 /// A turn ends after this many commands, so that others get theirs.
 const COMMANDS_PER_TURN: usize = 256;
-/// So much input is taken in while a client waits; what exceeds it waits in the socket.
+/// So much input is taken in while a client waits for anything but keys; what exceeds it waits in the socket.
 const AHEAD_BYTES: usize = 1024 * 1024;
 /// So many bytes of replies wait for the disk at most: then the client's next commands do as well.
 const HELD_BYTES: usize = 1024 * 1024;
@@ -365,11 +365,7 @@ impl<S: Socket> Connection<S> {
             return (Turn::Kill, false);
         };
         if input.pending().len() as u64 > most_input {
-            let client = client::line(batch.session(), now_ms);
-            let start = quote_always(&input.pending()[..64.min(input.pending().len())]);
-            warning!(
-                "Closing client that reached max query buffer length: {client} (qbuf initial bytes: {start})"
-            );
+            warn_of_input(batch.session(), input.pending());
             return (Turn::Kill, false);
         }
         let mut limits = Limits { max_bulk_len, authenticated: true, ..Limits::default() };
@@ -505,6 +501,13 @@ impl<S: Socket> Connection<S> {
         let client = client::line(session, clock::unix_ms());
         warning!("Replica generated a reply to command '{command}', disconnecting it: {client}");
     }
+}
+
+/// Logs that a client is closed since too much of its `input` waits.
+fn warn_of_input(session: &Session, input: &[u8]) {
+    let client = client::line(session, clock::unix_ms());
+    let start = quote_always(&input[..64.min(input.len())]);
+    warning!("Closing client that reached max query buffer length: {client} (qbuf initial bytes: {start})");
 }
 
 mod sending;

@@ -435,3 +435,26 @@ async fn a_change_of_the_role_ends_waits_for_keys_and_their_connections() {
     assert_eq!(within(client.read(&mut [0])).await.unwrap(), 0);
     ends(served).await;
 }
+
+#[tokio::test]
+async fn who_leaves_behind_a_long_pipeline_is_given_no_element() {
+    let stage = Stage::new(Config::default());
+    let (connection, _, mut client) = stage.connect();
+    let served = serve(connection);
+    client.write_all(b"BLPOP list 0\r\n").await.unwrap();
+    within(client.write_all(&b"PING\r\n".repeat(AHEAD_BYTES / 2))).await.unwrap();
+    drop(client);
+    ends(served).await;
+    stage.run("RPUSH list element");
+    assert_eq!(stage.run("LLEN list"), ":1\r\n");
+}
+
+#[tokio::test]
+async fn the_limit_of_input_holds_in_a_wait_for_keys() {
+    let stage = Stage::new(Config { client_query_buffer_limit: 2 * AHEAD_BYTES as u64, ..Config::default() });
+    let (connection, _, mut client) = stage.connect();
+    let served = serve(connection);
+    client.write_all(b"BLPOP list 0\r\n").await.unwrap();
+    assert!(within(client.write_all(&b"PING\r\n".repeat(AHEAD_BYTES))).await.is_err());
+    ends(served).await;
+}

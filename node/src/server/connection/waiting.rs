@@ -11,7 +11,7 @@ use redoubt_wire::resp::reply::Reply;
 use socket2::SockRef;
 use tokio::time::sleep;
 
-use super::{AHEAD_BYTES, Connection, Event, Holes, Socket};
+use super::{AHEAD_BYTES, Connection, Event, Holes, Socket, warn_of_input};
 use crate::engine::request::{Task, Unblock};
 use crate::engine::wait::Wait;
 use crate::server::clock;
@@ -59,7 +59,7 @@ impl<S: Socket> Connection<S> {
             };
             let sees_keys = is_held && matches!(hole.task, Task::Work(_) | Task::Migrate(..));
             let mut done = Box::pin(shared.perform(self.place.id, hole.task, protocol));
-            let bytes = match (self.while_waiting(done.as_mut()).await, ends_early) {
+            let bytes = match (self.while_waiting(done.as_mut(), AHEAD_BYTES).await, ends_early) {
                 (Ok(bytes), _) => bytes,
                 (Err(Interrupt::Unblock(Unblock::Timeout)), Some(wait)) => {
                     // Its time is over in the next moment.
@@ -104,7 +104,7 @@ impl<S: Socket> Connection<S> {
             if shared.lobby.is_open() { pass(Some(20)).await } else { shared.pause_over(client).await }
         });
         loop {
-            match self.while_waiting(over.as_mut()).await {
+            match self.while_waiting(over.as_mut(), AHEAD_BYTES).await {
                 Ok(()) => return true,
                 Err(Interrupt::Unblock(_) | Interrupt::Answer) => {}
                 Err(Interrupt::InputEnded | Interrupt::Killed) => return false,
@@ -118,7 +118,8 @@ impl<S: Socket> Connection<S> {
         let left_ms = deadline_ms.map(|deadline_ms| (deadline_ms - clock::unix_ms()).max(0) as u64);
         let mut over = Box::pin(pass(left_ms));
         loop {
-            match self.while_waiting(over.as_mut()).await {
+            // The client's end comes behind all that it has sent. Unless that is noticed, an element goes to nobody.
+            match self.while_waiting(over.as_mut(), usize::MAX).await {
                 // The script may still push to the key.
                 Ok(()) if self.place.shared.lobby.is_open() => over.set(pass(Some(100))),
                 Ok(()) => {
@@ -162,7 +163,7 @@ impl<S: Socket> Connection<S> {
             None => on_disk.poll(cx),
         }));
         loop {
-            match self.while_waiting(over.as_mut()).await {
+            match self.while_waiting(over.as_mut(), AHEAD_BYTES).await {
                 Ok(()) => return true,
                 Err(Interrupt::Unblock(_) | Interrupt::Answer) => {}
                 Err(Interrupt::Killed) => return false,
@@ -179,22 +180,38 @@ impl<S: Socket> Connection<S> {
     async fn while_waiting<T>(
         &mut self,
         mut what: Pin<&mut impl Future<Output = T>>,
+        ahead_bytes: usize,
     ) -> Result<T, Interrupt> {
         loop {
             tokio::select! {
                 // What was asked for begins in any case.
                 biased;
                 value = &mut what => return Ok(value),
-                event = self.wait(READ_BYTES, AHEAD_BYTES) => match event {
+                event = self.wait(READ_BYTES, ahead_bytes) => match event {
                     Event::InputEnded => return Err(Interrupt::InputEnded),
                     Event::Close(Close::Now) => return Err(Interrupt::Killed),
                     Event::Close(Close::AfterReplies) => self.closing = true,
                     Event::Unblock(how) => return Err(Interrupt::Unblock(how)),
                     Event::Answer => return Err(Interrupt::Answer),
+                    Event::Read if self.has_sent_too_much() => return Err(Interrupt::Killed),
                     Event::Read | Event::Progress => {}
                 },
             }
         }
+    }
+
+    /// Whether more input waits than `client-query-buffer-limit` allows, which is logged.
+    fn has_sent_too_much(&self) -> bool {
+        let input = self.work.as_ref().map_or(&[][..], |work| work.input.pending());
+        if input.len() <= AHEAD_BYTES {
+            return false;
+        }
+        let engine = &self.place.shared.visit().engine;
+        let is_over = input.len() as u64 > engine.config.client_query_buffer_limit;
+        if is_over && let Some(session) = engine.clients.get(self.place.id) {
+            warn_of_input(session, input);
+        }
+        is_over
     }
 
     /// The client waits no longer, and is not idle since it did. Returns whether it still has its place.
