@@ -236,6 +236,9 @@ impl Engine {
 
     /// Ends a wait in which nothing was served.
     fn end_with(&mut self, session: &mut Session, wait: &KeyWait, mut reply: Reply) {
+        if let Some(tracking) = session.tracking.as_mut().filter(|tracking| tracking.has_caching()) {
+            Arc::make_mut(tracking).end_caching();
+        }
         if wait.silent {
             reply.buf.clear();
         }

@@ -244,7 +244,7 @@ impl Engine {
     #[inline]
     fn tell_of(&mut self, db: usize, key: &[u8], class: KeyspaceEvents, event: &str) {
         if !self.watch.is_empty() {
-            self.tell_of_change(db, key);
+            self.tell_of_change(db, key, !matches!(event, "expired" | "hexpired" | "evicted"));
         }
         if !self.events().is_empty() {
             self.notify_event(db, key, class, event);

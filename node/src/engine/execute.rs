@@ -214,6 +214,7 @@ impl Engine {
                 return Executed::Done;
             }
             Err(error) => {
+                session.last_command = None;
                 self.refuse(session, None, error, reply);
                 return Executed::Done;
             }

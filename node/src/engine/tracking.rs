@@ -108,10 +108,11 @@ impl Broadcasts {
 }
 
 impl Engine {
-    /// `key` has changed: tells those who watch it, wait for it, or have it cached.
+    /// `key` has changed: tells those who watch it, wait for it, or have it cached. NOLOOP hides only what the running client
+    /// `has_asked` for.
     #[inline(never)]
-    pub(super) fn tell_of_change(&mut self, db: usize, key: &[u8]) {
-        let by = self.current.map(|(client, _)| client);
+    pub(super) fn tell_of_change(&mut self, db: usize, key: &[u8], has_asked: bool) {
+        let by = self.current.map(|(client, _)| client).filter(|_| has_asked);
         self.watch.broadcasts.note(key, by);
         let exists = || self.keyspace.find(db, key).is_some();
         for client in self.watch.changed(db, key, exists, &mut self.dirty_watchers) {
@@ -440,5 +441,29 @@ mod tests {
         h.run("CONFIG SET tracking-table-max-keys 2");
         assert_eq!(pushes(&mut h), [(reader, K.into())]);
         assert_eq!(h.engine.watch.figures().cached_keys, 2);
+    }
+
+    #[test]
+    fn client_caching_ends_with_a_command_that_comes_to_nothing() {
+        for command in ["BLPOP list 0", "NOSUCH"] {
+            let mut h = Harness::new();
+            let reader = tracker(&mut h, "OPTOUT");
+            h.run_as(reader, "CLIENT CACHING NO");
+            h.run_as(reader, command);
+            h.run(&format!("CLIENT UNBLOCK {reader}"));
+            h.run_as(reader, "GET k");
+            h.run("SET k 1");
+            assert_eq!(pushes(&mut h), [(reader, K.into())], "{command}");
+        }
+    }
+
+    #[test]
+    fn noloop_does_not_hide_an_expiry_that_the_client_comes_upon() {
+        let mut h = Harness::new();
+        let reader = tracker(&mut h, "NOLOOP");
+        h.run("SET k 1 PX 10");
+        h.run_as(reader, "GET k");
+        h.now_ms += 20;
+        assert_eq!(h.run_as(reader, "EXISTS k").replace("\r\n", " "), format!(":0 {K}"));
     }
 }

@@ -262,7 +262,7 @@ impl Engine {
             let Some(object) = self.keyspace.remove(0, key) else { continue };
             self.keyspace.discard(object);
             self.stats.dirty += 1;
-            self.tell_of_change(0, key);
+            self.tell_of_change(0, key, false);
         }
         if !keys.is_empty() {
             let names = keys.iter().map(|key| &**key);
