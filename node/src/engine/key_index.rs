@@ -173,6 +173,14 @@ impl KeyIndex {
         Some((db, key))
     }
 
+    /// Those who wait for `key` look again.
+    pub fn make_ready(&mut self, db: usize, key: &[u8]) {
+        if self.keys.get_mut(key).and_then(|interest| interest.find_mut(db)).is_some_and(InDb::becomes_ready)
+        {
+            self.ready.push_back((db, Arc::from(key)));
+        }
+    }
+
     /// Whole databases have been replaced: all who wait look again, in the order in which they came.
     pub fn make_all_ready(&mut self) {
         let waited_for = self.places().filter_map(|(key, place)| {
@@ -259,7 +267,7 @@ impl KeyIndex {
                 }
                 place.watching.extend(late);
             }
-            if !place.waiting.is_empty() && !std::mem::replace(&mut place.is_ready, true) {
+            if place.becomes_ready() {
                 self.ready.push_back((db, Arc::from(key)));
             }
         }
@@ -334,6 +342,13 @@ impl KeyIndex {
 impl Interest {
     fn find_mut(&mut self, db: usize) -> Option<&mut InDb> {
         self.in_dbs.iter_mut().find(|place| place.db == db)
+    }
+}
+
+impl InDb {
+    /// Marks the key as ready if somebody waits for it. Returns whether that is news.
+    fn becomes_ready(&mut self) -> bool {
+        !self.waiting.is_empty() && !std::mem::replace(&mut self.is_ready, true)
     }
 }
 

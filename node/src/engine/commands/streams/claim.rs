@@ -131,7 +131,7 @@ pub fn xclaim(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     };
     let mut changes = GroupChanges::default();
     if options.last_id > group.last_id {
-        // This is how a master tells what the group has read, so that it counts here as it did there.
+        // This is all that a Redis before 7.4 tells of what the group has read, so that it counts here as it did there.
         for id in ids.iter().filter(|_| replicated && options.force) {
             if (group.last_id..=options.last_id).contains(id) && *id != group.last_id {
                 group.entries_read = log.entries_read_after(group, *id);

@@ -3,6 +3,7 @@
 //! ```text
 //! XREADGROUP GROUP g alice COUNT 2 STREAMS s >
 //!     ─► XCLAIM s g alice 0 5-0 6-0 TIME 1700000000000 RETRYCOUNT 1 FORCE JUSTID LASTID 6-0
+//!        XGROUP SETID s g 6-0 ENTRIESREAD 6
 //! ```
 //!
 //! FORCE makes the entries pending wherever they are not, and LASTID moves the group on. Entries that share consumer, time and
@@ -18,7 +19,7 @@ pub struct GroupChanges {
     claimed: Vec<Pending>,
     /// A consumer that the command has created.
     pub created: bool,
-    /// The group has moved on, which is told with what is pending or by itself.
+    /// The group has moved on.
     pub moved: bool,
 }
 
@@ -70,7 +71,7 @@ impl GroupChanges {
             words.extend([&b"FORCE"[..], b"JUSTID", b"LASTID", &last]);
             cx.effect(&words);
         }
-        if self.moved && self.claimed.is_empty() {
+        if self.moved {
             let read = entries_read.and_then(|read| i64::try_from(read).ok()).unwrap_or(-1);
             let read = itoa::Buffer::new().format(read).to_owned();
             cx.effect(&[b"XGROUP", b"SETID", key, group, &last, b"ENTRIESREAD", read.as_bytes()]);

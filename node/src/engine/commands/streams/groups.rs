@@ -172,8 +172,10 @@ pub fn destroy(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     drop(object);
     reply.integer(removed.is_some() as i64);
     if let Some(group) = removed {
+        cx.engine.commit_unseen();
+        cx.note(key, KeyspaceEvents::STREAM, "xgroup-destroy");
         // Who waits for the group has to hear that it is gone.
-        cx.commit(key, KeyspaceEvents::STREAM, "xgroup-destroy");
+        cx.engine.watch.make_ready(cx.session.db, key);
         cx.effect(args);
         // What was pending may be freed elsewhere.
         let mut rest = Stream::new();

@@ -130,9 +130,11 @@ pub fn xread(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     refuse_block_in_script(cx, &options)?;
     let mut behind = Vec::with_capacity(options.keys.len());
     for (key, id) in options.keys.iter().zip(options.ids) {
-        let last_id = cx.read(key).map(as_stream).transpose()?.map(|stream| stream.log.last_id);
+        let log = cx.read(key).map(as_stream).transpose()?.map(|stream| &stream.log);
+        let last_id = log.map_or(StreamId::MIN, |log| log.last_id);
         behind.push(match *id {
-            b"$" => last_id.unwrap_or_default(),
+            b"$" => last_id,
+b"+" => log.and_then(|log| log.last_entry_id()?.previous()).unwrap_or(last_id),
             b">" => {
                 return Err(CommandError::new(
                     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",

@@ -62,7 +62,7 @@ fn effects_say_what_became_of_the_call() {
     h.run("XGROUP CREATE s g 0");
     assert_eq!(
         effect_of(&mut h, "XREADGROUP GROUP g alice COUNT 2 STREAMS s >"),
-        "XCLAIM s g alice 0 5-0 6-0 TIME 1700000000000 RETRYCOUNT 1 FORCE JUSTID LASTID 6-0"
+        "MULTI XCLAIM s g alice 0 5-0 6-0 TIME 1700000000000 RETRYCOUNT 1 FORCE JUSTID LASTID 6-0 XGROUP SETID s g 6-0 ENTRIESREAD 6 EXEC"
     );
     assert_eq!(
         effect_of(&mut h, "XREADGROUP GROUP g bob COUNT 1 NOACK STREAMS s >"),
@@ -221,4 +221,20 @@ fn counts_at_their_limit_overflow_nowhere() {
     h.run("XADD s 2 f v");
     assert!(run(&mut h, "XINFO GROUPS s").ends_with("lag :1"));
     assert!(effect_of(&mut h, "XREADGROUP GROUP g c NOACK STREAMS s >").contains("ENTRIESREAD -1 "));
+}
+
+#[test]
+fn a_plus_reads_the_last_entry_that_is_left() {
+    let mut h = with_entries(3);
+    h.run("XDEL s 3");
+    assert_eq!(run(&mut h, "XREAD STREAMS s none + +"), "*1 *2 s *1 *2 2-0 *2 f 2");
+}
+
+#[test]
+fn the_end_of_a_group_spoils_no_transaction() {
+    let mut h = with_entries(1);
+    for line in ["XGROUP CREATE s g 0", "WATCH s", "XGROUP DESTROY s g", "MULTI"] {
+        h.run(line);
+    }
+    assert_eq!(run(&mut h, "EXEC"), "*0");
 }
