@@ -61,7 +61,7 @@ impl Nemesis {
         if scenario == Scenario::Outage {
             self.outage(world);
         }
-        if scenario == Scenario::InSync {
+        if world.plan.insync.is_some() {
             // A lone master is not replaced, so most rounds let a replica join first.
             for _ in 0..self.rng.random_range(0..30) {
                 if world.members().len() < 2 {
@@ -70,7 +70,7 @@ impl Nemesis {
             }
             self.store_fault(world);
         }
-        if self.rng.random_ratio(if scenario == Scenario::InSync { 1 } else { 3 }, 4) {
+        if self.rng.random_ratio(if world.plan.insync.is_some() { 1 } else { 3 }, 4) {
             self.end_master(world);
         }
         for _ in 0..self.rng.random_range(0..=2) {

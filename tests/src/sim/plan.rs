@@ -31,11 +31,14 @@ pub enum Scenario {
     Outage,
     /// A storm against an in-sync set, with clients, lost files and planned restarts
     InSync,
+    /// The same with max-unacknowledged-ms, where replies do not wait
+    BoundedLoss,
 }
 
 impl Scenario {
     /// All of them.
-    pub const ALL: [Scenario; 4] = [Scenario::Storm, Scenario::Mixed, Scenario::Outage, Scenario::InSync];
+    pub const ALL: [Scenario; 5] =
+        [Scenario::Storm, Scenario::Mixed, Scenario::Outage, Scenario::InSync, Scenario::BoundedLoss];
 
     /// The scenario of a seed for which none was asked for: mostly storms.
     pub fn of_seed(seed: u64) -> Scenario {
@@ -177,9 +180,11 @@ impl Plan {
         plan.lag = *pick(&mut rng, &[MS, 10 * MS, SECOND]) / scale;
         plan.sync = *pick(&mut rng, &[30 * MS, 300 * MS, 5 * SECOND]) / scale;
         plan.rounds = if outage { rng.random_range(3..8) } else { rng.random_range(10..60) };
-        if scenario == Scenario::InSync {
+        if matches!(scenario, Scenario::InSync | Scenario::BoundedLoss) {
             let (target, min) = (rng.random_range(1..=3), u32::from(rng.random_ratio(1, 5)));
-            plan.insync = Some(Settings { target, min, max_unacknowledged_ms: 0 });
+            let max_unacknowledged_ms =
+                if scenario == Scenario::BoundedLoss { *pick(&mut rng, &[20, 100, 1000]) } else { 0 };
+            plan.insync = Some(Settings { target, min, max_unacknowledged_ms });
             (plan.masters, plan.replicas) = (1, *pick(&mut rng, &[1, 1, 2, 2, 4]));
             // A replica that is always late never joins.
             plan.lag = plan.lag.min(plan.down_after_ms.min(2000) * MS / 10);

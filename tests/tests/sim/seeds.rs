@@ -13,6 +13,7 @@ const STORMS: u64 = 450;
 const MIXED: u64 = 450;
 const OUTAGES: u64 = 55;
 const IN_SYNC: u64 = 40;
+const BOUNDED: u64 = 20;
 /// Within so many runs a planted mistake has to be found.
 const TO_FIND: u64 = 150;
 
@@ -71,6 +72,11 @@ fn further_outages_of_twenty_masters_break_no_rule() {
 #[test]
 fn storms_do_not_break_the_promise_of_an_in_sync_set() {
     sound(Scenario::InSync, 0, IN_SYNC, 5 * IN_SYNC);
+}
+
+#[test]
+fn storms_lose_no_more_than_the_bound_allows() {
+    sound(Scenario::BoundedLoss, 0, BOUNDED, 5 * BOUNDED);
 }
 
 #[test]

@@ -58,6 +58,8 @@ pub struct Store {
     kept: u64,
     /// Replies that wait, with their places.
     held: Vec<(u64, promise::Reply)>,
+    /// With bounded loss: the acknowledged writes that may still be lost, by their times and the offsets behind them.
+    young: VecDeque<(Ms, usize)>,
     /// It restarts when it is a replica, or then.
     restarts_at: Option<Us>,
 }
@@ -65,6 +67,13 @@ pub struct Store {
 impl Store {
     pub(super) fn offset(&self) -> u64 {
         self.log.len() as u64
+    }
+
+    /// Notes a write, and returns the offset behind the last one that has become older than `bound_ms` by it; 0 if none has.
+    fn outgrown(&mut self, now: Ms, bound_ms: Ms) -> usize {
+        self.young.push_back((now, self.log.len()));
+        let old = self.young.partition_point(|(at, _)| at + bound_ms < now);
+        self.young.drain(..old).next_back().map_or(0, |(_, offset)| offset)
     }
 }
 
@@ -86,6 +95,7 @@ impl World {
                 inbox: BTreeMap::new(),
                 kept: 0,
                 held: Vec::new(),
+                young: VecDeque::new(),
                 restarts_at: None,
             });
             self.start_store(n);
@@ -111,6 +121,7 @@ impl World {
             Disk::Empty => (fresh, Terms::default(), 0),
         };
         store.log.truncate(length);
+        store.young.clear();
         store.member = Member::new(now, copy, self.nodes[n].of.is_none(), store.settings, terms);
         self.plan.mistake.into_iter().for_each(|mistake| store.member.plant(mistake));
         (store.kept, store.held, store.restarts_at) = (0, Vec::new(), None);
@@ -120,6 +131,7 @@ impl World {
     /// A node has another master, or none.
     pub(super) fn store_changes_role(&mut self, n: usize) {
         self.close_links(n);
+        self.stores[n].young.clear();
         match self.nodes[n].of {
             Some(_) => self.stores[n].member.demoted(),
             None => self.stores[n].member.promoted(),
@@ -188,7 +200,14 @@ impl World {
         }
         let place =
             if store.member.replies_wait() { store.member.place_of_reply(now, store.offset()) } else { 0 };
-        store.held.push((place, self.promise.reply_from(&store.log, writes)));
+        let reply = match store.member.terms().settings.max_unacknowledged_ms {
+            0 => self.promise.reply_from(&store.log, writes),
+            bound_ms => promise::Reply::vouching_for(
+                if writes { store.outgrown(now, bound_ms.into()) } else { 0 },
+                writes,
+            ),
+        };
+        store.held.push((place, reply));
         self.settle_store(n);
     }
 

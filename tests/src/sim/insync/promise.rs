@@ -2,6 +2,7 @@
 //!
 //! A reply tells its client of all writes in the node's log. So all replies have to tell of one history, and each of at least as
 //! much as any reply had told before its command ran. That excludes a lost write, a read of a value that is lost, and a stale read.
+//! With bounded loss only the reply to a write tells anything: of the writes that are older than the bound.
 //!
 //! Three rules are checked besides, since they break long before a client can notice: each copy of the newest record holds that
 //! history, an epoch has one record, and a master is told only what a majority has had on disk.
@@ -47,6 +48,13 @@ pub(super) struct Reply {
     saw: usize,
     /// The log lacked something that a client knew when the command ran.
     is_behind: bool,
+}
+
+impl Reply {
+    /// A reply that promises only the first `saw` entries of the log.
+    pub(super) fn vouching_for(saw: usize, is_write: bool) -> Reply {
+        Reply { is_write, saw, is_behind: false }
+    }
 }
 
 fn begins_with(log: &[Entry], start: &[Entry]) -> bool {

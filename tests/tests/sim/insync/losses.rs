@@ -288,3 +288,12 @@ fn a_branch_with_the_larger_offset_does_not_win() {
         takes_over(w, other);
     });
 }
+
+#[test]
+fn a_master_that_is_cut_off_takes_writes_for_no_longer_than_the_bound() {
+    let plan = Plan { insync: Some(Settings { max_unacknowledged_ms: 100, ..target(1) }), ..pair() };
+    tell(plan, &[(Flaw::Node(Mistake::LeavesUntold), Rule::Kept)], |w| {
+        w.partition(&[w.host_of_node(A)]);
+        takes_over(w, B);
+    });
+}
