@@ -148,7 +148,7 @@ pub struct Engine {
     pub boot_ms: fn() -> u64,
     /// Unix time of this batch, in ms.
     pub now_ms: i64,
-    /// What `now_ms` leaves out, in µs.
+    /// What `now_ms` leaves out, in µs: less than a millisecond, except in a slow script.
     us_of_ms: i64,
     /// What is held back, and until when.
     pub pauses: Pauses,

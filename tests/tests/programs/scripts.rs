@@ -255,3 +255,12 @@ async fn in_a_cluster_a_script_stays_with_its_slots() {
         assert!(reply.contains(answer), "{first_line} {key}: {reply}");
     }
 }
+
+#[tokio::test]
+async fn a_script_that_waits_for_the_time_ends() {
+    let scratch = scratch();
+    let server = node(&scratch, "node", &["busy-reply-threshold 20"]).await;
+    let script = "local function now() local t = redis.call('time') return t[1] * 1e6 + t[2] end \
+                  local start = now() while now() - start < 50000 do end return now() - start";
+    assert!(server.ask::<i64>(&["EVAL", script, "0"]).await.unwrap() >= 50_000);
+}

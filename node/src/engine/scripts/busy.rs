@@ -82,6 +82,9 @@ impl Run<'_> {
     #[cold]
     pub(super) fn lend(&mut self) {
         let duration_ms = self.engine.last_tick.saturating_sub(self.start_ns) / 1_000_000;
+        // TIME goes on from here, so that a loop which waits for it ends. Keys still expire by the script's one instant.
+        let told_ms = self.busy.as_ref().map_or(0, |busy| busy.duration_ms);
+        self.engine.us_of_ms += duration_ms.saturating_sub(told_ms) as i64 * 1000;
         let mut busy = self.busy.take().unwrap_or_else(|| self.become_busy(duration_ms));
         busy.duration_ms = duration_ms;
         busy.unkillable = match (self.engine.applying, self.has_written) {
