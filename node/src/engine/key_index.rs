@@ -86,6 +86,11 @@ pub struct KeyFigures {
 }
 
 impl InDb {
+    /// Marks the key as ready if somebody waits for it. Returns whether that is news.
+    fn becomes_ready(&mut self) -> bool {
+        !self.waiting.is_empty() && !std::mem::replace(&mut self.is_ready, true)
+    }
+
     fn is_empty(&self) -> bool {
         self.watching.is_empty() && self.watching_expired.is_empty() && self.waiting.is_empty()
     }
@@ -342,13 +347,6 @@ impl KeyIndex {
 impl Interest {
     fn find_mut(&mut self, db: usize) -> Option<&mut InDb> {
         self.in_dbs.iter_mut().find(|place| place.db == db)
-    }
-}
-
-impl InDb {
-    /// Marks the key as ready if somebody waits for it. Returns whether that is news.
-    fn becomes_ready(&mut self) -> bool {
-        !self.waiting.is_empty() && !std::mem::replace(&mut self.is_ready, true)
     }
 }
 
