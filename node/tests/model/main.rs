@@ -77,6 +77,11 @@ fn with_redis_server_streams() {
 }
 
 #[test]
+fn with_peers_last_entries_of_streams() {
+    compare(Redis8, &[], |dice| vec![streams::last_entry_command(dice)]);
+}
+
+#[test]
 fn with_peers_expiring_fields() {
     compare(Redis8, &[78], |dice| vec![templates::command(dice, templates::EXPIRING)]);
 }

@@ -50,6 +50,26 @@ pub fn commands(dice: &mut Dice) -> Vec<Vec<Vec<u8>>> {
     commands
 }
 
+/// Entries come and go, and XREAD asks for the last one with `+`, which Redis has since 7.4.
+pub fn last_entry_command(dice: &mut Dice) -> Vec<Vec<u8>> {
+    let (key, id) = (dice.pick(&["s", "t"]), format!("1-{}", dice.below(6)));
+    match dice.below(8) {
+        0..3 => words(["XADD", key, "1-*", "field", "value"]),
+        3..5 => words(["XDEL", key, &id]),
+        5 => words(["DEL", key]),
+        _ => words([
+            "XREAD",
+            "COUNT",
+            dice.pick(&["1", "5"]),
+            "STREAMS",
+            "s",
+            "t",
+            "+",
+            dice.pick(&["+", &id]),
+        ]),
+    }
+}
+
 /// A single command, now and then a wrong one.
 fn command(dice: &mut Dice) -> Vec<Vec<u8>> {
     let (key, group, consumer) = (dice.pick(&["s", "s", "t", "u"]), group(dice), consumer(dice));
@@ -93,7 +113,7 @@ fn command(dice: &mut Dice) -> Vec<Vec<u8>> {
                 key.to_owned(),
                 "t".to_owned(),
                 id(dice),
-                dice.pick(&["$", "0", "+"]).to_owned(),
+                dice.pick(&["$", "0", "-"]).to_owned(),
             ]));
         }
         "XREADGROUP" => {

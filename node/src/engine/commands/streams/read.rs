@@ -134,7 +134,7 @@ pub fn xread(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         let last_id = log.map_or(StreamId::MIN, |log| log.last_id);
         behind.push(match *id {
             b"$" => last_id,
-b"+" => log.and_then(|log| log.last_entry_id()?.previous()).unwrap_or(last_id),
+            b"+" => log.and_then(|log| log.last_entry_id()?.previous()).unwrap_or(last_id),
             b">" => {
                 return Err(CommandError::new(
                     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",

@@ -1,7 +1,5 @@
 use proptest::prelude::*;
-use redoubt_wire::resp::reply::{Protocol, Reply};
 
-use crate::engine::execute::Executed;
 use crate::engine::session::Class;
 use crate::engine::testing::Harness;
 
@@ -84,18 +82,23 @@ fn effects_say_what_became_of_the_call() {
 fn a_replica_counts_what_groups_have_read_as_its_master_does() {
     let mut master = with_entries(4);
     master.run("XGROUP CREATE s g 0");
-    let mut replica = with_entries(4);
-    replica.run("XGROUP CREATE s g 0");
     let effect = effect_of(&mut master, "XREADGROUP GROUP g c COUNT 3 STREAMS s >");
-    let client = replica.client;
-    replica.engine.clients.get_mut(client).unwrap().class = Class::Master;
-    let words: Vec<&[u8]> = effect.split(' ').map(str::as_bytes).collect();
-    let mut batch = replica.engine.begin(client, replica.now_ms).unwrap();
-    assert_eq!(batch.execute(&words, &mut Reply::new(Protocol::Resp2)), Executed::Done);
-    drop(batch);
     let groups = run(&mut master, "XINFO GROUPS s");
     assert!(groups.contains("entries-read :3 lag :1"), "{groups}");
-    assert_eq!(run(&mut replica, "XPENDING s g"), run(&mut master, "XPENDING s g"));
+    let unit = effect.strip_prefix("MULTI ").and_then(|rest| rest.strip_suffix(" EXEC")).unwrap();
+    let (claim, set_id) = unit.split_at(unit.find("XGROUP").unwrap());
+    // A Redis before 7.4 sends the claim alone.
+    for commands in [&[claim, set_id][..], &[claim]] {
+        let mut replica = with_entries(4);
+        replica.run("XGROUP CREATE s g 0");
+        let link = replica.connect();
+        replica.engine.clients.get_mut(link).unwrap().class = Class::Master;
+        for command in commands {
+            replica.run_as(link, command.trim());
+        }
+        assert_eq!(run(&mut replica, "XINFO GROUPS s"), groups);
+        assert_eq!(run(&mut replica, "XPENDING s g"), run(&mut master, "XPENDING s g"));
+    }
 }
 
 #[test]
