@@ -110,7 +110,7 @@ async fn a_full_synchronisation_in_a_handover_does_not_call_the_shutdown_off() {
     write(&new).await;
     follow(&replica, &old).await;
     write(&old).await;
-    in_step(&old, &replica).await;
+    in_step(&replica, &old).await;
     let client = redis::Client::open(format!("redis://{}", old.addr())).unwrap();
     let mut sentinel = client.get_async_pubsub().await.unwrap();
     sentinel.subscribe("__sentinel__:hello").await.unwrap();
