@@ -14,6 +14,9 @@ use super::session::{Class, ClientId, ReplyMode, Session};
 use super::transaction::Queued;
 use crate::config::OutputLimit;
 
+/// In a batch that has run for so long, each command gets a time of its own.
+const STALE_TIME_NS: u64 = 100_000;
+
 /// What became of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Executed {
@@ -56,6 +59,8 @@ pub struct Batch<'e> {
     pub silent: bool,
     /// The monotonic time in ns, and the count of commands, at its beginning.
     began: (u64, u64),
+    /// The Unix time in µs at which the monotonic time was 0.
+    origin_us: i64,
 }
 
 impl Engine {
@@ -66,15 +71,13 @@ impl Engine {
 
     /// [`Engine::begin`] at a Unix time in µs, which MONITOR and TIME show.
     pub fn begin_at_us(&mut self, client: ClientId, now_us: i64) -> Option<Batch<'_>> {
-        let now_ms = now_us / 1000;
-        self.now_ms = now_ms;
-        self.us_of_ms = now_us % 1000;
+        self.set_time(now_us);
         self.last_tick = (self.ticks)();
         if !self.scripts.is_busy() {
             self.take_orders_before(client);
         }
         let mut session = self.clients.take(client)?;
-        session.active_ms = now_ms;
+        session.active_ms = self.now_ms;
         self.current = Some((client, session.protocol));
         self.applying = session.class == Class::Master;
         self.no_touch = session.no_touch;
@@ -82,10 +85,16 @@ impl Engine {
         self.attention = self.watch.trackers > 0 || !self.watch.is_empty();
         Some(Batch {
             began: (self.last_tick, self.stats.commands),
+            origin_us: now_us - (self.last_tick / 1000) as i64,
             engine: self,
             session: Some(session),
             silent: false,
         })
+    }
+
+    #[inline]
+    fn set_time(&mut self, now_us: i64) {
+        (self.now_ms, self.us_of_ms) = (now_us / 1000, now_us % 1000);
     }
 }
 
@@ -141,6 +150,10 @@ impl Batch<'_> {
         let start = reply.buf.len();
         reply.protocol = session.protocol;
         let began_ns = engine.last_tick;
+        // The commands before may have been slow, and a lock that is set now must not be expired already.
+        if began_ns.saturating_sub(self.began.0) >= STALE_TIME_NS {
+            engine.set_time(self.origin_us + (began_ns / 1000) as i64);
+        }
         engine.keyspace.set_running(args.get(1).copied());
         let executed = engine.process(session, args, reply);
         engine.keyspace.set_running(None);
@@ -435,6 +448,22 @@ fn is_told_anyway(session: &Session, reply: &[u8]) -> bool {
 mod tests {
     use crate::engine::request::Output;
     use crate::engine::testing::Harness;
+
+    #[test]
+    fn a_lock_behind_a_slow_command_gets_its_whole_time() {
+        use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+        static NOW_NS: AtomicU64 = AtomicU64::new(0);
+        let mut h = Harness::new();
+        h.engine.ticks = || NOW_NS.load(Relaxed);
+        let mut batch = h.engine.begin(h.client, h.now_ms).unwrap();
+        let mut reply = super::Reply::new(batch.session().protocol);
+        NOW_NS.store(1_400_000_000, Relaxed);
+        batch.execute(&[b"PING"], &mut reply);
+        batch.execute(&[b"SET", b"lock", b"me", b"PX", b"150"], &mut reply);
+        drop(batch);
+        h.now_ms += 1400;
+        assert_eq!(h.run("PTTL lock"), ":150\r\n");
+    }
 
     #[test]
     fn client_reply_off_leaves_what_is_told_of_subscriptions() {

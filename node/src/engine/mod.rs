@@ -146,7 +146,7 @@ pub struct Engine {
     pub hands_over: bool,
     /// Reads the clock of the in-sync set, in ms. It goes on while the machine is suspended.
     pub boot_ms: fn() -> u64,
-    /// Unix time of this batch, in ms.
+    /// Unix time of the running command, in ms.
     pub now_ms: i64,
     /// What `now_ms` leaves out, in µs: less than a millisecond, except in a slow script.
     us_of_ms: i64,
@@ -319,7 +319,7 @@ impl Engine {
         self.role == Role::Master
     }
 
-    /// Unix time of this batch, in µs.
+    /// Unix time of the running command, in µs.
     pub fn now_us(&self) -> i64 {
         self.now_ms * 1000 + self.us_of_ms
     }

@@ -353,10 +353,11 @@ impl<S: Socket> Connection<S> {
 
     /// Executes what is complete, under one lock. Returns whether the stream of the replicas has become longer, too.
     fn turn(&mut self) -> (Turn, bool) {
-        let now_us = clock::unix_us();
-        let now_ms = now_us / 1000;
         let Workspace { input, pipeline, replies, .. } = &mut **self.work.get_or_insert_with(Workspace::take);
         let mut core = self.place.shared.visit();
+        // Only now: the wait for the lock may have been long.
+        let now_us = clock::unix_us();
+        let now_ms = now_us / 1000;
         self.traffic.count(&mut core.engine.stats);
         let config = &core.engine.config;
         let max_bulk_len = config.proto_max_bulk_len as usize;
