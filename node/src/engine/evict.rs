@@ -24,14 +24,21 @@ const EVICTIONS_PER_STEP: usize = 16;
 const BYTES_PER_STEP: usize = 256 * 1024;
 /// Chunks by which a victim's size is judged. They are many, since other keys would go for what a guess has missed.
 const WEIGHED_CHUNKS: usize = 2048;
+/// For so long no key is evicted while memory of a guessed size is being freed. It has an end, lest a flow of deletions lift the limit.
+const FREEING_PATIENCE_MS: u64 = 100;
 /// More samples choose no better key, and would make an eviction slow. Redis 7.4 has this limit too.
 const MOST_SAMPLES: usize = 64;
 /// Candidates that are remembered.
 const CANDIDATES: usize = 16;
 
-/// The fittest keys of earlier samples, the fittest last: fitness, database, key.
+/// What one turn of eviction leaves to the next.
 #[derive(Debug, Default)]
-pub struct Candidates(BTreeSet<(u64, usize, Vec<u8>)>);
+pub struct Eviction {
+    /// The fittest keys of earlier samples, the fittest last: fitness, database, key.
+    candidates: BTreeSet<(u64, usize, Vec<u8>)>,
+    /// The monotonic time of the first wait for memory that is being freed, since memory was last within the limit.
+    waits_since_ms: Option<u64>,
+}
 
 /// How a turn of eviction ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +47,8 @@ pub enum Room {
     Enough,
     /// The turn's time is over, and there is more to evict.
     Unfinished,
+    /// Memory is being freed outside of the lock, and that may be enough.
+    Freeing,
     /// The policy finds no key to evict.
     Full,
 }
@@ -70,6 +79,7 @@ impl Engine {
         let leaving = self.keyspace.freeing().pending_bytes();
         let mut excess = (self.memory_used)().saturating_sub(leaving).saturating_sub(limit);
         if excess == 0 {
+            self.eviction.waits_since_ms = None;
             return Room::Enough;
         }
         // It is measured once: the events and effects of evictions take memory too, but only until they are sent.
@@ -78,7 +88,11 @@ impl Engine {
         loop {
             for _ in 0..EVICTIONS_PER_STEP {
                 if excess == 0 {
+                    self.eviction.waits_since_ms = None;
                     return Room::Enough;
+                }
+                if self.waits_for_freeing() {
+                    return Room::Freeing;
                 }
                 let Some(bytes) = self.evict_one() else { return Room::Full };
                 excess = excess.saturating_sub(bytes);
@@ -89,6 +103,13 @@ impl Engine {
             if (self.ticks)().saturating_sub(start) >= turn_ns(self.config.maxmemory_eviction_tenacity) {
                 return Room::Unfinished;
             }
+        }
+    }
+
+    fn waits_for_freeing(&mut self) -> bool {
+        self.keyspace.freeing().is_guessed() && {
+            let now_ms = self.monotonic_ms();
+            now_ms - *self.eviction.waits_since_ms.get_or_insert(now_ms) < FREEING_PATIENCE_MS
         }
     }
 
@@ -129,17 +150,17 @@ impl Engine {
         if matches!(policy, MaxmemoryPolicy::AllkeysRandom | MaxmemoryPolicy::VolatileRandom) {
             return sampled.into_iter().choose(&mut self.rng).map(|(_, db, key)| (db, key));
         }
-        self.eviction.0.extend(sampled);
+        self.eviction.candidates.extend(sampled);
         loop {
-            let (fitness, db, key) = self.eviction.0.pop_last()?;
+            let (fitness, db, key) = self.eviction.candidates.pop_last()?;
             // Since its sample a candidate may have been used, been deleted, or lost its expiry.
             let object =
                 self.keyspace.find(db, &key).filter(|object| takes_any_key(policy) || object.expires());
             if !self.keyspace.table(db).hides(&key)
                 && object.is_some_and(|object| self.fitness(object, policy) >= fitness)
             {
-                while self.eviction.0.len() > CANDIDATES {
-                    self.eviction.0.pop_first();
+                while self.eviction.candidates.len() > CANDIDATES {
+                    self.eviction.candidates.pop_first();
                 }
                 return Some((db, key));
             }
@@ -356,5 +377,23 @@ mod tests {
         let replies = ["SET new 1", "SET new 2"].map(|line| run(&mut e, c, 900_000, line));
         USED.store(0, Relaxed);
         assert_eq!((replies.concat().as_str(), e.stats.evicted_keys), ("+OK\r\n+OK\r\n", 1));
+    }
+
+    #[test]
+    fn nothing_is_evicted_for_a_deleted_value_of_uneven_size_unless_its_freeing_lasts() {
+        let _turn = TURN.lock().unwrap();
+        USED.store(0, Relaxed);
+        let (mut e, c) = engine(MaxmemoryPolicy::AllkeysLru);
+        e.config.maxmemory = 3_000_000;
+        (0..20_000).for_each(|_| drop(run(&mut e, c, 0, "XADD uneven * f some-small-value")));
+        run(&mut e, c, 0, &format!("XADD uneven * f {}", "x".repeat(3_000_000)));
+        run(&mut e, c, 0, "SET bystander 1");
+        run(&mut e, c, 0, "DEL uneven");
+        USED.store(5_000_000, Relaxed);
+        let at_once = (run(&mut e, c, 0, "SET new 1"), e.stats.evicted_keys);
+        e.ticks = || FREEING_PATIENCE_MS * 1_000_000;
+        let later = e.evict();
+        USED.store(0, Relaxed);
+        assert_eq!((at_once, later), (("+OK\r\n".into(), 0), Room::Full));
     }
 }

@@ -161,7 +161,7 @@ pub struct Engine {
     /// Which connections that spoke HTTP the log is told of.
     http_warnings: http::Warnings,
     own_expiring: OwnExpiring,
-    eviction: evict::Candidates,
+    eviction: evict::Eviction,
     /// Who watches keys, waits for them, or has them cached.
     watch: KeyIndex,
     /// Clients whose watched keys changed since they were last told.
@@ -261,7 +261,7 @@ impl Engine {
             courier: None,
             http_warnings: http::Warnings::default(),
             own_expiring: OwnExpiring::default(),
-            eviction: evict::Candidates::default(),
+            eviction: evict::Eviction::default(),
             watch: KeyIndex::default(),
             dirty_watchers: Vec::new(),
             seen_loading: Loading::No,

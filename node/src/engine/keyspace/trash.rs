@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use super::Keyspace;
 use super::database::Database;
-use super::object::Object;
+use super::object::{Kind, Object};
 
 /// Parts of a value by which its size is judged.
 pub const SIZE_SAMPLES: usize = 5;
@@ -33,6 +33,7 @@ pub enum Trash {
 pub struct Freeing {
     pending_objects: AtomicUsize,
     pending_bytes: AtomicUsize,
+    pending_guesses: AtomicUsize,
     freed_objects: AtomicUsize,
 }
 
@@ -45,6 +46,11 @@ impl Freeing {
     /// An estimate of their bytes.
     pub fn pending_bytes(&self) -> usize {
         self.pending_bytes.load(Relaxed)
+    }
+
+    /// Whether that estimate rests on samples, which a value of uneven size makes wrong by any amount.
+    pub fn is_guessed(&self) -> bool {
+        self.pending_guesses.load(Relaxed) > 0
     }
 
     /// Objects that were freed this way since the start or the last reset.
@@ -63,6 +69,7 @@ impl Freeing {
 pub struct Receipt {
     objects: usize,
     bytes: usize,
+    is_guess: bool,
     freeing: Arc<Freeing>,
 }
 
@@ -73,6 +80,7 @@ impl Drop for Receipt {
         self.freeing.freed_objects.fetch_add(self.objects, Relaxed);
         self.freeing.pending_objects.fetch_sub(self.objects, Relaxed);
         self.freeing.pending_bytes.fetch_sub(self.bytes, Relaxed);
+        self.freeing.pending_guesses.fetch_sub(self.is_guess.into(), Relaxed);
     }
 }
 
@@ -98,7 +106,10 @@ impl Bin {
     pub(super) fn push_counted(&mut self, trash: Trash, objects: usize, bytes: usize) {
         self.freeing.pending_objects.fetch_add(objects, Relaxed);
         self.freeing.pending_bytes.fetch_add(bytes, Relaxed);
-        self.items.extend([trash, Trash::Receipt(Receipt { objects, bytes, freeing: self.freeing.clone() })]);
+        let is_guess = !matches!(&trash, Trash::Object(object) if object.kind() == Kind::String);
+        self.freeing.pending_guesses.fetch_add(is_guess.into(), Relaxed);
+        let receipt = Receipt { objects, bytes, is_guess, freeing: self.freeing.clone() };
+        self.items.extend([trash, Trash::Receipt(receipt)]);
     }
 
     /// Takes over what another bin holds.
