@@ -156,11 +156,11 @@ pub fn xread(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         set_streams_len(at, read, reply);
         return Ok(());
     }
-    // `$` is what was the last entry when the wait began.
+    // `$` and `+` stand for the stream's end as it was when the wait began.
     let texts: Vec<_> = behind.iter().map(|id| id.text()).collect();
     let mut words = args.to_vec();
     for (word, text) in words[args.len() - texts.len()..].iter_mut().zip(&texts) {
-        if *word == b"$" {
+        if matches!(*word, b"$" | b"+") {
             *word = text;
         }
     }

@@ -241,3 +241,15 @@ fn the_end_of_a_group_spoils_no_transaction() {
     }
     assert_eq!(run(&mut h, "EXEC"), "*0");
 }
+
+#[test]
+fn who_waits_for_the_last_entry_misses_none_that_come_together() {
+    let mut h = Harness::new();
+    let reader = h.connect();
+    assert_eq!(h.run_as(reader, "XREAD BLOCK 0 STREAMS s +"), "");
+    for line in ["MULTI", "XADD s 1-0 f v", "XADD s 2-0 f v", "EXEC"] {
+        h.run(line);
+    }
+    let (_, answer) = h.answers().remove(0);
+    assert!(answer.contains("1-0") && answer.contains("2-0"), "{answer}");
+}
