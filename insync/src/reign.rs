@@ -260,13 +260,12 @@ impl Reign {
 
     pub fn may_write(&self, now: impl FnOnce() -> Ms) -> Result<(), Refusal> {
         let Settings { min, max_unacknowledged_ms, .. } = self.terms.settings;
-        // A replica that only joins is no reason to refuse anything.
-        let recorded =
-            || self.counted().filter(|f| !matches!(f.seat, Seat::Joining(_))).map(|f| f.offset).min();
+        // A replica that joins counts too: it may be promoted before it has what is written now.
+        let held = || self.counted().map(|follower| follower.offset).min();
         if self.set.replicas() < min {
             Err(Refusal::TooFewReplicas)
         } else if max_unacknowledged_ms > 0
-            && recorded().is_some_and(|held| self.timeline.age(now(), held) > max_unacknowledged_ms.into())
+            && held().is_some_and(|held| self.timeline.age(now(), held) > max_unacknowledged_ms.into())
         {
             Err(Refusal::TooFarAhead)
         } else {

@@ -326,3 +326,16 @@ fn a_late_reply_adds_nothing_to_a_stream_that_the_successor_may_have_left() {
     stage.pass(100, &[B]);
     assert!(stage.kept >= place);
 }
+
+#[test]
+fn a_replica_that_joins_is_held_to_the_bound_of_the_loss() {
+    let mut stage = Stage::started(true, Settings { max_unacknowledged_ms: 100, ..Settings::default() });
+    stage.order(1, Step::Ask(set(&[A]))).unwrap();
+    stage.tell(1, &[A], 0).unwrap();
+    let behind = stage.end;
+    stage.command(30);
+    stage.ack(B, behind);
+    assert_eq!((stage.wanted(), stage.member.may_write(|| 101)), (None, Err(Refusal::TooFarAhead)));
+    stage.ack(B, stage.end);
+    assert_eq!((stage.wanted(), stage.member.may_write(|| 101)), (Some(set(&[A, B])), Ok(())));
+}
