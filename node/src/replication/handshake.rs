@@ -66,8 +66,10 @@ impl ReplicaLink {
                     );
                 }
                 if step == Step::Capa {
-                    let terms = text.strip_prefix("+OK ").and_then(Terms::parse).unwrap_or_default();
-                    self.greeting = Some(if is_error { Err(text.into_owned()) } else { Ok(terms) });
+                    let terms = text.strip_prefix("+OK ").and_then(Terms::parse);
+                    self.heeds_beats = terms.is_some();
+                    self.greeting =
+                        Some(if is_error { Err(text.into_owned()) } else { Ok(terms.unwrap_or_default()) });
                 }
                 self.next_step(step);
             }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! replica → master   REPLCONF capa eof capa psync2 capa insync
-//! master → replica   +OK <terms>                                 if the master has ever known a record
+//! master → replica   +OK <terms>                                 unless a Redis is among its own masters
 //! in the stream      REPLCONF GETACK <terms>                     a beat
 //! replica → master   REPLCONF ACK <offset> COPY <receipt>        after each turn
 //! ```
@@ -52,6 +52,11 @@ impl Feed {
 }
 
 impl ReplicaLink {
+    /// Whether the beats in the stream count for this replica.
+    pub fn heeds_beats(&self) -> bool {
+        self.heeds_beats
+    }
+
     /// Asks a master for nothing that may know an older record than we do. Returns whether the attempt ends for that.
     pub(super) fn refuses_master(&mut self, now_ms: u64, insync: &mut Member) -> bool {
         let ours = insync.terms().epoch;

@@ -176,6 +176,8 @@ pub struct ReplicaLink {
     pub(super) takeover: Takeover,
     /// What the master has just said of the in-sync set, or its error.
     pub(super) greeting: Option<Result<Terms, String>>,
+    /// The master has greeted with terms. Redis passes beats on, but cannot vouch for them at the next connection.
+    pub(super) heeds_beats: bool,
     /// The master numbers its stream, so that acknowledging makes sense.
     numbered: bool,
     failed: Failed,
@@ -226,6 +228,7 @@ impl ReplicaLink {
             resumable,
             takeover: Takeover::None,
             greeting: None,
+            heeds_beats: false,
             numbered: true,
             failed: Failed::default(),
             second: None,

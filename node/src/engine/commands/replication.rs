@@ -182,15 +182,16 @@ fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         let pairs = args[1..].chunks_exact(2).filter(move |pair| is(pair[0], name));
         pairs.filter_map(|pair| std::str::from_utf8(pair[1]).ok())
     };
+    let follows_terms = cx.engine.replication.link().is_none_or(|link| link.heeds_beats());
     if cx.session.class == Class::Master {
         cx.engine.take_records(args);
-        if let Some(terms) = values("getack").find_map(Terms::parse) {
+        if let Some(terms) = values("getack").find_map(Terms::parse).filter(|_| follows_terms) {
             cx.engine.replication.feed.insync.heard(terms);
         }
     }
     let terms = cx.engine.replication.feed.insync.terms();
     match cx.session.replica_options.replconf(&args[1..]) {
-        Replconf::Ok if terms.epoch > 0 && values("capa").any(|capa| capa == "insync") => {
+        Replconf::Ok if (follows_terms || terms.epoch > 0) && values("capa").any(|capa| capa == "insync") => {
             reply.simple(&format!("OK {terms}"))
         }
         Replconf::Ok => reply.ok(),

@@ -3,10 +3,9 @@
 use redoubt_lab::binaries::Binaries;
 use redoubt_lab::deployment::{Deployment, Shape};
 use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::wait;
+use redoubt_lab::server::ServerSpec;
 
-use super::{LIMIT, field, logs, refuses, say, shows};
+use super::{LIMIT, answers, field, logs, refuses, say, shows};
 
 /// The set is turned on while the deployment runs. No node is ever down for `down-after-milliseconds`.
 async fn deployment(line: &str) -> Deployment {
@@ -19,11 +18,6 @@ async fn deployment(line: &str) -> Deployment {
     shows(&deployment.nodes[0], "insync_replicas", "1").await;
     answers(&deployment.nodes[0], "SET k 1", "OK").await;
     deployment
-}
-
-async fn answers(server: &Server, line: &str, wanted: &str) {
-    let probe = async || Some(say(server, line).await).filter(|reply| reply != wanted).map_or(Ok(()), Err);
-    wait::until(&format!("{line} gives {wanted}"), LIMIT, probe).await.unwrap();
 }
 
 #[tokio::test]

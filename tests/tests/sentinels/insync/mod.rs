@@ -36,6 +36,11 @@ async fn say(server: &Server, line: &str) -> String {
     reply.map_or_else(|error| error.to_string(), Option::unwrap_or_default)
 }
 
+async fn answers(server: &Server, line: &str, wanted: &str) {
+    let probe = async || Some(say(server, line).await).filter(|reply| reply != wanted).map_or(Ok(()), Err);
+    wait::until(&format!("{line} gives {wanted}"), LIMIT, probe).await.unwrap();
+}
+
 async fn refuses(server: &Server, line: &str, why: &str) {
     let reply = say(server, line).await;
     assert!(reply.contains(why), "{line}: {reply}");

@@ -1,5 +1,7 @@
 //! Two nodes, with the test in the Sentinels' place: what clients are told, and when a copy outlives its process.
 
+use std::path::Path;
+
 use redoubt_lab::binaries::Binaries;
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::server::{Server, ServerSpec};
@@ -8,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{LIMIT, field, logs, refuses, say, shows};
+use super::{LIMIT, answers, field, logs, refuses, say, shows};
 
 struct Pair {
     master: Server,
@@ -265,4 +267,28 @@ async fn commands_that_a_handover_holds_back_leave_the_stream_as_it_is() {
     let offset = field(master, "master_repl_offset").await;
     let _held = (send(master, "INCR k\r\n", "incr").await, send(master, "GET k\r\n", "get").await);
     assert_eq!(field(master, "master_repl_offset").await, offset);
+}
+
+#[tokio::test]
+async fn with_redis_server_between_replicas_of_a_set_reconnect() {
+    let Pair { master, replica: _replica, _scratch } = pair("1,0,0", &[]).await;
+    let ours = master.program().to_owned();
+    let mut chain = vec![master];
+    for (name, program) in [("redis", Path::new("redis-server")), ("second", &ours), ("third", &ours)] {
+        let before = &chain[chain.len() - 1];
+        let spec = ServerSpec::with_file(name, program, &["save \"\"", "repl-diskless-sync-delay 0"]);
+        let node =
+            spec.line(format!("replicaof 127.0.0.1 {}", before.port())).start(&_scratch).await.unwrap();
+        node.follows(before, LIMIT).await.unwrap();
+        chain.push(node);
+    }
+    let [master, redis, second, third] = &chain[..] else { unreachable!() };
+    let idle = field(third, "master_repl_offset").await;
+    let has_beat = async || (field(third, "master_repl_offset").await != idle).then_some(()).ok_or("no beat");
+    wait::until("a beat has passed", LIMIT, has_beat).await.unwrap();
+    for middle in [redis, second] {
+        assert_eq!(say(middle, "CLIENT KILL TYPE replica").await, "1");
+    }
+    assert_eq!(say(master, "SET k 1").await, "OK");
+    answers(third, "GET k", "1").await;
 }
