@@ -301,6 +301,7 @@ impl Engine {
         if let Some(member) = &self.cluster {
             member.bus.configure(&self.config);
         }
+        self.configure_replication();
         previous
     }
 

@@ -97,3 +97,14 @@ impl Feed {
         ));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_directive_of_replication_acts_at_once() {
+        let mut h = crate::engine::testing::Harness::new();
+        assert_eq!(h.run("CONFIG SET repl-rdb-channel no repl-max-write-delay-ms 7"), "+OK\r\n");
+        let config = &h.engine.replication.feed.config;
+        assert_eq!((config.two_channels, config.max_write_delay_ms), (false, 7));
+    }
+}

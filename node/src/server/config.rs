@@ -70,8 +70,7 @@ impl Shared {
         if changed.contains(&"loglevel") {
             log::set_level(log_level(config.loglevel));
         }
-        self.lock().engine.configure_replication();
-        // Its timers may be due at another time now.
+        // The timers of replication may be due at another time now.
         self.replication.notify_one();
         Ok(())
     }

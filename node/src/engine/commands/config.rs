@@ -80,13 +80,14 @@ pub(super) fn is_local(addr: &str) -> bool {
         || addr.starts_with("::1:")
 }
 
-/// Whether more than the engine has to follow a change: sockets, files, the log, the links of
+/// Whether more than the engine has to follow a change: sockets, files, the log, the timers of
 /// replication.
 fn needs_the_outside(name: &str) -> bool {
     matches!(
         name,
         "appendonly"
             | "client-output-buffer-limit"
+            | "crash-log-enabled"
             | "dir"
             | "loglevel"
             | "master-rejoin-guard"
