@@ -289,6 +289,12 @@ impl Engine {
     /// The node follows another master: nothing will come any more of what clients wait for, and they have to find out where the
     /// master is.
     pub fn end_all_waits(&mut self) {
+        if self.has_handed_over() {
+            let waiting = self.clients.iter().filter(|session| session.wait.is_some());
+            return Vec::from_iter(waiting.map(|session| session.id))
+                .into_iter()
+                .for_each(|id| self.kill(id));
+        }
         for client in self.refuse_waits(|_, _, _| Some(CommandError::new(ROLE_CHANGED))) {
             if let Some(session) = self.clients.get_mut(client) {
                 session.close_asap = true;

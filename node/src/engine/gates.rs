@@ -76,6 +76,10 @@ impl Engine {
                 return Err(error::OUT_OF_MEMORY);
             }
         }
+        // Reads would be stale, and a script without flags would fail at its first write.
+        if self.has_handed_over() && is_about_keys(session, command) {
+            return Err(error::READ_ONLY);
+        }
         if write {
             self.may_write()?;
         } else if command.spec.name == "ping" {

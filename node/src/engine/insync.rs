@@ -55,6 +55,12 @@ impl Engine {
         Ok(())
     }
 
+    /// Whether a successor has taken over under Sentinels, and this node is about to end. Its clients still take it for the master.
+    #[inline]
+    pub fn has_handed_over(&self) -> bool {
+        self.hands_over && !self.is_master() && self.cluster.is_none()
+    }
+
     /// Closes the connection of a refused client that should ask for the master again. Returns whether the client is spared the
     /// error: after a handover, to connect anew is all that it has to do.
     pub(super) fn sends_away(&self, session: &mut Session, error: &CommandError) -> bool {

@@ -29,7 +29,8 @@
 //! ```
 //!
 //! A barrier may also wait for the in-sync set (`insync/`), and that wait can fail. Each reply behind the barrier then becomes the
-//! error UNCOMMITTED, messages are dropped, and the connection ends: its client has to ask again who the master is.
+//! error UNCOMMITTED, messages are dropped, and the connection ends: its client has to ask again who the master is. After a
+//! handover the connection just ends.
 
 use std::collections::VecDeque;
 
@@ -263,9 +264,12 @@ impl Replies {
     /// Puts errors in the place of the replies behind position `from`.
     fn fail(&mut self, from: usize) {
         let count: usize = self.barriers.iter_mut().filter_map(Barrier::count).map(|count| *count).sum();
+        let is_handed_over = self.hold().is_some_and(|hold| hold.is_handed_over());
         self.barriers.clear();
         self.reply.buf.truncate(from);
-        (0..count).for_each(|_| self.reply.error(UNCOMMITTED));
+        if !is_handed_over {
+            (0..count).for_each(|_| self.reply.error(UNCOMMITTED));
+        }
         self.last_bytes.get_or_insert(self.reply.buf.len() - self.sent);
     }
 

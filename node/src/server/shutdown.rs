@@ -197,9 +197,9 @@ impl Attempt<'_> {
         if options.failover {
             self.hand_over().await?;
         }
-        // A handover may have led to a full synchronisation, so this comes after it. A client is told that the node cannot end yet.
-        // Nobody would send a signal again.
-        if by_signal && !options.force && first_base_comes(&self.shared.lock()) {
+        // A handover may have led to a full synchronisation, so this comes after it. A plain SHUTDOWN is told that the node cannot
+        // end yet, but nobody would send a signal again.
+        if (by_signal || options.failover) && !options.force && first_base_comes(&self.shared.lock()) {
             notice!("Waiting for the first base of the append-only file before shutting down.");
             while first_base_comes(&self.shared.lock()) {
                 self.sleep(POLL).await?;
@@ -259,6 +259,8 @@ impl Attempt<'_> {
         let _ = shared.deliver(&mut core);
         drop(core);
         shared.flush_replicas();
+        // A replica tells its master not to wait for it.
+        shared.replication.notify_one();
         notice!("Waiting for replicas before shutting down.");
         shared.tell_status();
         Some(deadline_ms)

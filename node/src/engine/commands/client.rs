@@ -206,7 +206,12 @@ fn kill(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let filter =
         KillFilter::parse(&args[2..], |user| users.get(user).is_some()).map_err(CommandError::new)?;
     let own = cx.session.id;
-    let sessions = cx.sessions().into_iter();
+    // A Sentinel closes all clients of a master that hands over. The one that asked for it is still to hear of a failure.
+    let hands_over = cx.engine.hands_over;
+    let has_asked = |session: &Session| {
+        hands_over && session.blocked && session.last_command.is_some_and(|last| last.spec.name == "shutdown")
+    };
+    let sessions = cx.sessions().into_iter().filter(|session| !has_asked(session));
     let victims: Vec<ClientId> =
         sessions.filter(|session| filter.fits(&candidate(session), own)).map(|session| session.id).collect();
     for &victim in &victims {

@@ -1,7 +1,7 @@
 //! What a reply waits for until the in-sync set has what it tells of.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
 use super::super::watermark::{Ticket, Watermark};
@@ -12,6 +12,8 @@ pub struct Term {
     kept: AtomicU64,
     /// Up to where the outcome is known, be it good or bad.
     decided: Watermark,
+    /// It has ended with a handover.
+    is_handed_over: AtomicBool,
 }
 
 impl Term {
@@ -24,6 +26,12 @@ impl Term {
     /// Nothing more will be kept.
     pub fn end(&self) {
         self.decided.raise(u64::MAX);
+    }
+
+    /// The same for a master that has a successor and will end. Its clients only have to connect again, and get no error.
+    pub fn hand_over(&self) {
+        self.is_handed_over.store(true, Ordering::Release);
+        self.end();
     }
 
     /// A hold until `place` is kept.
@@ -45,6 +53,11 @@ impl Hold {
     pub fn outcome(&self) -> Option<bool> {
         let is_decided = self.term.decided.reached() >= self.place;
         is_decided.then(|| self.term.kept.load(Ordering::Acquire) >= self.place)
+    }
+
+    /// Whether its term has ended by [`Term::hand_over`].
+    pub fn is_handed_over(&self) -> bool {
+        self.term.is_handed_over.load(Ordering::Acquire)
     }
 
     /// Ready when there is an outcome.

@@ -54,7 +54,12 @@ impl Shared {
             match output {
                 Output::Kept(place) => core.insync.term.keep(place),
                 Output::Void => {
-                    std::mem::take(&mut core.insync.term).end();
+                    let term = std::mem::take(&mut core.insync.term);
+                    if engine.has_handed_over() {
+                        term.hand_over()
+                    } else {
+                        term.end()
+                    }
                     if engine.replication.feed.insync.may_serve().is_err() {
                         engine.end_all_waits();
                     }
@@ -126,7 +131,7 @@ impl Core {
         }
         let is_fit = config.replica_priority > 0
             && replication.link()?.failed_commands() == 0
-            && self.engine.facts.process.shutdown != Some(ShutdownPhase::Saves);
+            && self.engine.facts.process.shutdown.is_none_or(|phase| phase == ShutdownPhase::Requested);
         is_fit.then_some(receipt)
     }
 

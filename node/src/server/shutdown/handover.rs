@@ -15,6 +15,8 @@ use crate::server::tasks::blocking;
 
 /// In a cluster the next replica is asked after this time.
 const NEXT_REPLICA: Duration = Duration::from_millis(500);
+/// Once the node has asked, it gives up if nobody could have taken over for so long.
+const NOBODY_LEFT: Duration = Duration::from_millis(500);
 /// The former master stays at least so long, so that its clients get their last replies and redirections; and at most so long, to
 /// reach its successor and learn under which name its history goes on.
 const LINGER: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
@@ -48,7 +50,7 @@ impl Attempt<'_> {
 
     async fn find_successor(&mut self) -> Result<Result<(), String>, Aborted> {
         let (since, limit) = (Instant::now(), Duration::from_millis(HANDOVER_MS));
-        let mut asked = 0;
+        let (mut asked, mut possible_at) = (0, since);
         loop {
             {
                 let mut core = self.shared.lock();
@@ -56,11 +58,15 @@ impl Attempt<'_> {
                 if !engine.is_master() {
                     return Ok(Ok(()));
                 }
-                // Later a replica may be missing only because it is being promoted.
-                if let Some(why) = engine.lacks_successor().filter(|_| asked == 0) {
-                    return Ok(Err(why.into()));
-                }
                 let is_under_way = engine.pauses.holds(clock::unix_ms()).is_some();
+                // In a pause a replica may be missing only because it is being promoted.
+                match engine.lacks_successor().filter(|_| asked == 0 || !is_under_way) {
+                    Some(why) if asked == 0 || possible_at.elapsed() >= NOBODY_LEFT => {
+                        return Ok(Err(why.into()));
+                    }
+                    Some(_) => {}
+                    None => possible_at = Instant::now(),
+                }
                 if since.elapsed() >= if is_under_way { 2 * limit } else { limit } {
                     let who = if engine.cluster.is_some() {
                         "replicas"

@@ -292,3 +292,56 @@ async fn with_redis_server_between_replicas_of_a_set_reconnect() {
     assert_eq!(say(master, "SET k 1").await, "OK");
     answers(third, "GET k", "1").await;
 }
+
+/// Says SHUTDOWN FAILOVER, and waits until the master has asked the test, as its Sentinel. Gives both connections.
+async fn ask_for_handover(master: &Server) -> (TcpStream, TcpStream) {
+    let sentinel = send(master, "SUBSCRIBE __sentinel__:hello\r\n", "subscribe").await;
+    let operator = send(master, "SHUTDOWN FAILOVER SAVE\r\nQUIT\r\n", "shutdown").await;
+    logs(master, "Asking for a failover").await;
+    (sentinel, operator)
+}
+
+#[tokio::test]
+async fn after_a_handover_clients_get_no_error_and_the_operator_hears_of_a_failed_save() {
+    let Pair { master, replica, _scratch } = pair("1,0,0", &[]).await;
+    std::fs::create_dir(master.dir().join("dump.rdb")).unwrap();
+    let sleeper = send(&master, "BLPOP none 0\r\n", "blpop").await;
+    let (_sentinel, operator) = ask_for_handover(&master).await;
+    assert_eq!(say(&replica, "CLIENT PAUSE 60000 WRITE").await, "OK");
+    let held = send(&master, "INCR k\r\n", "incr").await;
+    let demotion =
+        format!("MULTI\r\nSLAVEOF 127.0.0.1 {}\r\nCLIENT KILL TYPE normal\r\nEXEC\r\n", replica.port());
+    let mut late = TcpStream::connect(master.addr()).await.unwrap();
+    late.write_all(format!("{demotion}EVAL \"redis.call('del','k')\" 0\r\n").as_bytes()).await.unwrap();
+    for stream in [late, held, sleeper] {
+        let text = rest(stream).await;
+        assert!(!text.contains('-'), "{text}");
+    }
+    assert!(rest(operator).await.starts_with("-ERR Errors trying to SHUTDOWN"));
+}
+
+#[tokio::test]
+async fn a_master_whose_replica_ends_too_does_not_wait_for_it() {
+    let Pair { master, mut replica, _scratch } = pair("1,0,0", &[]).await;
+    let _connections = ask_for_handover(&master).await;
+    replica.kill().unwrap();
+    logs(&master, "without a failover: no replica is online").await;
+}
+
+#[tokio::test]
+async fn a_member_that_waits_for_its_own_replica_is_wished_away() {
+    let Pair { master, replica, _scratch } = pair("1,0,0", &["shutdown-timeout 600"]).await;
+    let spec = ServerSpec::with_file("last", master.program(), &["repl-diskless-sync-delay 0"])
+        .line(format!("replicaof 127.0.0.1 {}", replica.port()));
+    let last = spec.start(&_scratch).await.unwrap();
+    last.follows(&replica, LIMIT).await.unwrap();
+    last.freeze().unwrap();
+    assert_eq!(say(&master, "SET k 1").await, "OK");
+    // The stream stands still, so that no replica is wished away for being late.
+    assert_eq!(say(&master, "CLIENT PAUSE 60000 WRITE").await, "OK");
+    let copy = field(&master, "insync_copy").await;
+    let () = master.ask(&["SLAVEOF", "INSYNC", &format!("2 {copy} yield")]).await.unwrap();
+    shows(&master, "insync_unacknowledged_bytes", "0").await;
+    let _operator = send(&replica, "SHUTDOWN\r\n", "shutdown").await;
+    shows(&master, "insync_wanted", &copy).await;
+}
