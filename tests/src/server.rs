@@ -169,6 +169,12 @@ impl ServerSpec {
                 Ok(args)
             }
             Settings::File(lines) => {
+                if let Some(line) = lines.iter().find(|line| leaves_the_lab(line)) {
+                    return Err(LabError::Other(format!(
+                        "{} would go to the background, where the lab cannot end it: leave out `{line}`",
+                        self.name
+                    )));
+                }
                 let file = dir.join("server.conf");
                 let text = format!("port {port}\nbind {bind}\ndir {}\n{}\n", word(dir), lines.join("\n"));
                 std::fs::write(&file, text).map_err(LabError::file("write", &file))?;
@@ -176,6 +182,11 @@ impl ServerSpec {
             }
         }
     }
+}
+
+fn leaves_the_lab(line: &str) -> bool {
+    let words = redoubt_wire::quoting::split(line.to_ascii_lowercase().as_bytes()).unwrap_or_default();
+    words.starts_with(&[b"daemonize".to_vec(), b"yes".to_vec()])
 }
 
 /// A server that was started; it may since have been stopped or killed.
@@ -428,5 +439,17 @@ fn is_refusal(error: &LabError) -> bool {
             matches!(source.code(), Some("ERR" | "NOAUTH" | "NOPERM" | "DENIED"))
         }
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_server_may_go_to_the_background() {
+        let spec = ServerSpec::with_file("node", Path::new("none"), &["Daemonize \"yes\""]);
+        let error = spec.arguments(Path::new("none"), 1).unwrap_err().to_string();
+        assert!(error.contains("leave out `Daemonize"), "{error}");
     }
 }

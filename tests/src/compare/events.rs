@@ -188,8 +188,11 @@ mod tests {
     }
 
     fn parts(events: &[Event]) -> Option<[f64; 4]> {
-        let phases =
-            phases(Outage { range: 0, from_ms: 100.0, to_ms: 1_200.0 }, events, &["node-1", "node-4"])?;
+        let phases = phases(
+            Outage { range: 0, from_ms: 100.0, to_ms: 1_200.0, is_open: false },
+            events,
+            &["node-1", "node-4"],
+        )?;
         Some([phases.detection_ms, phases.election_ms, phases.promotion_ms, phases.discovery_ms])
     }
 

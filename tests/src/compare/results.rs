@@ -185,6 +185,8 @@ pub struct Counts {
     pub lost: usize,
     /// Writes that vanished and came back.
     pub came_back: usize,
+    /// Writes that were applied twice, out of order, or although they were refused.
+    pub misapplied: usize,
     /// Reads that missed an acknowledged write.
     pub stale_reads: usize,
     /// Reads that went back in time.
@@ -206,6 +208,8 @@ pub struct Outage {
     pub from_ms: f64,
     /// The first one after, or the end of the load.
     pub to_ms: f64,
+    /// It lasted until the load ended.
+    pub is_open: bool,
 }
 
 impl Outage {

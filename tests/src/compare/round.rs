@@ -18,7 +18,7 @@ use super::stage::Stage;
 use super::{System, cost};
 use crate::binaries::find_in_path;
 use crate::error::{LabError, Result};
-use crate::history::{Anomaly, Findings, Gap, History, Outcome, Period, check, gaps, ms};
+use crate::history::{Anomaly, Findings, Gap, History, Outcome, Period, check, covered_ms, gaps, ms};
 use crate::scratch::Scratch;
 
 /// The hidden verb of the command line.
@@ -148,20 +148,25 @@ fn counts(findings: &Findings, unchecked: bool) -> Counts {
     Counts {
         lost: findings.count(Anomaly::Lost),
         came_back: findings.count(Anomaly::CameBack),
+        misapplied: [Anomaly::Doubled, Anomaly::Reordered, Anomaly::Unexpected]
+            .into_iter()
+            .map(|anomaly| findings.count(anomaly))
+            .sum(),
         stale_reads: findings.count(Anomaly::StaleRead),
         backward_reads: findings.count(Anomaly::BackwardRead),
         reads_of_lost: findings.count(Anomaly::ReadOfLost),
         keys_not_linearizable: findings.not_linearizable.len(),
-        two_masters_ms: ms(findings.two_masters.iter().map(|period| period.to_us - period.from_us).sum()),
+        two_masters_ms: covered_ms(&findings.two_masters),
         ..seen
     }
 }
 
 fn by_kind(history: &History, groups: &[Clients]) -> Vec<ClientFigures> {
-    let mut kinds = groups.to_vec();
-    kinds.dedup();
-    Vec::from_iter(kinds.iter().map(|clients| {
-        let own = || history.requests.iter().filter(|request| groups[request.client] == *clients);
+    let alike = |one: &Clients, other: &Clients| (one.kind, one.cut_off) == (other.kind, other.cut_off);
+    let firsts =
+        groups.iter().enumerate().filter(|(at, one)| !groups[..*at].iter().any(|other| alike(one, other)));
+    Vec::from_iter(firsts.map(|(_, clients)| {
+        let own = || history.requests.iter().filter(|request| alike(&groups[request.client], clients));
         ClientFigures {
             kind: spelled(clients.kind) + if clients.cut_off { ", cut off" } else { "" },
             requests: own().count(),
@@ -185,7 +190,7 @@ fn longest<'a>(waits: impl Iterator<Item = &'a Gap>) -> Outage {
 
 fn outage(gap: &Gap) -> Outage {
     let Period { range, from_us, to_us } = gap.period;
-    Outage { range, from_ms: ms(from_us), to_ms: ms(to_us) }
+    Outage { range, from_ms: ms(from_us), to_ms: ms(to_us), is_open: gap.is_open }
 }
 
 pub(super) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T> {

@@ -24,7 +24,7 @@ pub enum Anomaly {
     Doubled,
     /// The node that acknowledged a write later did not show it, yet it is there in the end.
     CameBack,
-    /// A key holds a write that was refused or never sent.
+    /// A key holds, or a read returned, a write that was refused or never sent.
     Unexpected,
     /// A write took effect before a request that was answered before the write was sent.
     Reordered,
@@ -126,17 +126,17 @@ impl Findings {
     fn check_content<'a>(&mut self, key: u32, requests: &[&'a Request], content: &[u64]) -> Vec<Ranked<'a>> {
         let possible =
             requests.iter().filter(|request| request.op == Op::Write && request.outcome != Outcome::Failed);
-        let possible: HashSet<u64> = possible.map(|write| write.value).collect();
+        let possible: HashMap<u64, &Request> = possible.map(|write| (write.value, *write)).collect();
         let mut positions = HashMap::from([(0, 0)]);
         for (position, value) in (1..).zip(content) {
-            if !possible.contains(value) {
+            if !possible.contains_key(value) {
                 self.note(Anomaly::Unexpected, key, format!("value {value}"));
             }
             if *positions.entry(*value).or_insert(position) != position {
                 self.note(Anomaly::Doubled, key, format!("value {value}"));
             }
         }
-        let mut ranked = Vec::new();
+        let (mut ranked, mut reads_of_lost) = (Vec::new(), Vec::new());
         for request in requests.iter().copied() {
             match (request.op, request.outcome, positions.get(&request.value)) {
                 (Op::Write, Outcome::Ok | Outcome::Unknown, Some(position)) => {
@@ -144,11 +144,31 @@ impl Findings {
                 }
                 (Op::Read, Outcome::Ok, Some(position)) => ranked.push((2 * position + 1, request)),
                 (Op::Write, Outcome::Ok, None) => self.blame(Anomaly::Lost, request),
-                (Op::Read, Outcome::Ok, None) => self.blame(Anomaly::ReadOfLost, request),
+                (Op::Read, Outcome::Ok, None) => match possible.get(&request.value) {
+                    Some(write) => reads_of_lost.push((*write, request)),
+                    None => self.blame(Anomaly::Unexpected, request),
+                },
                 _ => {}
             }
         }
+        self.check_reads_of_lost(&reads_of_lost, &ranked);
         ranked
+    }
+
+    /// A read of a lost write has no rank. It is stale as well if a kept write came wholly between the two.
+    fn check_reads_of_lost(&mut self, writes_and_reads: &[(&Request, &Request)], ranked: &[Ranked<'_>]) {
+        let kept = ranked.iter().map(|(_, request)| request).filter(|request| request.is_acknowledged());
+        let mut kept = Vec::from_iter(kept.map(|write| (write.done_us, write.sent_us)));
+        kept.sort_unstable();
+        // From here on each has the latest sending of all that were acknowledged up to it.
+        (1..kept.len()).for_each(|at| kept[at].1 = kept[at].1.max(kept[at - 1].1));
+        for (write, read) in writes_and_reads {
+            self.blame(Anomaly::ReadOfLost, read);
+            let before = kept[..kept.partition_point(|(done_us, _)| *done_us < read.sent_us)].last();
+            if write.is_acknowledged() && before.is_some_and(|(_, sent_us)| *sent_us > write.done_us) {
+                self.blame(Anomaly::StaleRead, read);
+            }
+        }
     }
 
     /// Compares each request with the highest ranks that were answered before it was sent.

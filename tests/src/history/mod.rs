@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 pub use check::{Anomaly, Findings, check};
-pub use periods::{Gap, Period, gaps};
+pub use periods::{Gap, Period, covered_ms, gaps};
 
 /// A whole run.
 #[derive(Debug, Clone, Default, PartialEq)]

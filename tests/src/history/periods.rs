@@ -6,6 +6,8 @@ use super::{Op, Request, ms};
 const OUTAGE_US: u64 = 100_000;
 /// A node that is silent for longer may have lost its role and won it back.
 const SILENCE_US: u64 = 500_000;
+/// Where writes are rare, a silence is so many times the usual time between two.
+const SILENT_GAPS: u64 = 4;
 
 /// A stretch of time of one key range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,6 +27,18 @@ impl Period {
     }
 }
 
+/// For how long any of the periods lasts, in ms.
+pub fn covered_ms(periods: &[Period]) -> f64 {
+    let mut spans = Vec::from_iter(periods.iter().map(|period| (period.from_us, period.to_us)));
+    spans.sort_unstable();
+    let (mut covered_us, mut end_us) = (0, 0);
+    for (from_us, to_us) in spans {
+        covered_us += to_us.saturating_sub(from_us.max(end_us));
+        end_us = end_us.max(to_us);
+    }
+    ms(covered_us)
+}
+
 /// The gaps between two acknowledgements in which a write was wanted. `writes` are in the order of their ends.
 pub(super) fn outages(range: usize, writes: &[&Request]) -> Vec<Period> {
     gaps_of(range, writes).filter(Gap::is_outage).map(|gap| gap.period).collect()
@@ -37,6 +51,8 @@ pub struct Gap {
     pub period: Period,
     /// The part of it in which a write was wanted.
     pub wanted_us: u64,
+    /// The load ended before the second came.
+    pub is_open: bool,
 }
 
 impl Gap {
@@ -59,7 +75,11 @@ fn gaps_of(range: usize, writes: &[&Request]) -> impl Iterator<Item = Gap> {
         let to_us = gap[gap.len() - 1].done_us;
         let due_us = gap.iter().map(|write| write.due_us).min().unwrap_or(to_us);
         let from_us = last_acknowledged.replace(to_us).unwrap_or(due_us);
-        Gap { period: Period { range, from_us, to_us }, wanted_us: to_us - due_us.max(from_us) }
+        Gap {
+            period: Period { range, from_us, to_us },
+            wanted_us: to_us - due_us.max(from_us),
+            is_open: !gap[gap.len() - 1].is_acknowledged(),
+        }
     })
 }
 
@@ -72,6 +92,10 @@ pub(super) fn two_masters(
 ) -> Vec<Period> {
     let (kept, lost): (Vec<&Request>, Vec<&Request>) =
         writes.iter().filter(|write| write.is_acknowledged()).partition(|write| is_kept(write));
+    let mut gaps_us = Vec::from_iter(kept.windows(2).map(|pair| pair[1].done_us - pair[0].done_us));
+    gaps_us.sort_unstable();
+    let usual_us = gaps_us.get(gaps_us.len().saturating_sub(1) / 2).copied().unwrap_or(0);
+    let silence_us = SILENCE_US.max(usual_us.saturating_mul(SILENT_GAPS));
     let mut found: Vec<Period> = Vec::new();
     for write in lost {
         let before = kept[..kept.partition_point(|kept| kept.done_us < write.sent_us)].last();
@@ -79,12 +103,12 @@ pub(super) fn two_masters(
         let (Some(before), Some(after)) = (before, after) else { continue };
         if before.node == write.node
             || before.node != after.node
-            || after.done_us - before.done_us > SILENCE_US
+            || after.done_us - before.done_us > silence_us
         {
             continue;
         }
         match found.last_mut() {
-            Some(period) if write.done_us - period.to_us <= SILENCE_US => period.to_us = write.done_us,
+            Some(period) if write.done_us - period.to_us <= silence_us => period.to_us = write.done_us,
             _ => found.push(Period { range, from_us: write.sent_us, to_us: write.done_us }),
         }
     }

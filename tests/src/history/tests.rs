@@ -60,6 +60,29 @@ fn each_anomaly_is_found_under_its_name() {
 }
 
 #[test]
+fn a_read_of_a_lost_write_may_be_stale_too() {
+    let split = |read_ms| anomalies(&[write(1, 0), elsewhere(write(2, 10)), read(1, read_ms)], &[2]);
+    assert_eq!((split(5), split(20)), (vec![Lost, ReadOfLost], vec![Lost, StaleRead, ReadOfLost]));
+    assert_eq!(anomalies(&[read(7, 0)], &[]), [Unexpected], "nobody has written that");
+}
+
+#[test]
+fn two_masters_are_found_where_writes_are_rare_and_counted_once() {
+    let winner = (1..=10).map(|value| write(value, value * 600));
+    let requests =
+        Vec::from_iter(winner.chain((11..=15).map(|value| elsewhere(write(value, (value - 10) * 700)))));
+    let found = checked(&requests, &Vec::from_iter(1..=10)).two_masters;
+    assert_eq!(found, [Period { range: 0, from_us: 700_000, to_us: 3_501_000 }]);
+    assert_eq!(covered_ms(&[found[0], Period { range: 1, from_us: 3_000_000, to_us: 4_000_000 }]), 3_300.0);
+}
+
+#[test]
+fn a_gap_is_open_if_no_acknowledgement_ends_it() {
+    let requests = [write(1, 0), ending(Outcome::Failed, write(2, 500))];
+    assert_eq!(Vec::from_iter(gaps(requests.iter()).iter().map(|gap| gap.is_open)), [false, true]);
+}
+
+#[test]
 fn an_unanswered_write_may_take_effect_late_or_never() {
     for content in [&[2][..], &[1, 2], &[2, 1]] {
         assert_eq!(

@@ -100,8 +100,10 @@ impl Report<'_> {
             if let Some(why) = measured.rounds.iter().find_map(|round| round.not_recovered.as_ref()) {
                 findings.push(format!("{name} {}: {why}", verdict::not_recovered(column)));
             }
-            // A write that was doubled, reordered or applied although refused shows in no headline figure.
-            if measured.rounds.iter().any(|Round { findings: found, .. }| {
+            // These anomalies show in no headline figure.
+            if measured.rounds.iter().any(|round| round.findings.misapplied > 0) {
+                findings.push(format!("{name}: some writes were applied twice, out of order, or although refused; `redoubt-lab history check` on a round's history names them."));
+            } else if measured.rounds.iter().any(|Round { findings: found, .. }| {
                 found.keys_not_linearizable > found.lost + found.stale_reads
             }) {
                 findings.push(format!("{name}: some keys were not linearizable without a lost write or a stale read; `redoubt-lab history check` on a round's history says why."));
@@ -111,9 +113,11 @@ impl Report<'_> {
                 findings
                     .push(format!("{name}: the losses of {rounds} are unknown, since keys were unreadable."));
             }
-            if measured.rounds.iter().any(|round| {
-                round.outage.to_ms >= round.duration_ms && round.outage.length_ms() >= verdict::NOTICEABLE_MS
-            }) {
+            if measured
+                .rounds
+                .iter()
+                .any(|round| round.outage.is_open && round.outage.length_ms() >= verdict::NOTICEABLE_MS)
+            {
                 findings.push(format!(
                     "{name}: an outage lasted until the load ended, so its figure is a lower bound."
                 ));
@@ -320,9 +324,10 @@ mod tests {
 
     #[test]
     fn an_anomaly_that_no_headline_figure_shows_is_a_finding() {
-        for (lost, remarks) in [(0, 1), (1, 0)] {
+        for (lost, misapplied, remarks) in [(0, 0, 1), (1, 0, 0), (1, 1, 1)] {
             let mut round = Round::default();
             (round.findings.keys_not_linearizable, round.findings.lost) = (1, lost);
+            round.findings.misapplied = misapplied;
             let (system, version, deployment, lab_failures) = Default::default();
             let series = vec![Series {
                 system,

@@ -17,7 +17,7 @@ const MARKUP: &str = "</pre><img src=x><script>alert()</script> | *a* &amp;";
 
 /// Ten seconds with a fault at the third, and latencies that cover the whole plot.
 fn round(number: usize, outage_ms: f64, requests: usize) -> Round {
-    let outage = Outage { range: 0, from_ms: 3_000.0, to_ms: 3_000.0 + outage_ms };
+    let outage = Outage { range: 0, from_ms: 3_000.0, to_ms: 3_000.0 + outage_ms, is_open: false };
     let point = |index: usize| {
         let due_ms = 1e4 * index as f64 / requests as f64;
         let outcome =
