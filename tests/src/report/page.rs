@@ -33,7 +33,10 @@ pub fn render(report: &Report<'_>) -> String {
                     p.kicker { "Redoubt lab · scenario " b { (scenario.name) } }
                     h1 { (report.verdict.replace(" ms", "\u{a0}ms")) }
                     @if let Some(warning) = &report.warning { aside.lab { (clipped(warning, 400)) } }
-                    p.lead { (clipped(&scenario.description, 400)) }
+                    p.lead {
+                        (clipped(&scenario.description, 400))
+                        @if let Some(setting) = super::text::setting(report) { " " (setting) }
+                    }
                 }
                 main {
                     section.headline {
@@ -202,7 +205,6 @@ fn provenance(report: &Report<'_>) -> Markup {
                 dd {
                     "down after " (number(report.scenario.down_after_ms as f64)) " ms · " (report.network)
                     " · seed " (report.seed) " · " (counted(report.jobs, "round")) " at a time"
-                    @for line in &report.scenario.directives { " · " (clipped(line, 300)) }
                 }
                 dt { "Versions" }
                 dd {

@@ -101,7 +101,7 @@ pub fn markdown(reports: &[Report<'_>]) -> String {
     text
 }
 
-fn setting(report: &Report<'_>) -> Option<String> {
+pub(super) fn setting(report: &Report<'_>) -> Option<String> {
     let lines = &report.scenario.directives;
     (!lines.is_empty()).then(|| format!("Directives for {}.", clipped(&lines.join("; for "), 1_000)))
 }

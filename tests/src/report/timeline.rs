@@ -182,7 +182,9 @@ fn legend(shown: &Shown<'_>) -> Markup {
                     @for (phase, ms) in PHASES.iter().zip(&shown.phases_ms).skip(1) { i.(phase.key) style={ "flex:" (ms) } {} }
                 }
             }
-            @if shown.round.phases.is_some() && shown.round.outages.len() > 1 { span { i.outage {} "Other outages" } }
+            @if shown.round.outages.len() > 1 {
+                span { i.outage {} (if shown.round.phases.is_some() { "Other outages" } else { "Outages of all key ranges" }) }
+            }
             @if shown.round.faults.len() > 1 {
                 .letters {
                     @for (letter, name) in ('A'..='Z').zip(&shown.faults) { span { b { (letter) } " " (clipped(name, 60)) } }

@@ -71,7 +71,7 @@ fn losses(first: &Column<'_>, second: &Column<'_>) -> String {
     };
     match (first.writes_lost_in_all_rounds, second.writes_lost_in_all_rounds) {
         _ if first.rounds_unchecked + second.rounds_unchecked > 0 => both(writes(second)),
-        (0, 0) => "; no acknowledged write was lost".into(),
+        (0, 0) => "; neither mode lost an acknowledged write".into(),
         (_, 0) => only(first),
         (0, _) => only(second),
         (_, lost) if first.rounds == second.rounds => both(number(lost as f64)),

@@ -127,8 +127,10 @@ fn listing(running: &[Standing]) -> String {
 
 /// Ends the deployment with this id, or the only one, or all. Also removes the folders that a killed `up` has left.
 pub async fn down(id: Option<u32>, all: bool) -> Result<()> {
-    let chosen = Standing::running(id)?;
+    let was_killed = Standing::all()?.iter().any(|left| Some(left.record.id) == id && !left.runs());
+    let chosen = if was_killed { Vec::new() } else { Standing::running(id)? };
     match chosen.len() {
+        0 if was_killed => println!("that deployment has ended already"),
         0 => println!("{NONE_IS_UP}"),
         2.. if !all => {
             return Err(LabError::Other(format!(

@@ -165,8 +165,22 @@ async fn state(record: &Record, addr: SocketAddr, info: &Fields, limit: Duration
                 (format!("master of {slots} slots, cluster down"), false)
             }
         }
-        Role::Master { online_replicas, .. } => (format!("master, replicas: {online_replicas}"), true),
+        Role::Master { online_replicas, .. } => {
+            let (set, is_well) = in_sync_set(info);
+            (format!("master, replicas: {online_replicas}{set}"), is_well)
+        }
     })
+}
+
+/// What a master adds about its in-sync set, and whether that protects its writes.
+fn in_sync_set(info: &Fields) -> (String, bool) {
+    let field = |name| info.get(name).map(String::as_str);
+    match (field("insync_state"), field("insync_replicas")) {
+        (None | Some("off"), _) => (String::new(), true),
+        (Some("serving"), Some("0")) => (", alone in the in-sync set".into(), false),
+        (Some("serving"), Some(replicas)) => (format!(", in the in-sync set: {replicas}"), true),
+        (Some(state), _) => (format!(", in-sync set {state}"), false),
+    }
 }
 
 #[cfg(test)]
@@ -178,5 +192,13 @@ mod tests {
         let lines = fitted(vec!["x".repeat(100); 30], (10, 40));
         assert_eq!((lines.len(), lines[0].len()), (9, 40));
         assert!(lines[8].contains("22 more"));
+    }
+
+    #[test]
+    fn a_master_that_is_alone_in_its_set_is_not_well() {
+        let of = |text| in_sync_set(&client::info_fields(text));
+        assert_eq!(of("insync_state:off"), (String::new(), true));
+        assert_eq!(of("insync_state:serving\r\ninsync_replicas:1"), (", in the in-sync set: 1".into(), true));
+        assert!(!of("insync_state:serving\r\ninsync_replicas:0").1 && !of("insync_state:waiting").1);
     }
 }

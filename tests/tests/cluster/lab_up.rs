@@ -56,6 +56,11 @@ async fn status_follows_a_failover_and_down_leaves_nothing() {
 
     assert!(typed(1, "down").contains("--all"));
     assert!(typed(1, "down 0").contains("running now: deployment"));
+    let mut third = up(&scratch, "up --mode cluster --masters 1 --replicas 0");
+    status_with(&scratch, &third, "master of 16384 slots").await;
+    let id = third.id().unwrap();
+    third.kill().await.unwrap();
+    assert!(typed(0, &format!("down {id}")).contains("a killed `up`"));
     cluster.kill().await.unwrap();
     let said = typed(0, "down");
     assert!(said.contains("(Sentinel mode) has ended") && said.contains("a killed `up`"), "{said}");
