@@ -65,9 +65,6 @@ fixed! {
         "syslog-ident" = "redis",
         "syslog-facility" = "local0",
     }
-    Refuse "clients are not evicted by the memory they use together in this version; client-output-buffer-limit bounds each of them" {
-        "maxmemory-clients" = "0",
-    }
     Refuse "sockets are not marked in this version" {
         "socket-mark-id" = "0",
     }

@@ -28,7 +28,9 @@ pub use choices::*;
 pub use codec::{Choice, Secret};
 pub use rewrite::{UserLines, set_aside};
 pub use row::{Binding, Deviation, Row, Rules, Source, Standing, ValueError};
-pub use special::{KeyspaceEvents, MasterAddress, OutputLimit, OutputLimits, SavePoint, ShutdownOptions};
+pub use special::{
+    KeyspaceEvents, MasterAddress, OutputLimit, OutputLimits, SavePoint, Share, ShutdownOptions,
+};
 pub use table::Config;
 
 use redoubt_wire::directives::{ConfigError, Directive, meant, suspicion};

@@ -1,6 +1,7 @@
 //! Directives whose values have a form of their own: save points, addresses, buffer limits,
-//! event classes, the master's address, percentiles, shutdown options.
+//! event classes, the master's address, percentiles, shutdown options, shares of memory.
 
+use super::Config;
 use super::codec::{Choice, decimal, not_a_choice, single};
 use super::row::{Codec, Source, ValueError, WRONG_NUMBER};
 use redoubt_wire::bits;
@@ -16,6 +17,52 @@ fn text(arg: &[u8]) -> String {
 /// `parts` with one space between them.
 fn joined(parts: impl Iterator<Item = String>) -> Vec<u8> {
     parts.collect::<Vec<_>>().join(" ").into_bytes()
+}
+
+/// A part of the memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Share {
+    /// So many bytes.
+    Bytes(u64),
+    /// So many percent of `maxmemory`.
+    Percent(u64),
+}
+
+/// `64mb` or `5%`.
+pub(super) struct BytesOrPercent;
+
+impl Codec<Share> for BytesOrPercent {
+    fn parse(&self, args: &[&[u8]]) -> Result<Share, ValueError> {
+        let arg = single(args)?;
+        let share = match arg.strip_suffix(b"%") {
+            Some(digits) => text(digits).parse().ok().map(Share::Percent),
+            None => memory(arg).map(Share::Bytes),
+        };
+        match share {
+            Some(Share::Percent(101..)) => Err("percentage argument must be less or equal to 100".into()),
+            Some(share) => Ok(share),
+            None => Err("argument must be a memory or percent value".into()),
+        }
+    }
+
+    fn show(&self, value: &Share) -> Vec<u8> {
+        match value {
+            Share::Bytes(bytes) => bytes.to_string().into_bytes(),
+            Share::Percent(percent) => format!("{percent}%").into_bytes(),
+        }
+    }
+}
+
+impl Config {
+    /// `maxmemory-clients` in bytes, if it limits anything. It is 128 KiB at least, so that a mistake can be taken back.
+    #[inline]
+    pub fn clients_limit(&self) -> Option<usize> {
+        let bytes = match self.maxmemory_clients {
+            Share::Bytes(bytes) => bytes,
+            Share::Percent(percent) => self.maxmemory.div_ceil(100).saturating_mul(percent),
+        };
+        (bytes > 0).then(|| bytes.max(128 * 1024) as usize)
+    }
 }
 
 /// An empty argument, as a file spells it.

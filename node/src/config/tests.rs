@@ -213,6 +213,7 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("cluster-slot-migration-write-pause-timeout", "500"),
     ("cluster-slot-migration-log-max-len", "5"),
     ("maxmemory", "3gb"),
+    ("maxmemory-clients", "5%"),
     ("maxmemory-policy", "allkeys-lfu"),
     ("maxmemory-samples", "10"),
     ("maxmemory-eviction-tenacity", "100"),
@@ -315,7 +316,7 @@ jemalloc-bg-thread yes
 
 #[test]
 fn what_would_be_unsafe_to_leave_out_is_refused() {
-    for line in ["tls-port 6380", "loadmodule /lib/module.so", "maxmemory-clients 5%", "syslog-enabled yes"] {
+    for line in ["tls-port 6380", "loadmodule /lib/module.so", "socket-mark-id 5", "syslog-enabled yes"] {
         let error = load_error(line);
         assert!(
             error.contains("not available") || error.contains("not supported") || error.contains("can't be"),

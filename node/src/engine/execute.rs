@@ -258,7 +258,7 @@ impl Engine {
             return Executed::Paused;
         }
         if session.tx.open && !runs_in_multi(command) {
-            session.tx.queue.push(Queued::new(command, args));
+            session.tx.push(Queued::new(command, args));
             reply.simple("QUEUED");
             return Executed::Done;
         }

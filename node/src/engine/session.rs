@@ -145,6 +145,8 @@ pub struct Buffers {
     pub output: usize,
     /// Those among them that the socket did not take, which count against the client's limit.
     pub unsent: usize,
+    /// The size of the buffer that holds them; 0 while there are none.
+    pub unsent_capacity: usize,
 }
 
 impl Session {

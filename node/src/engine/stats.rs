@@ -73,6 +73,8 @@ pub struct Stats {
     pub expired_fields: u64,
     /// Keys evicted for `maxmemory`.
     pub evicted_keys: u64,
+    /// Clients closed for `maxmemory-clients`.
+    pub evicted_clients: u64,
     /// Active expiry cycles that ended by their time limit.
     pub expire_cycles_capped: u64,
     /// The active cycle's estimate of keys past their time that still take memory, in percent.

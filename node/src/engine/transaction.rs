@@ -43,8 +43,7 @@ impl Queued {
             .collect()
     }
 
-    /// Bytes held, for CLIENT LIST's multi-mem.
-    pub fn memory(&self) -> usize {
+    fn memory(&self) -> usize {
         self.bytes.len() + 4 * self.ends.len() + size_of::<Self>()
     }
 }
@@ -62,6 +61,21 @@ pub struct Transaction {
     pub queue: Vec<Queued>,
     /// The keys of WATCH, with whether each was alive when it was watched.
     pub watched: Vec<WatchedKey>,
+    /// Bytes of `queue`, unless that is empty.
+    queued_bytes: usize,
+}
+
+impl Transaction {
+    /// Queues a command.
+    pub fn push(&mut self, queued: Queued) {
+        self.queued_bytes = self.memory() + queued.memory();
+        self.queue.push(queued);
+    }
+
+    /// Bytes that the queued commands hold.
+    pub fn memory(&self) -> usize {
+        if self.queue.is_empty() { 0 } else { self.queued_bytes }
+    }
 }
 
 /// One key of a session's WATCH.

@@ -362,6 +362,8 @@ impl<S: Socket> Connection<S> {
         let config = &core.engine.config;
         let max_bulk_len = config.proto_max_bulk_len as usize;
         let most_input = config.client_query_buffer_limit;
+        // One turn must not take what all clients may.
+        let most_output = config.clients_limit().map_or(usize::MAX, |limit| limit / 8);
         let Some(mut batch) = core.engine.begin_at_us(self.place.id, now_us) else {
             return (Turn::Kill, false);
         };
@@ -375,6 +377,7 @@ impl<S: Socket> Connection<S> {
             input_free: input.free(),
             output: replies.waiting(),
             unsent: self.unsent,
+            unsent_capacity: if self.unsent > 0 { replies.capacity() } else { 0 },
         };
         batch.session().blocked = false;
         self.limit = *batch.output_limit();
@@ -446,6 +449,9 @@ impl<S: Socket> Connection<S> {
                 turn = Turn::Close;
                 break;
             }
+            if waiting > most_output {
+                break;
+            }
         }
         self.limit = *batch.output_limit();
         if input.pending().is_empty() {
@@ -463,6 +469,7 @@ impl<S: Socket> Connection<S> {
             replies.hold_until(first, place);
         }
         core.engine.hold_answers(delivered.on_disk_at);
+        core.weigh_client(self.place.id);
         if let (Some(replica), None) = (replica, &self.replica) {
             self.replica = core.feeding.writer(replica);
             drop(core);

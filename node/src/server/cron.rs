@@ -42,6 +42,7 @@ pub async fn run(shared: Arc<Shared>) {
             let mut core = shared.lock();
             core.engine.now_ms = now_ms;
             close_idle(&mut core, now_ms);
+            core.evict_clients();
             core.engine.courier.iter().for_each(|courier| courier.close_idle());
             rates.sample(&mut core, clock::monotonic_ms());
             shared.rewrite_if_due(&mut core, now_ms);

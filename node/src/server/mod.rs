@@ -6,6 +6,7 @@
 
 pub mod acl;
 pub mod aof;
+mod client_memory;
 pub mod clock;
 pub mod cluster;
 pub mod config;

@@ -127,6 +127,12 @@ impl Outbox {
         self.state.lock().unsent = bytes;
     }
 
+    /// Bytes of memory that what waits here takes.
+    pub fn memory_usage(&self) -> usize {
+        let state = self.state.lock();
+        if state.bytes.is_empty() { 0 } else { state.bytes.capacity() }
+    }
+
     /// Ends the client's wait for others. An answer stands in its place among the bytes that others send.
     pub fn unblock(&self, how: EndOfWait) {
         let mut state = self.state.lock();

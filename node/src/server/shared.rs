@@ -16,6 +16,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
 use super::aof::Aof;
+use super::client_memory::ClientMemory;
 use super::cluster::ClusterBus;
 use super::cuts::Cuts;
 use super::fault::Vital;
@@ -87,6 +88,7 @@ pub struct Core {
     pub(super) feeding: Feeding,
     /// The driver's part in the in-sync set.
     pub(super) insync: InSync,
+    pub(super) client_memory: ClientMemory,
 }
 
 /// The engine's lock, held for one batch. It cannot be held across an `.await` of a task, since it must not move to another
@@ -259,6 +261,7 @@ impl Shared {
                     warn_of_output(&client::line(session, core.engine.now_ms));
                     outbox.close(Close::Now);
                 }
+                core.weigh_client(client);
             }
             Output::Close { client, after_reply } => {
                 // What the same batch wrote must not reach it any more.
@@ -310,6 +313,7 @@ impl Core {
             cuts: Cuts::default(),
             feeding: Feeding::default(),
             insync: InSync::default(),
+            client_memory: ClientMemory::default(),
         }
     }
 
@@ -324,6 +328,7 @@ impl Core {
     /// Forgets a connection.
     pub fn disconnect(&mut self, id: ClientId) {
         self.outboxes.remove(&id);
+        self.client_memory.set(id, 0);
         self.engine.disconnect(id);
     }
 }

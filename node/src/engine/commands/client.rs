@@ -133,7 +133,7 @@ fn list(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 pub fn line(session: &Session, now_ms: i64) -> String {
     let s = session;
     let seconds = |since_ms: i64| (now_ms - since_ms).max(0) as u64 / 1000;
-    let queued_bytes: usize = s.tx.queue.iter().map(|queued| queued.memory()).sum();
+    let queued_bytes = s.tx.memory();
     let buffers = s.buffers.input + s.buffers.input_free + s.buffers.output;
     let user = if s.class == Class::Master { "(superuser)".into() } else { s.user().shown_name() };
     let (library, tracking) = (s.library.as_deref(), s.tracking.as_deref());

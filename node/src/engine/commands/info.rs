@@ -253,7 +253,7 @@ fn stats(cx: &Cx<'_>, out: &mut Lines) {
         ("expired_time_cap_reached_count", &s.expire_cycles_capped),
         ("expire_cycle_cpu_milliseconds", &0),
         ("evicted_keys", &s.evicted_keys),
-        ("evicted_clients", &0),
+        ("evicted_clients", &s.evicted_clients),
         ("total_eviction_exceeded_time", &0),
         ("current_eviction_exceeded_time", &0),
         ("keyspace_hits", &s.keyspace_hits),

@@ -105,10 +105,13 @@ impl<S: Socket> Connection<S> {
             self.unsent = unsent;
             self.outbox.set_unsent(unsent);
             // CLIENT LIST and INFO would show the old figure until the client's next command.
-            if let Some(session) = self.place.shared.visit().engine.clients.get_mut(self.place.id) {
+            let mut core = self.place.shared.visit();
+            if let Some(session) = core.engine.clients.get_mut(self.place.id) {
                 session.buffers.output = replies.waiting();
                 session.buffers.unsent = unsent;
+                session.buffers.unsent_capacity = if unsent > 0 { replies.capacity() } else { 0 };
             }
+            core.weigh_client(self.place.id);
         }
         result
     }

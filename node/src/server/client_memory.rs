@@ -1,0 +1,132 @@
+//! `maxmemory-clients`: when the buffers of all clients together exceed it, the clients with the largest are closed.
+//!
+//! A client is weighed wherever its buffers grow: after its turn, when its socket takes no more, and when others send to it. Nobody
+//! tells when they shrink, so the sum is an upper bound. All clients are weighed again before any is closed.
+
+use std::collections::HashMap;
+
+use redoubt_wire::notice;
+
+use super::clock;
+use super::outbox::Close;
+use super::shared::Core;
+use crate::engine::commands::client;
+use crate::engine::session::{Class, ClientId, Session};
+
+/// The last weights of the clients that hold anything.
+#[derive(Debug, Default)]
+pub struct ClientMemory {
+    weights: HashMap<ClientId, usize, ahash::RandomState>,
+    total: usize,
+}
+
+impl ClientMemory {
+    /// The client holds so many bytes now.
+    pub(super) fn set(&mut self, id: ClientId, bytes: usize) {
+        let before = if bytes > 0 { self.weights.insert(id, bytes) } else { self.weights.remove(&id) };
+        self.total = self.total - before.unwrap_or(0) + bytes;
+    }
+}
+
+impl Core {
+    /// The buffers of a client may have grown.
+    #[inline]
+    pub(super) fn weigh_client(&mut self, id: ClientId) {
+        let Some(limit) = self.engine.config.clients_limit() else { return };
+        let bytes = self.engine.clients.get(id).map_or(0, |session| self.weight(session));
+        self.client_memory.set(id, bytes);
+        if self.client_memory.total > limit {
+            self.evict_clients();
+        }
+    }
+
+    /// Weighs all clients, and closes the heaviest until the rest is within the limit.
+    pub(super) fn evict_clients(&mut self) {
+        // Amid a script the outboxes are out of reach.
+        let Some(limit) = self.engine.config.clients_limit().filter(|_| !self.engine.scripts.is_busy())
+        else {
+            return;
+        };
+        let weights = self.engine.clients.iter().map(|session| (self.weight(session), session.id));
+        let mut weights = Vec::from_iter(weights.filter(|(bytes, _)| *bytes > 0));
+        weights.sort_unstable();
+        let mut kept = ClientMemory::default();
+        for (bytes, id) in weights {
+            if kept.total + bytes <= limit {
+                kept.set(id, bytes);
+            } else if let (Some(session), Some(outbox)) =
+                (self.engine.clients.get(id), self.outboxes.get(&id))
+            {
+                notice!("Evicting client: {}", client::line(session, clock::unix_ms()));
+                outbox.close(Close::Now);
+                self.engine.disconnect(id);
+                self.engine.stats.evicted_clients += 1;
+            }
+        }
+        self.client_memory = kept;
+    }
+
+    /// What counts of a client. Replicas, our master, and who said CLIENT NO-EVICT are never closed, and do not count.
+    fn weight(&self, session: &Session) -> usize {
+        if session.no_evict || matches!(session.class, Class::Master | Class::Replica) {
+            return 0;
+        }
+        let buffers = &session.buffers;
+        let mail = self.outboxes.get(&session.id).map_or(0, |outbox| outbox.memory_usage());
+        buffers.input + buffers.input_free + buffers.unsent_capacity + session.tx.memory() + mail
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::UnixStream;
+
+    use crate::config::Config;
+    use crate::server::testing::Stage;
+
+    /// A client that sends `text`, and waits for the first byte of its answer.
+    async fn client(stage: &Stage, text: &str) -> UnixStream {
+        let (mut connection, _, mut client) = stage.connect();
+        tokio::spawn(async move { connection.serve().await });
+        // The node may close it meanwhile.
+        let _ = client.write_all(text.as_bytes()).await;
+        let _ = client.read(&mut [0]).await;
+        client
+    }
+
+    async fn evicts(stage: &Stage, count: u64) {
+        let evicted = || stage.shared.lock().engine.stats.evicted_clients;
+        let reached = async {
+            while evicted() < count {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(20), reached).await.expect("a client is closed");
+        assert_eq!(evicted(), count);
+    }
+
+    #[tokio::test]
+    async fn whoever_holds_most_is_closed_for_input_replies_messages_or_a_transaction() {
+        let stage = Stage::new(Config::default());
+        let long = "x".repeat(50_000);
+        stage.run(&format!("SET k {long}"));
+        stage.run("CONFIG SET maxmemory 100mb maxmemory-clients 1%");
+        let gets = "GET k\r\n".repeat(100);
+        let _spared = client(&stage, &format!("CLIENT NO-EVICT on\r\n{gets}")).await;
+        let _small = client(&stage, "CLIENT SETNAME small\r\nMULTI\r\nPING\r\n").await;
+        let _deaf = client(&stage, &gets).await;
+        evicts(&stage, 1).await;
+        let _endless = client(&stage, &format!("*2\r\n$4\r\nECHO\r\n$9000000\r\n{}", long.repeat(40))).await;
+        evicts(&stage, 2).await;
+        let _queueing = client(&stage, &format!("MULTI\r\n{}", format!("ECHO {long}\r\n").repeat(40))).await;
+        evicts(&stage, 3).await;
+        let _subscriber = client(&stage, "SUBSCRIBE news\r\n").await;
+        (0..40).for_each(|_| drop(stage.run(&format!("PUBLISH news {long}"))));
+        evicts(&stage, 4).await;
+        let left = stage.run("CLIENT LIST");
+        assert!(left.contains("name=small") && left.contains("flags=e"), "{left}");
+    }
+}
