@@ -7,11 +7,11 @@ use redoubt_lab::sim::checks::Rule;
 use redoubt_lab::sim::plan::{Planted, Scenario};
 use redoubt_lab::sim::run::Trace;
 
-/// Runs of each test: about four minutes of one processor in all, in a build for tests. Each scenario is two
-/// tests, so that both processors have work and none comes near the time limit of a test.
-const STORMS: u64 = 450;
-const MIXED: u64 = 450;
-const OUTAGES: u64 = 55;
+/// Runs of each test. The long scenarios come in parts, so that all processors have work and no part comes near the time limit of a test
+/// on a slow machine.
+const STORMS: u64 = 150;
+const MIXED: u64 = 225;
+const OUTAGES: u64 = 28;
 const IN_SYNC: u64 = 40;
 const BOUNDED: u64 = 20;
 /// Within so many runs a planted mistake has to be found.
@@ -29,45 +29,34 @@ fn sound(scenario: Scenario, first_seed: u64, runs: u64, least_failovers: u64) -
     sum
 }
 
-fn storms(first_seed: u64) {
-    let sum = sound(Scenario::Storm, first_seed, STORMS, 8 * STORMS);
+fn storms(part: u64) {
+    let sum = sound(Scenario::Storm, part * STORMS, STORMS, 8 * STORMS);
     assert_eq!(sum.by_original, 0, "there is no other Sentinel in these");
 }
 
-#[test]
-fn storms_break_no_rule() {
-    storms(0);
-}
-
-#[test]
-fn further_storms_break_no_rule() {
-    storms(STORMS);
-}
-
-fn mixed_quorums(first_seed: u64) {
-    let sum = sound(Scenario::Mixed, first_seed, MIXED, 4 * MIXED);
+fn mixed_quorums(part: u64) {
+    let sum = sound(Scenario::Mixed, part * MIXED, MIXED, 4 * MIXED);
     assert!(sum.by_original < MIXED / 5, "{} runs ended early", sum.by_original);
 }
 
-#[test]
-fn mixed_quorums_break_no_rule() {
-    mixed_quorums(0);
+fn outages(part: u64) {
+    sound(Scenario::Outage, part * OUTAGES, OUTAGES, 30 * OUTAGES);
 }
 
-#[test]
-fn further_mixed_quorums_break_no_rule() {
-    mixed_quorums(MIXED);
+macro_rules! in_parts {
+    ($name:ident, $run:ident: $($part:ident = $number:literal),+) => {
+        mod $name {
+            $(#[test]
+            fn $part() {
+                super::$run($number);
+            })+
+        }
+    };
 }
 
-#[test]
-fn twenty_masters_that_die_at_once_again_and_again_break_no_rule() {
-    sound(Scenario::Outage, 0, OUTAGES, 30 * OUTAGES);
-}
-
-#[test]
-fn further_outages_of_twenty_masters_break_no_rule() {
-    sound(Scenario::Outage, OUTAGES, OUTAGES, 30 * OUTAGES);
-}
+in_parts!(storms_break_no_rule, storms: a = 0, b = 1, c = 2, d = 3, e = 4, f = 5);
+in_parts!(mixed_quorums_break_no_rule, mixed_quorums: a = 0, b = 1, c = 2, d = 3);
+in_parts!(twenty_masters_that_die_at_once_again_and_again_break_no_rule, outages: a = 0, b = 1, c = 2, d = 3);
 
 #[test]
 fn storms_do_not_break_the_promise_of_an_in_sync_set() {
