@@ -117,7 +117,7 @@ mod tests {
             (
                 &[2_000, 2_100, 2_500][..],
                 &[900, 1_100][..],
-                "Cluster mode had the shorter outage (1,000 ms against 2,100 ms); no",
+                "Cluster mode had the shorter outage (1,000 ms against 2,100 ms); neither mode lost",
             ),
             (&[1_000, 1_000, 2_500], &[2_000], "Neither mode had a clearly shorter"),
             (&[1_000], &[1_050], "Neither mode had a clearly shorter"),

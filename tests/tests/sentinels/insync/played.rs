@@ -1,7 +1,5 @@
 //! Two nodes, with the test in the Sentinels' place: what clients are told, and when a copy outlives its process.
 
-use std::path::Path;
-
 use redoubt_lab::binaries::Binaries;
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::server::{Server, ServerSpec};
@@ -274,7 +272,8 @@ async fn with_redis_server_between_replicas_of_a_set_reconnect() {
     let Pair { master, replica: _replica, _scratch } = pair("1,0,0", &[]).await;
     let ours = master.program().to_owned();
     let mut chain = vec![master];
-    for (name, program) in [("redis", Path::new("redis-server")), ("second", &ours), ("third", &ours)] {
+    for (name, program) in [("redis", &Binaries::redis().unwrap().node), ("second", &ours), ("third", &ours)]
+    {
         let before = &chain[chain.len() - 1];
         let spec = ServerSpec::with_file(name, program, &["save \"\"", "repl-diskless-sync-delay 0"]);
         let node =
