@@ -127,6 +127,6 @@ mod tests {
         (0..40).for_each(|_| drop(stage.run(&format!("PUBLISH news {long}"))));
         evicts(&stage, 4).await;
         let left = stage.run("CLIENT LIST");
-        assert!(left.contains("name=small") && left.contains("flags=e"), "{left}");
+        assert!(left.contains("name=small") && left.contains("flags=Ue"), "{left}");
     }
 }

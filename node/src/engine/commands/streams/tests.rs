@@ -85,7 +85,7 @@ fn a_replica_counts_what_groups_have_read_as_its_master_does() {
     let effect = effect_of(&mut master, "XREADGROUP GROUP g c COUNT 3 STREAMS s >");
     let groups = run(&mut master, "XINFO GROUPS s");
     assert!(groups.contains("entries-read :3 lag :1"), "{groups}");
-    let unit = effect.strip_prefix("MULTI ").and_then(|rest| rest.strip_suffix(" EXEC")).unwrap();
+    let unit = effect.strip_prefix("MULTI SELECT 0 ").and_then(|rest| rest.strip_suffix(" EXEC")).unwrap();
     let (claim, set_id) = unit.split_at(unit.find("XGROUP").unwrap());
     // A Redis before 7.4 sends the claim alone.
     for commands in [&[claim, set_id][..], &[claim]] {
