@@ -2,13 +2,15 @@
 //! there is more.
 
 use super::Engine;
+use super::load::Loading;
 use super::request::Output;
 use super::session::ClientId;
 
 impl Engine {
     /// Rehashes some buckets of each table that is being resized; whether any still is.
     pub fn rehash_step(&mut self, buckets: usize) -> bool {
-        self.keyspace.rehash_step(buckets)
+        // The room that was made for a load is not too much.
+        self.loading == Loading::No && self.keyspace.rehash_step(buckets)
     }
 
     /// One step of the active expiry cycle on database `db`: looks at the keys that have an

@@ -79,6 +79,11 @@ impl Engine {
         }
     }
 
+    /// So many keys will come for `db`. A table that grew while they came would read each of them again.
+    pub fn expect_keys(&mut self, db: usize, keys: usize) {
+        self.incoming.as_mut().unwrap_or(&mut self.keyspace).reserve(db, keys);
+    }
+
     /// These items come next: the buckets of the first few are fetched from memory together.
     pub fn expect_items(&self, items: &[Item]) {
         let keyspace = self.incoming.as_ref().unwrap_or(&self.keyspace);

@@ -28,6 +28,11 @@ use crate::persist::aof::{Folder, FolderError};
 use crate::persist::rdb::{Checksum, Item, RdbError, RdbLoader, ReadOptions};
 use crate::replication::lineage::ReplId;
 
+/// A file's word on how many keys it has counts as far as it has so many bytes for each.
+const LEAST_KEY_BYTES: u64 = 8;
+/// Room for so many keys is made in one turn.
+const KEYS_PER_TURN: usize = 16 * 1024;
+
 /// How often the log tells how far a long load has come.
 const REPORT_EVERY: Duration = Duration::from_secs(5);
 
@@ -199,12 +204,20 @@ impl Shared {
         self.lock().engine.facts.persistence.loading = None;
     }
 
+    /// Lets a database's table grow for `keys` keys, in turns.
+    fn make_room(&self, db: usize, keys: usize) {
+        for step in 1..=keys.div_ceil(KEYS_PER_TURN) {
+            self.background_turn(|core| core.engine.expect_keys(db, keys.min(step * KEYS_PER_TURN)));
+        }
+    }
+
     fn put_items(&self, loader: &mut RdbLoader, put: Put, cancel: &Cancel) -> Result<LoadFigures, RdbError> {
         let mut restore = put.restore;
         let mut figures = LoadFigures::default();
         let mut delay = Delay::default();
         let mut report = Report::default();
         let mut name = Vec::new();
+        let (mut db, mut credible_keys) = (0, loader.progress().total / LEAST_KEY_BYTES);
         while let Some(batch) = loader.next() {
             let mut items = batch?.into_iter();
             let mut core = self.lock();
@@ -265,7 +278,15 @@ impl Shared {
                     Item::ModuleAux { module } => {
                         warning!("The RDB file holds data of module '{module}', which is left out")
                     }
-                    Item::SelectDb(_) | Item::ResizeDb { .. } | Item::End(_) => {}
+                    Item::SelectDb(selected) => db = selected as usize,
+                    Item::ResizeDb { keys, .. } => {
+                        let keys = keys.min(credible_keys);
+                        credible_keys -= keys;
+                        drop(core);
+                        self.make_room(db, keys as usize);
+                        core = self.lock();
+                    }
+                    Item::End(_) => {}
                 }
             }
             let facts = &mut core.engine.facts.persistence;
@@ -367,4 +388,32 @@ impl LoadFigures {
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::ProtectedAction;
+    use crate::engine::load::Loading;
+    use crate::server::testing::Stage;
+
+    #[tokio::test]
+    async fn room_is_made_for_as_many_keys_as_a_file_can_hold_and_the_rest_is_given_back() {
+        // It claims 2³² - 1 keys, and has one.
+        let head = b"REDIS0010\xfe\x00\xfb\x80\xff\xff\xff\xff\x00\x00\x01k\x80\x00\x01\x00\x00";
+        let file = [&head[..], &[b'v'; 1 << 16], b"\xff", &[0; 8]].concat();
+        let config = Config { enable_debug_command: ProtectedAction::Yes, ..Config::default() };
+        let (stage, size) = (Stage::new(config), file.len());
+        let options = read_options(&stage.shared.lock());
+        let loader = RdbLoader::spawn(std::io::Cursor::new(file), size as u64, &options).unwrap();
+        stage.shared.lock().engine.loading = Loading::Exclusive;
+        assert_eq!(stage.shared.load_items(loader, false, &Cancel::default()).unwrap().kept, 1);
+        // The first has room for a key for each 8 bytes, at four and a half a bucket.
+        for buckets in [1822, 1] {
+            stage.shared.lock().engine.rehash_step(usize::MAX);
+            stage.shared.lock().engine.loading = Loading::No;
+            let figures = stage.run("DEBUG HTSTATS 0");
+            assert!(figures.contains(&format!("table size: {buckets}\n")), "{figures}");
+        }
+    }
 }

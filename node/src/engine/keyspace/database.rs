@@ -363,6 +363,13 @@ impl Database {
         }
     }
 
+    /// Makes room for `keys` keys in all, unless they are spread over the tables of slots.
+    pub fn reserve(&mut self, keys: usize) {
+        if let Tables::One(table) = &mut self.tables {
+            table.reserve(keys);
+        }
+    }
+
     /// Splits or joins up to `buckets` buckets where the number of keys asks for it; true if more are due. Tables of slots
     /// do this by themselves with each write, since nobody reserves room in them.
     pub fn rehash_step(&mut self, buckets: usize) -> bool {

@@ -256,6 +256,13 @@ impl Keyspace {
         other.dbs.into_iter().for_each(|db| self.trash.push(Trash::Database(db.keys.into())));
     }
 
+    /// Makes room for `keys` keys in `db`, if there is such a database.
+    pub fn reserve(&mut self, db: usize, keys: usize) {
+        if let Some(db) = self.dbs.get_mut(db) {
+            db.keys.reserve(keys);
+        }
+    }
+
     /// Exchanges two databases.
     pub fn swap(&mut self, a: usize, b: usize) {
         self.dbs.swap(a, b);
