@@ -153,7 +153,8 @@ impl Driver {
     /// CLIENT PAUSE timeout [WRITE|ALL].
     fn pause_clients(&mut self, request: &[&[u8]], now: Ms) -> Result<(), String> {
         let PauseRequest { until_ms, all } = PauseRequest::parse(request, now as i64)?;
-        self.pause.begin(until_ms as Ms, all, now);
+        // A part of the present millisecond is over already, and no pause may be shorter than asked for.
+        self.pause.begin(until_ms as Ms + Ms::from(until_ms as Ms > now), all, now);
         Ok(())
     }
 
