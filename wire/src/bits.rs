@@ -18,21 +18,25 @@ macro_rules! bits {
             $($(#[doc = $doc])+ pub const $bit: $name = $name(1 << $index);)+
 
             /// Both sets together.
+            #[inline]
             pub const fn with(self, other: $name) -> $name {
                 $name(self.0 | other.0)
             }
 
             /// What is in both sets.
+            #[inline]
             pub const fn and(self, other: $name) -> $name {
                 $name(self.0 & other.0)
             }
 
             /// Whether all of `other` is in this set.
+            #[inline]
             pub const fn has(self, other: $name) -> bool {
                 self.and(other).0 == other.0
             }
 
             /// Whether nothing is in this set.
+            #[inline]
             pub const fn is_empty(self) -> bool {
                 self.0 == 0
             }

@@ -83,6 +83,7 @@ impl AccessNotes {
 
 impl Engine {
     /// The second that LRU fields hold, as of this batch.
+    #[inline]
     pub fn lru_clock(&self) -> u32 {
         second(self.now_ms)
     }

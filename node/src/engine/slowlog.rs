@@ -75,14 +75,20 @@ fn shortened(args: &[&[u8]]) -> Vec<Vec<u8>> {
 
 impl Engine {
     /// Notes that a command took `us` µs: in the distribution of its times, and here if that is slow.
+    #[inline(always)]
     pub(super) fn log_if_slow(&mut self, session: &Session, command: &Command, args: &[&[u8]], us: u64) {
         if self.config.latency_tracking {
             self.stats.by_command[command.index].latency.record(us * 1000);
         }
         let threshold = self.config.slowlog_log_slower_than_us;
-        if threshold < 0 || us < threshold as u64 || command.has(Flags::SKIP_SLOWLOG) {
-            return;
+        // A negative threshold becomes one that nothing reaches.
+        if us >= threshold as u64 && !command.has(Flags::SKIP_SLOWLOG) {
+            self.log_slow(session, command, args, us);
         }
+    }
+
+    #[cold]
+    fn log_slow(&mut self, session: &Session, command: &Command, args: &[&[u8]], us: u64) {
         let log = &mut self.slowlog;
         log.entries.push_front(Entry {
             id: log.next_id,

@@ -213,6 +213,7 @@ impl CommandSpec {
     }
 
     /// Whether a call of `words` words, names included, has neither too many nor too few.
+    #[inline]
     pub const fn accepts(&self, words: usize) -> bool {
         let arity = self.arity.unsigned_abs() as usize;
         if self.arity < 0 { words >= arity } else { words == arity }

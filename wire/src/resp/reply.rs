@@ -57,6 +57,7 @@ impl Reply {
     }
 
     /// `+OK`.
+    #[inline]
     pub fn ok(&mut self) {
         self.buf.extend_from_slice(b"+OK\r\n");
     }
@@ -76,6 +77,7 @@ impl Reply {
     }
 
     /// An integer.
+    #[inline]
     pub fn integer(&mut self, n: i64) {
         self.header(b':', n);
     }
@@ -232,9 +234,30 @@ pub fn put_header(into: &mut Vec<u8>, marker: u8, n: i64) {
 
 #[inline(never)]
 fn put_long_header(into: &mut Vec<u8>, marker: u8, n: i64) {
+    let Ok(short @ 1..100_000_000) = u64::try_from(n) else {
+        into.push(marker);
+        into.extend_from_slice(itoa::Buffer::new().format(n).as_bytes());
+        return into.extend_from_slice(b"\r\n");
+    };
+    // Writes of known lengths cost no call.
+    let digits = eight_digits(short);
+    let zeros = digits.trailing_zeros() / 8;
+    let end = into.len() + 9 - zeros as usize;
     into.push(marker);
-    into.extend_from_slice(itoa::Buffer::new().format(n).as_bytes());
+    into.extend_from_slice(&((digits | u64::from_le_bytes([b'0'; 8])) >> (8 * zeros)).to_le_bytes());
+    into.truncate(end);
     into.extend_from_slice(b"\r\n");
+}
+
+/// The decimal digits of `n`, below 10^8, one in each byte, the first in the lowest. Each step halves all groups of digits at once,
+/// with a multiplication in the place of the division.
+#[inline]
+fn eight_digits(n: u64) -> u64 {
+    let fours = (n / 10_000) | (n % 10_000) << 32;
+    let hundreds = ((fours * 10_486) >> 20) & 0x7F_0000_007F;
+    let twos = hundreds | (fours - 100 * hundreds) << 16;
+    let tens = ((twos * 103) >> 10) & 0x000F_000F_000F_000F;
+    tens | (twos - 10 * tens) << 8
 }
 
 #[cfg(test)]
@@ -272,6 +295,16 @@ mod tests {
         check_same(|r| r.bulk_chunks(3, [&b"a"[..], b"bc"].into_iter()), "$3\r\nabc\r\n");
         check_same(|r| r.bulk_integer(-7), "$2\r\n-7\r\n");
         check_same(|r| r.bulk_or_null(Some(b"")), "$0\r\n\r\n");
+    }
+
+    #[test]
+    fn numbers_of_any_length_are_written_as_the_standard_library_does() {
+        // The halves of eight digits do not depend on each other, so this has every case.
+        let halves = (0..10_000).flat_map(|half| [half, half * 10_001]);
+        let powers = (0..19).flat_map(|power| [10i64.pow(power) - 1, 10i64.pow(power), -10i64.pow(power)]);
+        for n in halves.chain(powers) {
+            check_same(|r| r.integer(n), &format!(":{n}\r\n"));
+        }
     }
 
     #[test]

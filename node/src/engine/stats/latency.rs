@@ -12,6 +12,7 @@ const STEPS: usize = 128;
 const FIRST_LEVEL_NS: u64 = 1024;
 
 /// The class that a time belongs to.
+#[inline]
 fn class_of(ns: u64) -> usize {
     let doublings = ns.checked_ilog2().unwrap_or(0).saturating_sub(STEPS.ilog2());
     doublings as usize * STEPS + (ns >> doublings) as usize
@@ -32,13 +33,21 @@ pub struct Latency {
 
 impl Latency {
     /// Counts a call that took `ns`.
-    #[inline]
+    #[inline(always)]
     pub fn record(&mut self, ns: u64) {
-        if self.counts.is_empty() {
-            self.counts = vec![0; class_of(MAX_NS.next_power_of_two() - 1) + 1];
+        // Times come in whole µs, and most commands take less than one.
+        let class = if ns == 0 { class_of(1) } else { class_of(ns.min(MAX_NS)) };
+        match self.counts.get_mut(class) {
+            Some(count) => *count += 1,
+            None => self.begin_with(class),
         }
-        self.counts[class_of(ns.clamp(1, MAX_NS))] += 1;
         self.total += 1;
+    }
+
+    #[cold]
+    fn begin_with(&mut self, class: usize) {
+        self.counts = vec![0; class_of(MAX_NS.next_power_of_two() - 1) + 1];
+        self.counts[class] = 1;
     }
 
     /// How many calls were counted.
