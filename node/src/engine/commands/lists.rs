@@ -59,6 +59,10 @@ impl End {
         End::from_word(arg).ok_or(SYNTAX)
     }
 
+    fn towards(self) -> Towards {
+        if self == End::Left { Towards::Head } else { Towards::Tail }
+    }
+
     fn push_event(self) -> &'static str {
         if self == End::Left { "lpush" } else { "rpush" }
     }
@@ -179,34 +183,41 @@ fn pop(cx: &mut Cx<'_>, args: &[&[u8]], end: End, reply: &mut Reply) -> Handled 
         return Ok(());
     };
     let list = as_list_mut(&mut object)?;
-    let wanted = count.unwrap_or(1).min(list.len());
-    let removed = if count.is_some() {
-        reply_end(list, end, wanted, reply);
-        remove_end(list, end, wanted, &limits)
-    } else {
-        list.pop(if end == End::Left { Towards::Head } else { Towards::Tail }, &limits, |entry| {
-            reply_entry(entry, reply)
-        });
-        Removed::default()
-    };
-    let is_empty = list.is_empty();
-    drop(object);
-    if wanted > 0 {
-        cx.elements_were_taken(key, end, is_empty, removed);
-        cx.effect(args);
+    match count {
+        Some(0) => {
+            reply.array(0);
+            return Ok(());
+        }
+        Some(count) => {
+            let count = count.min(list.len());
+            reply_end(list, end, count, reply);
+            let removed = remove_end(list, end, count, &limits);
+            let is_empty = list.is_empty();
+            drop(object);
+            cx.elements_were_taken(key, end, is_empty);
+            cx.free_elements(removed);
+        }
+        None => {
+            list.pop(end.towards(), &limits, |entry| reply_entry(entry, reply));
+            let is_empty = list.is_empty();
+            drop(object);
+            cx.elements_were_taken(key, end, is_empty);
+        }
     }
+    cx.effect(args);
     Ok(())
 }
 
 impl Cx<'_> {
     /// Elements were taken from one end of the list at `key`, which is deleted if it `is_empty` now. The caller adds the effect.
-    fn elements_were_taken(&mut self, key: &[u8], end: End, is_empty: bool, removed: Removed) {
+    #[inline]
+    fn elements_were_taken(&mut self, key: &[u8], end: End, is_empty: bool) {
         self.commit(key, KeyspaceEvents::LIST, end.pop_event());
-        self.free_elements(removed);
         self.delete_if_empty(key, is_empty);
     }
 
     /// Deletes the collection at `key` if it `is_empty` after a change.
+    #[inline]
     pub(super) fn delete_if_empty(&mut self, key: &[u8], is_empty: bool) {
         if is_empty && self.delete(key) {
             self.note(key, KeyspaceEvents::GENERIC, "del");
@@ -241,7 +252,8 @@ impl Cx<'_> {
             let removed = remove_end(list, end, taken, &limits);
             let is_empty = list.is_empty();
             drop(object);
-            self.elements_were_taken(key, end, is_empty, removed);
+            self.elements_were_taken(key, end, is_empty);
+            self.free_elements(removed);
             self.effect(&[end.pop_command(), key, itoa::Buffer::new().format(taken).as_bytes()]);
             return Ok(true);
         }

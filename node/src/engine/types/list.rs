@@ -7,8 +7,10 @@
 //!
 //! A node of a quicklist is a listpack within the same limit, or one element too large to share a node
 //! ([`ListNode::Plain`]), so that no listpack is large and copying one on a write is cheap.
-//! Interior nodes may be compressed (`list/interior.rs`). So a list shows its elements to a function, and has no iterator.
+//! The nodes at the ends have room to grow (`list/ends.rs`). Interior nodes may be compressed (`list/interior.rs`).
+//! So a list shows its elements to a function, and has no iterator.
 
+mod ends;
 mod interior;
 mod node;
 #[cfg(test)]
@@ -61,6 +63,7 @@ impl List {
     }
 
     /// Number of elements.
+    #[inline]
     pub fn len(&self) -> usize {
         match self.repr() {
             Repr::Small(pack) => pack.len(),
@@ -149,7 +152,7 @@ impl List {
         for element in elements {
             match self.repr_mut() {
                 Repr::Small(pack) => pack.push_front(element),
-                Repr::Quick(rope) => node::push(rope, Towards::Head, element, limits),
+                Repr::Quick(rope) => ends::push(rope, Towards::Head, element, limits),
             }
         }
     }
@@ -164,7 +167,7 @@ impl List {
         for element in elements {
             match self.repr_mut() {
                 Repr::Small(pack) => pack.push_back(element),
-                Repr::Quick(rope) => node::push(rope, Towards::Tail, element, limits),
+                Repr::Quick(rope) => ends::push(rope, Towards::Tail, element, limits),
             }
         }
     }
@@ -188,9 +191,8 @@ impl List {
         mut read: impl FnMut(Entry<'_>) -> R,
     ) -> Option<R> {
         if let Repr::Quick(rope) = self.repr_mut()
-            && let Some(result) = node::pop(rope, end, limits, &mut read)
+            && let Some(result) = ends::pop(rope, end, limits, &mut read)
         {
-            self.become_small(limits, 2);
             return Some(result);
         }
         let index = if end == Towards::Head { 0 } else { self.len().checked_sub(1)? };
@@ -293,7 +295,7 @@ impl List {
     ) -> Result<(), E> {
         match (self.repr(), towards) {
             _ if range.is_empty() => Ok(()),
-            (Repr::Small(pack), _) => node::visit_pack(pack, range, towards, &mut visit),
+            (Repr::Small(pack), _) => node::visit_pack(pack.iter(), range, towards, &mut visit),
             (Repr::Quick(rope), Towards::Tail) => rope
                 .leaves_from(range.start)
                 .take_while(|(begin, _)| *begin < range.end)
@@ -395,6 +397,7 @@ impl<'a> From<&'a ListNode> for NodeRef<'a> {
     fn from(node: &'a ListNode) -> Self {
         match node {
             ListNode::Packed(pack) => NodeRef::open(pack.as_bytes(), true),
+            ListNode::End(deque) => NodeRef::open(deque.as_bytes(), true),
             ListNode::Plain(bytes) => NodeRef::open(bytes, false),
             ListNode::Interior(interior) => interior.as_node_ref(),
         }

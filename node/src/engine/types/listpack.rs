@@ -14,11 +14,13 @@
 //! later read can leave it.
 
 mod cursor;
+mod deque;
 mod encoding;
 #[cfg(test)]
 pub(super) mod tests;
 
 pub use self::cursor::Cursor;
+pub use self::deque::Deque;
 use super::Corrupt;
 use super::entry::{Entry, Needle};
 use super::thin::{Head, Thin};
@@ -321,26 +323,12 @@ impl ListPack {
 
     /// The elements from `index` on, from either end; nothing if `index >= len()`.
     pub fn iter_from(&self, index: usize) -> Iter<'_> {
-        let len = self.len();
-        let index = index.min(len);
-        Iter { front: self.offset_of(index), left: len - index, ..self.iter() }
-    }
-
-    /// The first `end` elements, from either end; all if `end >= len()`.
-    pub fn iter_until(&self, end: usize) -> Iter<'_> {
-        let end = end.min(self.len());
-        Iter { back: self.offset_of(end), left: end, ..self.iter() }
+        self.iter().starting_at(index)
     }
 
     /// Byte offset of the entry at `index`, or of the terminator for `index == len()`.
     fn offset_of(&self, index: usize) -> usize {
-        let (bytes, len) = (self.as_bytes(), self.len());
-        assert!(index <= len, "index {index} in a listpack of {len}");
-        if index <= len / 2 {
-            (0..index).fold(HEADER, |at, _| step_forward(bytes, at))
-        } else {
-            (index..len).fold(bytes.len() - 1, |at, _| step_back(bytes, at))
-        }
+        self.iter().offset_of(index)
     }
 
     #[inline]
@@ -415,6 +403,31 @@ pub struct Iter<'a> {
     front: usize,
     back: usize,
     left: usize,
+}
+
+impl Iter<'_> {
+    /// Those from `index` on.
+    pub fn starting_at(self, index: usize) -> Self {
+        let index = index.min(self.left);
+        Iter { front: self.offset_of(index), left: self.left - index, ..self }
+    }
+
+    /// Those before `end`.
+    pub fn ending_at(self, end: usize) -> Self {
+        let end = end.min(self.left);
+        Iter { back: self.offset_of(end), left: end, ..self }
+    }
+
+    /// Where the entry at `index` begins, found from the nearer end.
+    fn offset_of(&self, index: usize) -> usize {
+        let (bytes, len) = (self.bytes, self.left);
+        assert!(index <= len, "index {index} in a listpack of {len}");
+        if index <= len / 2 {
+            (0..index).fold(self.front, |at, _| step_forward(bytes, at))
+        } else {
+            (index..len).fold(self.back, |at, _| step_back(bytes, at))
+        }
+    }
 }
 
 impl<'a> Iterator for Iter<'a> {

@@ -143,28 +143,38 @@ impl<L: Leaf> Rope<L> {
         Some(result)
     }
 
-    /// [`Rope::update`] for a change that leaves the leaf there, with a weight that is known to grow by `gain`. The weights are settled on
-    /// the way down.
+    /// The first leaf, for a change by which its weight grows by exactly `gain`, and stays above 0. It is the short way for
+    /// [`Rope::update`]: the weights are settled on the way down.
     ///
     /// # Panics
-    /// If `offset` lies behind the end.
-    #[inline]
-    pub fn update_by(&mut self, offset: usize, gain: isize, change: impl FnOnce(&mut L)) {
-        let mut child = self.root.as_mut().filter(|root| offset < root.weight).expect("the leaf is there");
-        let mut inner = offset;
+    /// If there is no leaf.
+    #[inline(always)]
+    pub fn first_mut(&mut self, gain: isize) -> &mut L {
+        self.outermost_mut(<[_]>::first_mut, gain)
+    }
+
+    /// The same for the last leaf.
+    #[inline(always)]
+    pub fn last_mut(&mut self, gain: isize) -> &mut L {
+        self.outermost_mut(<[_]>::last_mut, gain)
+    }
+
+    #[inline(always)]
+    fn outermost_mut(
+        &mut self,
+        choose: impl Fn(&mut [Child<L>]) -> Option<&mut Child<L>>,
+        gain: isize,
+    ) -> &mut L {
+        let mut child = self.root.as_mut().expect("the leaf is there");
         loop {
             let before = child.weight;
             child.weight = before.wrapping_add_signed(gain);
             match unshared(&mut child.node) {
                 Node::Leaf(leaf) => {
-                    change(leaf);
-                    debug_assert!(leaf.weight() == child.weight && child.weight > 0, "the gain was another");
-                    return;
+                    debug_assert_eq!(leaf.weight(), before, "the last gain was another");
+                    return leaf;
                 }
-                Node::Branch(children) => {
-                    let (index, within) = child_near_end(children, before, inner);
-                    (child, inner) = (&mut children[index], within);
-                }
+                Node::Branch(children) => child = choose(children).expect("no branch is empty"),
             }
         }
     }

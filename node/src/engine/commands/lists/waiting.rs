@@ -25,14 +25,12 @@ pub(super) fn bpop(cx: &mut Cx<'_>, args: &[&[u8]], end: End, reply: &mut Reply)
     for &key in keys {
         let Some(mut object) = cx.open(key) else { continue };
         let list = as_list_mut(&mut object)?;
-        let index = if end == End::Left { 0 } else { list.len() - 1 };
         reply.array(2);
         reply.bulk(key);
-        list.with(index, |entry| reply_entry(entry, reply));
-        let removed = list.remove_range(index, 1, &limits);
+        list.pop(end.towards(), &limits, |entry| reply_entry(entry, reply));
         let is_empty = list.is_empty();
         drop(object);
-        cx.elements_were_taken(key, end, is_empty, removed);
+        cx.elements_were_taken(key, end, is_empty);
         cx.effect(&[end.pop_command(), key]);
         return Ok(());
     }

@@ -60,11 +60,13 @@ impl ListNode {
         }
     }
 
-    /// Decompresses the node in its place.
+    /// Gives the node the form in which any element can be changed: neither compressed, nor with room at its ends.
     #[inline]
     pub(super) fn open(&mut self) -> &mut ListNode {
-        if let ListNode::Interior(interior) = self {
-            *self = interior.as_node_ref().to_node();
+        match self {
+            ListNode::Interior(interior) => *self = interior.as_node_ref().to_node(),
+            ListNode::End(deque) => *self = ListNode::Packed(deque.to_listpack()),
+            ListNode::Packed(_) | ListNode::Plain(_) => {}
         }
         self
     }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::interior::{Interior, settle};
 use super::{NodeRef, Towards};
 use crate::engine::types::entry::{Entry, Needle};
-use crate::engine::types::listpack::ListPack;
+use crate::engine::types::listpack::{Deque, Iter, ListPack};
 use crate::engine::types::rope::{Leaf, Rope};
 
 /// Byte limits that `list-max-listpack-size` -1 to -5 stand for.
@@ -38,6 +38,7 @@ impl Default for ListLimits {
 
 impl ListLimits {
     /// Most bytes and most elements; what the directive does not limit is `usize::MAX`.
+    #[inline]
     fn bounds(&self) -> (usize, usize) {
         match usize::try_from(self.max_listpack_size) {
             Ok(elements) => (usize::MAX, elements.max(1)),
@@ -49,6 +50,7 @@ impl ListLimits {
     }
 
     /// Whether a listpack of so many bytes and elements would be too large.
+    #[inline]
     pub(super) fn exceeded_by(&self, bytes: usize, elements: usize) -> bool {
         let (max_bytes, max_elements) = self.bounds();
         let max_bytes = if max_bytes == usize::MAX { SAFE_BYTES } else { max_bytes };
@@ -68,7 +70,7 @@ impl ListLimits {
 
     /// Whether a listpack of `bytes` may take an element of `len` bytes, with which it has so many `elements`.
     #[inline]
-    fn holds(&self, bytes: usize, elements: usize, len: usize) -> bool {
+    pub(super) fn holds(&self, bytes: usize, elements: usize, len: usize) -> bool {
         len < self.packed_threshold && !self.exceeded_by(bytes + len + ELEMENT_OVERHEAD, elements)
     }
 }
@@ -78,9 +80,11 @@ impl ListLimits {
 pub enum ListNode {
     /// A listpack of elements.
     Packed(ListPack),
+    /// The same at an end of the list, where elements come and go.
+    End(Box<Deque>),
     /// A single element that is too large for a listpack.
     Plain(Vec<u8>),
-    /// Either of them, compressed.
+    /// Any of them, compressed.
     Interior(Box<Interior>),
 }
 
@@ -88,6 +92,7 @@ impl Leaf for ListNode {
     fn weight(&self) -> usize {
         match self {
             ListNode::Packed(pack) => pack.len(),
+            ListNode::End(deque) => deque.len(),
             ListNode::Plain(_) => 1,
             ListNode::Interior(interior) => interior.elements,
         }
@@ -108,6 +113,7 @@ impl ListNode {
     pub(super) fn memory_usage(&self) -> usize {
         match self {
             ListNode::Packed(pack) => pack.memory_usage(),
+            ListNode::End(deque) => deque.memory_usage(),
             ListNode::Plain(bytes) => bytes.capacity(),
             ListNode::Interior(interior) => interior.memory_usage(),
         }
@@ -116,6 +122,7 @@ impl ListNode {
     pub(super) fn get(&self, index: usize) -> Option<Entry<'_>> {
         match self {
             ListNode::Packed(pack) => pack.get(index),
+            ListNode::End(deque) => deque.iter().starting_at(index).next(),
             ListNode::Plain(bytes) => (index == 0).then_some(Entry::Str(bytes)),
             ListNode::Interior(_) => unreachable!("the caller has made the node readable"),
         }
@@ -132,7 +139,8 @@ impl ListNode {
     ) -> Result<(), E> {
         let inner = range.start.saturating_sub(begin)..(range.end - begin).min(self.weight());
         match &*self.readable() {
-            ListNode::Packed(pack) => visit_pack(pack, inner, towards, visit),
+            ListNode::Packed(pack) => visit_pack(pack.iter(), inner, towards, visit),
+            ListNode::End(deque) => visit_pack(deque.iter(), inner, towards, visit),
             single => single.get(0).map_or(Ok(()), visit),
         }
     }
@@ -150,7 +158,7 @@ impl ListNode {
     pub(super) fn fits_small(&self, limits: &ListLimits, margin: usize) -> bool {
         let (max_bytes, max_elements) = limits.bounds();
         let bytes = match self {
-            ListNode::Packed(pack) => pack.as_bytes().len(),
+            ListNode::Packed(_) | ListNode::End(_) => NodeRef::from(self).len,
             ListNode::Plain(bytes) if bytes.len() >= limits.packed_threshold => return false,
             ListNode::Plain(bytes) => PACK_OVERHEAD + bytes.len(),
             ListNode::Interior(_) => return false,
@@ -161,6 +169,7 @@ impl ListNode {
     pub(super) fn into_listpack(self) -> ListPack {
         match self {
             ListNode::Packed(pack) => pack,
+            ListNode::End(deque) => deque.to_listpack(),
             ListNode::Interior(interior) => interior.as_node_ref().to_node().into_listpack(),
             ListNode::Plain(bytes) => {
                 let mut pack = ListPack::new();
@@ -190,58 +199,15 @@ impl ListNode {
 
 #[inline]
 pub(super) fn visit_pack<E>(
-    pack: &ListPack,
+    elements: Iter<'_>,
     range: Range<usize>,
     towards: Towards,
     visit: &mut impl FnMut(Entry<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
     match towards {
-        Towards::Tail => pack.iter_from(range.start).take(range.len()).try_for_each(visit),
-        Towards::Head => pack.iter_until(range.end).rev().take(range.len()).try_for_each(visit),
+        Towards::Tail => elements.starting_at(range.start).take(range.len()).try_for_each(visit),
+        Towards::Head => elements.ending_at(range.end).rev().take(range.len()).try_for_each(visit),
     }
-}
-
-/// The node at one end if it is an open listpack, and the index of the element at that end.
-#[inline]
-fn end_pack(rope: &Rope<ListNode>, end: Towards) -> Option<(&ListPack, usize)> {
-    let (node, index) = match end {
-        Towards::Head => (rope.first()?, 0),
-        Towards::Tail => (rope.last()?, rope.weight() - 1),
-    };
-    if let ListNode::Packed(pack) = node { Some((pack, index)) } else { None }
-}
-
-/// Adds an element at one end. Mostly the node there has room, and the tree keeps its shape.
-#[inline]
-pub(super) fn push(rope: &mut Rope<ListNode>, end: Towards, element: &[u8], limits: &ListLimits) {
-    let room = end_pack(rope, end)
-        .filter(|(pack, _)| limits.holds(pack.as_bytes().len(), pack.len() + 1, element.len()));
-    let Some((_, index)) = room else {
-        return insert_at(rope, if end == Towards::Head { 0 } else { rope.weight() }, element, limits);
-    };
-    rope.update_by(index, 1, |node| match end {
-        Towards::Head => node.pack_mut().push_front(element),
-        Towards::Tail => node.pack_mut().push_back(element),
-    });
-    settle(rope, index, limits);
-}
-
-/// Shows `read` the element at one end and removes it, if the tree keeps its shape by that.
-#[inline]
-pub(super) fn pop<R>(
-    rope: &mut Rope<ListNode>,
-    end: Towards,
-    limits: &ListLimits,
-    read: impl FnOnce(Entry<'_>) -> R,
-) -> Option<R> {
-    let (pack, index) = end_pack(rope, end).filter(|(pack, _)| pack.len() > 1)?;
-    let mut cursor = if end == Towards::Head { pack.cursor() } else { pack.cursor_at_end() };
-    cursor.skip_back(1);
-    let position = cursor.position();
-    let result = read(pack.at(position));
-    rope.update_by(index, -1, |node| node.pack_mut().remove_at(position));
-    settle(rope, index, limits);
-    Some(result)
 }
 
 /// Inserts an element before the one at `index`, or at the end: into the node there, else into the one
@@ -346,6 +312,7 @@ pub(super) fn remove_matching(
         let weight = node.weight();
         let matches = match &*node.readable() {
             ListNode::Packed(pack) => pack.matches(needle),
+            ListNode::End(deque) => deque.iter().filter(|element| element.matches(needle)).count(),
             single => single.get(0).is_some_and(|element| element.matches(needle)).into(),
         };
         let taken = matches.min(limit - removed);

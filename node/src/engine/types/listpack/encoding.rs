@@ -101,6 +101,7 @@ impl<'a> Encoded<'a> {
 
 /// Bytes that the backlen of an entry of `len` bytes takes. The bounds of the longer forms lie one
 /// below what seven bits a byte could hold; that is part of the format.
+#[inline]
 fn backlen_size(len: usize) -> usize {
     match len {
         0..=127 => 1,
@@ -158,6 +159,7 @@ pub(super) fn step_forward(bytes: &[u8], at: usize) -> usize {
 }
 
 /// Offset of the entry that ends at `at`.
+#[inline]
 pub(super) fn step_back(bytes: &[u8], at: usize) -> usize {
     let (mut len, mut shift, mut last) = (0usize, 0, at);
     loop {
@@ -176,7 +178,7 @@ pub(super) fn decode(bytes: &[u8], at: usize) -> Entry<'_> {
 }
 
 /// Reads the entry at `at`; gives it with the offset of what follows it.
-#[inline]
+#[inline(always)]
 pub(super) fn read(bytes: &[u8], at: usize) -> (Entry<'_>, usize) {
     let first = bytes[at];
     let string = |head: usize, len: usize| (Entry::Str(&bytes[at + head..at + head + len]), head + len);

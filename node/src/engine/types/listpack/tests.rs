@@ -128,7 +128,7 @@ fn check(pack: &ListPack, model: &[Vec<u8>]) {
     assert_eq!(pack.get(model.len()), None);
     let middle = model.len() / 2;
     assert_eq!(pack.iter_from(middle).map(bytes).collect::<Vec<_>>(), model[middle..]);
-    assert_eq!(pack.iter_until(middle).map(bytes).collect::<Vec<_>>(), model[..middle]);
+    assert_eq!(pack.iter().ending_at(middle).map(bytes).collect::<Vec<_>>(), model[..middle]);
     let reread = ListPack::from_bytes(pack.as_bytes()).expect("own bytes are valid");
     assert_eq!(&reread, pack);
 }

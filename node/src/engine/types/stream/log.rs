@@ -95,7 +95,7 @@ impl Log {
         debug_assert!(id > self.last_id, "{id} is not behind {}", self.last_id);
         let len = pairs.iter().map(|element| element.len()).sum();
         if self.nodes.last().is_some_and(|node| node.has_room_for(len, limits)) {
-            self.nodes.update_by(self.len() - 1, 1, |node| node.push_back(id, pairs));
+            self.nodes.last_mut(1).push_back(id, pairs);
         } else {
             self.nodes.push_back(Node::new(id, pairs));
         }
