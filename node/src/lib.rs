@@ -6,6 +6,7 @@
 //! effects; `persist` and `replication` read that stream and the cuts taken of the keyspace.
 
 pub mod admin;
+mod bytes;
 pub mod check;
 pub mod cluster;
 pub mod config;

@@ -309,21 +309,26 @@ pub type Ahead<T> = smallvec::SmallVec<[T; LOOK_AHEAD]>;
 /// Starts loading all cache lines of `value`, up to a page of them.
 #[inline]
 pub fn prefetch_whole<T: ?Sized>(value: &T) {
-    const LINE: usize = 64;
-    let start = std::ptr::from_ref(value).cast::<u8>();
-    let len = (start.addr() % LINE + size_of_val(value)).min(4096);
-    (0..len.div_ceil(LINE)).for_each(|line| prefetch(start.wrapping_add(line * LINE)));
+    prefetch_bytes(std::ptr::from_ref(value).cast(), size_of_val(value));
 }
 
-/// Starts loading bytes that will be compared. `memcmp` reads a whole register, however few they are.
+/// The same for `len` bytes from `start` on, which need not be valid.
+#[inline(always)]
+pub fn prefetch_bytes(start: *const u8, len: usize) {
+    const LINE: usize = 64;
+    let end = start.wrapping_add(len.min(4096));
+    let mut line = start.map_addr(|address| address & !(LINE - 1));
+    while line < end {
+        prefetch(line);
+        line = line.wrapping_add(LINE);
+    }
+}
+
+/// Starts loading bytes that `memcmp` will compare. It reads a whole register, however few they are.
 #[inline]
 pub fn prefetch_compared(bytes: &[u8]) {
     const REGISTER: usize = 32;
-    if bytes.len() > REGISTER {
-        return prefetch_whole(bytes);
-    }
-    prefetch(bytes.as_ptr());
-    prefetch(bytes.as_ptr().wrapping_add(REGISTER - 1));
+    prefetch_bytes(bytes.as_ptr(), bytes.len().max(REGISTER));
 }
 
 /// Starts loading the cache line at `p`, which need not be valid.

@@ -11,7 +11,7 @@ use redoubt_wire::resp::reply::Protocol;
 use super::Engine;
 use super::error::{CommandError, Handled, WRONG_TYPE};
 use super::keyspace::object::{Kind, Object, ValueMut, ValueRef};
-use super::keyspace::table::ObjectMut;
+use super::keyspace::table::Opened;
 use super::load::Loading;
 use super::types::{List, Set};
 use crate::config::KeyspaceEvents;
@@ -116,7 +116,7 @@ impl Engine {
 
     /// Opens the live object at `key` to be changed in place. Follow a real change by `commit`
     /// and `effect`.
-    pub fn open(&mut self, db: usize, key: &[u8]) -> Option<ObjectMut<'_>> {
+    pub fn open(&mut self, db: usize, key: &[u8]) -> Option<Opened<'_>> {
         self.expire_before_write(db, key);
         let stamp = self.next_access(db, key);
         let mut object = self.keyspace.open(db, key)?;

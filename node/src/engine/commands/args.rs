@@ -10,12 +10,8 @@ pub fn int(arg: &[u8]) -> Result<i64, CommandError> {
 
 /// A floating point number as strtold reads it, without surrounding space; not a NaN.
 pub fn float(arg: &[u8]) -> Result<f64, CommandError> {
-    // Most scores are counts or times. Up to 15 digits a double holds them exactly.
-    let digit = |sum: i64, byte: &u8| byte.is_ascii_digit().then(|| sum * 10 + i64::from(byte - b'0'));
-    if let 1..=15 = arg.len()
-        && let Some(whole) = arg.iter().try_fold(0, digit)
-    {
-        return Ok(whole as f64);
+    if let Some(whole) = whole_float(arg) {
+        return Ok(whole);
     }
     let text = std::str::from_utf8(arg).map_err(|_| NOT_FLOAT)?;
     if text.is_empty() || text.len() > 255 || text.contains(char::is_whitespace) {
@@ -23,6 +19,13 @@ pub fn float(arg: &[u8]) -> Result<f64, CommandError> {
     }
     let value: f64 = text.parse().map_err(|_| NOT_FLOAT)?;
     if value.is_nan() { Err(NOT_FLOAT) } else { Ok(value) }
+}
+
+/// The short way to a float: most scores are counts or times, and up to 15 digits a double holds them exactly.
+#[inline]
+pub fn whole_float(arg: &[u8]) -> Option<f64> {
+    let digit = |sum: i64, byte: &u8| byte.is_ascii_digit().then(|| sum * 10 + i64::from(byte - b'0'));
+    matches!(arg.len(), 1..=15).then(|| arg.iter().try_fold(0, digit))?.map(|whole| whole as f64)
 }
 
 /// An integer within `range`.

@@ -13,9 +13,10 @@ use super::Engine;
 use super::door::Access;
 use super::error::{CommandError, Handled, unknown_command, unknown_subcommand};
 use super::keyspace::object::Object;
-use super::keyspace::table::ObjectMut;
+use super::keyspace::table::Opened;
 use super::request::{Hole, Task};
 use super::session::Session;
+use super::streak::is_plain;
 use crate::config::KeyspaceEvents;
 
 pub mod acl;
@@ -262,7 +263,7 @@ impl Cx<'_> {
     }
 
     /// Opens the live object at `key` to be changed in place.
-    pub fn open(&mut self, key: &[u8]) -> Option<ObjectMut<'_>> {
+    pub fn open(&mut self, key: &[u8]) -> Option<Opened<'_>> {
         self.engine.open(self.session.db, key)
     }
 

@@ -57,6 +57,7 @@ impl Engine {
 }
 
 /// Adds members to the set at `key`, which is made if there is none; returns how many are new.
+#[inline(always)]
 fn add(cx: &mut Cx<'_>, key: &[u8], members: &[&[u8]]) -> Result<usize, crate::engine::error::CommandError> {
     let limits = cx.engine.set_limits();
     let add = |set: &mut Set| {

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 
 pub use pop::{End, Popped};
 
-use super::args::is;
+use super::args::{self, is};
 use super::lists::reply_entry;
 use super::long_double::LongDouble;
 use super::{Cx, Row, table};
@@ -65,6 +65,9 @@ const NOT_A_NUMBER: CommandError =
 /// Reads a floating point number as strtod does, without blanks around it: not a NaN, and infinite or zero only if it is
 /// written so.
 pub(super) fn float(arg: &[u8]) -> Result<f64, CommandError> {
+    if let Some(whole) = args::whole_float(arg) {
+        return Ok(whole);
+    }
     let text = std::str::from_utf8(arg).map_err(|_| NOT_FLOAT)?;
     let value: f64 = match text.parse() {
         Ok(value) => value,
@@ -194,8 +197,10 @@ pub(super) fn zadd(cx: &mut Cx<'_>, args: &[&[u8]], add: bool, reply: &mut Reply
         return Err(SYNTAX);
     }
     options.check(pairs.len() / 2)?;
-    let pairs: SmallVec<[(f64, &[u8]); 4]> =
-        pairs.chunks_exact(2).map(|pair| Ok((float(pair[0])?, pair[1]))).collect::<Result<_, _>>()?;
+    let (words, mut pairs) = (pairs, SmallVec::<[(f64, &[u8]); 4]>::new());
+    for pair in words.chunks_exact(2) {
+        pairs.push((float(pair[0])?, pair[1]));
+    }
     let key = args[1];
     let limits = cx.engine.sorted_set_limits();
     let (mut added, mut changed, mut score) = (0, 0, None);

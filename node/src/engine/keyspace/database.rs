@@ -30,7 +30,8 @@ use super::expiring_hashes::ExpiringHashes;
 use super::object::Object;
 use super::slot_counts::SlotCounts;
 use super::slot_tables::SlotTables;
-use super::table::{ObjectMut, Stats, Table};
+use super::table::{Hint, ObjectMut, Opened, Stats, Table};
+use crate::bytes::hash_of;
 use crate::cluster::slot_set::SlotSet;
 
 /// Bits of a hash below those of the slot.
@@ -115,7 +116,7 @@ impl Database {
     /// The hash of a key, equal in all databases with the same layout and the same seeds.
     #[inline(always)]
     pub fn hash(&self, key: &[u8]) -> u64 {
-        let hash = Table::hash_with(&self.hasher, key);
+        let hash = hash_of(&self.hasher, key);
         match self.tables {
             Tables::One(_) => hash,
             Tables::BySlot(_) => u64::from(key_slot(key)) << SLOT_SHIFT | hash << 14 >> 14,
@@ -233,6 +234,25 @@ impl Database {
                 let object = tables.get_mut(slot_of(hash))?.find_mut(hash, key)?;
                 Some(object.counted_in(expiring))
             }
+        }
+    }
+
+    /// The object at `key`, for a change of its value.
+    #[inline(always)]
+    pub fn open(&mut self, hash: u64, key: &[u8]) -> Option<Opened<'_>> {
+        let table = match &mut self.tables {
+            Tables::One(table) => table,
+            Tables::BySlot(slots) => slots.tables.get_mut(slot_of(hash))?,
+        };
+        table.open(hash, key)
+    }
+
+    /// The same for a key whose hash is not known, and which may be the `last` one again.
+    #[inline(always)]
+    pub fn open_again(&mut self, last: &mut Hint, key: &[u8]) -> Option<Opened<'_>> {
+        match self.tables {
+            Tables::One(ref mut table) => table.open_again(last, key),
+            Tables::BySlot(_) => self.open(self.hash(key), key),
         }
     }
 

@@ -6,6 +6,7 @@
 
 use super::Keyspace;
 use super::database::{Layout, slot_of};
+use super::table::Hint;
 use crate::memory::Ahead;
 
 /// A longer first argument is rather a script than a key, and is not hashed until somebody asks.
@@ -18,6 +19,16 @@ pub(super) struct Known {
     running: Hashed,
     /// The keys of the next commands, the last one first.
     ahead: Vec<Hashed>,
+    /// Where the last object lay that was opened without a known hash.
+    pub(super) last_opened: Hint,
+}
+
+impl Known {
+    /// Whether the hash of `key` is known.
+    #[inline(always)]
+    pub(super) fn has(&self, key: &[u8]) -> bool {
+        self.running.is(key)
+    }
 }
 
 /// An argument with its hash. The default is no argument.
@@ -41,9 +52,9 @@ impl Hashed {
 
 impl Keyspace {
     /// The hash of `key`, the same in all databases.
-    #[inline]
+    #[inline(always)]
     pub fn hash(&self, key: &[u8]) -> u64 {
-        if !self.known.running.is(key) {
+        if !self.known.has(key) {
             return self.table(0).hash(key);
         }
         debug_assert_eq!(self.known.running.hash, self.table(0).hash(key), "the bytes have changed");
@@ -70,15 +81,19 @@ impl Keyspace {
     }
 
     /// A command with this first argument begins; with `None`, the command has ended.
-    #[inline]
+    #[inline(always)]
     pub fn set_running(&mut self, first: Option<&[u8]>) {
-        let hashed = first.and_then(|key| {
-            self.known.ahead.pop_if(|next| next.is(key)).or_else(|| {
-                let table = self.table(0);
-                (table.layout() == Layout::BySlot && key.len() <= LIKELY_KEY_BYTES)
-                    .then(|| Hashed::new(key, table.hash(key)))
-            })
+        let hashed = first.and_then(|key| match self.known.ahead.pop_if(|next| next.is(key)) {
+            None if self.table(0).layout() == Layout::BySlot && key.len() <= LIKELY_KEY_BYTES => {
+                Some(self.hashed(key))
+            }
+            ahead => ahead,
         });
         self.known.running = hashed.unwrap_or_default();
+    }
+
+    #[inline(never)]
+    fn hashed(&self, key: &[u8]) -> Hashed {
+        Hashed::new(key, self.table(0).hash(key))
     }
 }

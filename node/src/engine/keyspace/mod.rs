@@ -21,7 +21,7 @@ use crate::memory::Ahead;
 use database::{Database, Layout};
 use object::Object;
 use snapshot::{Cut, CutSink, DbCut, Orphan};
-use table::ObjectMut;
+use table::Opened;
 pub use trash::Trash;
 use trash::{Bin, SIZE_SAMPLES};
 
@@ -139,11 +139,14 @@ impl Keyspace {
     /// Opens the object at `key` to be changed in place; its expiry changes by
     /// [`Keyspace::set_expiry`] only.
     #[inline(always)]
-    pub fn open(&mut self, db: usize, key: &[u8]) -> Option<ObjectMut<'_>> {
+    pub fn open(&mut self, db: usize, key: &[u8]) -> Option<Opened<'_>> {
+        if self.cut.is_none() && !self.known.has(key) {
+            return self.dbs[db].keys.open_again(&mut self.known.last_opened, key);
+        }
         let hash = self.hash(key);
         let Db { keys, cut: place, .. } = &mut self.dbs[db];
         let layout = keys.layout();
-        let mut object = keys.find_mut(hash, key)?;
+        let mut object = keys.open(hash, key)?;
         if let Some(cut) = &mut self.cut {
             cut.before_change(*place, layout.position(hash), &mut object, false);
         }
@@ -184,7 +187,13 @@ impl Keyspace {
 
     /// Sets or takes away the expiry of `key`, in Unix ms; false if there is no such key.
     pub fn set_expiry(&mut self, db: usize, key: &[u8], expiry_ms: Option<i64>) -> bool {
-        let Some(mut object) = self.open(db, key) else { return false };
+        let hash = self.hash(key);
+        let Db { keys, cut: place, .. } = &mut self.dbs[db];
+        let layout = keys.layout();
+        let Some(mut object) = keys.find_mut(hash, key) else { return false };
+        if let Some(cut) = &mut self.cut {
+            cut.before_change(*place, layout.position(hash), &mut object, false);
+        }
         object.set_expiry(expiry_ms);
         true
     }

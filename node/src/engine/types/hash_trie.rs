@@ -32,7 +32,7 @@ use branch::Child;
 pub use iter::Iter;
 use leaf::Leaf;
 
-use crate::memory::{Ahead, prefetch_compared};
+use crate::bytes::{hash_of, same};
 
 /// Bits of the hash that a branch looks at.
 const BITS: u32 = 6;
@@ -65,6 +65,7 @@ impl Layout for Members {
         out.extend_from_slice(key);
     }
 
+    #[inline]
     fn split(entry: &[u8]) -> (&[u8], &[u8]) {
         (entry, &[])
     }
@@ -91,6 +92,7 @@ impl Layout for Fields {
         out.extend_from_slice(value);
     }
 
+    #[inline]
     fn split(entry: &[u8]) -> (&[u8], &[u8]) {
         let (mut len, mut at) = (0, 0);
         loop {
@@ -134,8 +136,9 @@ pub struct Shape {
 struct KeyHasher(RandomState);
 
 impl KeyHasher {
+    #[inline(always)]
     fn hash<'a>(&'a self, key: &'a [u8]) -> Hashed<'a> {
-        Hashed { key, word: self.0.hash_one(key), hasher: self }
+        Hashed { key, word: hash_of(&self.0, key), hasher: self }
     }
 }
 
@@ -150,21 +153,32 @@ struct Hashed<'a> {
 impl Hashed<'_> {
     /// The slot of the key in a branch at `level`. Keys that agree in all the bits of one hash are told
     /// apart by another of the same key.
+    #[inline(always)]
     fn slot(&self, level: u32) -> u32 {
-        let word = match level / LEVELS_PER_HASH {
-            0 => self.word,
-            round => self.hasher.0.hash_one((round, self.key)),
-        };
-        (word >> (u64::BITS - BITS * (level % LEVELS_PER_HASH + 1))) as u32 & 0x3F
+        let word = if level < LEVELS_PER_HASH { self.word } else { self.again(level / LEVELS_PER_HASH) };
+        slot_of(word, level % LEVELS_PER_HASH)
+    }
+
+    #[cold]
+    fn again(&self, round: u32) -> u64 {
+        self.hasher.0.hash_one((round, self.key))
     }
 
     fn position(&self) -> u64 {
         self.word >> (u64::BITS - POSITION_BITS)
     }
+}
 
-    fn tag(&self) -> u8 {
-        self.word as u8
-    }
+/// The bits of a hash that the branch at `level` looks at.
+#[inline(always)]
+fn slot_of(word: u64, level: u32) -> u32 {
+    (word >> (u64::BITS - BITS * (level + 1))) as u32 & 0x3F
+}
+
+/// The bits of a hash that a leaf keeps.
+#[inline(always)]
+fn tag_of(word: u64) -> u8 {
+    word as u8
 }
 
 impl<L: Layout> HashTrie<L> {
@@ -199,13 +213,7 @@ impl<L: Layout> HashTrie<L> {
 
     /// Starts loading the entries of `keys`, for lookups that will follow.
     pub fn prefetch(&self, keys: &[&[u8]]) {
-        let hashes: Ahead<_> = keys.iter().map(|key| self.hasher.hash(key)).collect();
-        let leaves = self.root.prefetch_leaves(&hashes);
-        leaves
-            .iter()
-            .zip(&hashes)
-            .filter_map(|(leaf, hashed)| leaf.guess(hashed))
-            .for_each(prefetch_compared);
+        self.root.prefetch(&self.hasher, keys);
     }
 
     /// Sets the value of `key`; says whether the key is new.
@@ -215,11 +223,11 @@ impl<L: Layout> HashTrie<L> {
         // branches with a snapshot the copies where nothing changes.
         if let Some((leaf, index)) = self.root.find::<L>(&hashed) {
             let old = L::split(leaf.entry(index)).1;
-            if old == value {
+            if same(old, value) {
                 return false;
             }
             if old.len() == value.len() && leaf.byte_len() <= leaf::MAX_BYTES {
-                self.root.leaf_mut(&hashed, 0).overwrite(index, value);
+                self.root.leaf_mut(&hashed).overwrite(index, value);
                 return false;
             }
             self.root.remove::<L>(&hashed, 0);

@@ -165,6 +165,7 @@ impl Set {
     }
 
     /// Adds a member; says whether it was missing.
+    #[inline]
     pub fn add(&mut self, member: &[u8], limits: &SetLimits) -> bool {
         match self.repr.get_mut() {
             Table(table) => table.insert(member, &[]),

@@ -89,7 +89,7 @@ fn bound_value(text: &[u8]) -> Option<f64> {
     if text.is_empty() {
         return Some(0.0);
     }
-    let plain = std::str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());
+    let plain = args::whole_float(text).or_else(|| std::str::from_utf8(text).ok()?.parse().ok());
     plain.or_else(|| float(text).ok()).filter(|value| !value.is_nan())
 }
 

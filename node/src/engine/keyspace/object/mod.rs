@@ -280,7 +280,7 @@ impl Object {
     }
 
     /// Sets, changes or removes the expiry. May move the allocation when one appears or disappears.
-    pub fn set_expiry(&mut self, expiry_ms: Option<i64>) {
+    pub(in crate::engine::keyspace) fn set_expiry(&mut self, expiry_ms: Option<i64>) {
         let shifts = expiry_ms.is_some() != self.expires();
         let held = self.held_class();
         let mut header = self.header();

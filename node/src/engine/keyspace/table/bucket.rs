@@ -20,6 +20,7 @@ use std::mem::ManuallyDrop;
 use std::ptr::NonNull;
 
 use super::super::object::Object;
+use crate::bytes::same;
 
 /// Slots of a bucket.
 pub(super) const SLOTS: usize = 7;
@@ -122,6 +123,12 @@ impl Bucket {
     #[inline]
     pub fn occupied(&self) -> SlotSet {
         SlotSet(!Self::zero_bytes(self.control).0 & HIGH_BITS)
+    }
+
+    /// Whether `slot` holds an object.
+    #[inline]
+    pub fn is_occupied(&self, slot: usize) -> bool {
+        slot < SLOTS && (self.control >> (8 * slot)) as u8 != 0
     }
 
     /// The slots whose object has an expiry.
@@ -254,7 +261,7 @@ impl Chain {
     }
 
     /// Finds the object with this tag and key.
-    #[inline]
+    #[inline(always)]
     pub fn find(&self, tag: u8, key: &[u8]) -> Option<Place> {
         let mut bucket = self.head;
         loop {
@@ -262,8 +269,10 @@ impl Chain {
             // so its slot is occupied.
             unsafe {
                 let line = bucket.as_ref();
-                if let Some(slot) = line.matching(tag).find(|&slot| line.object(slot).key() == key) {
-                    return Some(Place { bucket, slot });
+                for slot in line.matching(tag) {
+                    if same(line.object(slot).key(), key) {
+                        return Some(Place { bucket, slot });
+                    }
                 }
                 bucket = line.child()?;
             }

@@ -48,7 +48,6 @@ mod segments;
 mod tests;
 mod visit;
 
-use std::hash::{BuildHasher, Hasher};
 use std::ops::{Deref, DerefMut};
 use std::ptr::NonNull;
 
@@ -58,6 +57,7 @@ use self::bucket::{Bucket, Chain, Loose, Place, tag_of};
 use self::segments::Segments;
 pub use self::visit::Stats;
 use super::object::Object;
+use crate::bytes::{hash_of, same};
 use crate::memory::{Ahead, prefetch};
 
 /// The table grows when there are more objects than this a bucket, in halves of an object.
@@ -98,15 +98,7 @@ impl Table {
     /// The hash of a key, equal in all tables with the same seeds.
     #[inline]
     pub fn hash(&self, key: &[u8]) -> u64 {
-        Self::hash_with(&self.hasher, key)
-    }
-
-    /// The hash of a key in tables with this hasher.
-    #[inline]
-    pub fn hash_with(hasher: &RandomState, key: &[u8]) -> u64 {
-        let mut hasher = hasher.build_hasher();
-        hasher.write(key);
-        hasher.finish()
+        hash_of(&self.hasher, key)
     }
 
     /// Objects in the table.
@@ -142,6 +134,36 @@ impl Table {
         // SAFETY: found under the exclusive borrow of `self`, which the result extends.
         let bucket = unsafe { bucket.as_mut() };
         Some(ObjectMut { bucket, slot, expiring: &mut self.expiring, expiring_in_all: None })
+    }
+
+    /// The object with this key, for a change of its value.
+    #[inline(always)]
+    pub fn open(&mut self, hash: u64, key: &[u8]) -> Option<Opened<'_>> {
+        self.place(hash, key).map(|place| self.opened(place))
+    }
+
+    /// [`Table::open`] for a key that may be the last one again, as that of a queue is. Then it needs no hash.
+    #[inline(always)]
+    pub fn open_again(&mut self, last: &mut Hint, key: &[u8]) -> Option<Opened<'_>> {
+        let Hint { index, slot } = *last;
+        if index < self.segments.len() {
+            let bucket = self.segments.get(index);
+            // SAFETY: the table is borrowed, so its buckets live; the object is read only if the slot has one.
+            if unsafe { bucket.as_ref().is_occupied(slot) && same(bucket.as_ref().object(slot).key(), key) } {
+                return Some(self.opened(Place { bucket, slot }));
+            }
+        }
+        let hash = self.hash(key);
+        let place = self.place(hash, key)?;
+        *last = Hint { index: self.index_of(hash), slot: place.slot };
+        Some(self.opened(place))
+    }
+
+    #[inline(always)]
+    fn opened(&mut self, Place { mut bucket, slot }: Place) -> Opened<'_> {
+        // SAFETY: the callers found it under the exclusive borrow of `self`, which the result extends; key and expiry stay.
+        let object = unsafe { bucket.as_mut().object_mut(slot) };
+        Opened { expires: cfg!(debug_assertions) && object.expires(), object }
     }
 
     /// The object with this key, with its access field set.
@@ -319,7 +341,7 @@ impl Table {
         unsafe { Chain::new(self.segments.get(index)) }
     }
 
-    #[inline]
+    #[inline(always)]
     fn place(&self, hash: u64, key: &[u8]) -> Option<Place> {
         if self.segments.len() == 0 {
             return None;
@@ -448,6 +470,45 @@ impl Drop for ObjectMut<'_> {
                 *count = if now { *count + 1 } else { *count - 1 };
             }
         }
+    }
+}
+
+/// Where an object was last found. It is checked before it is believed, so it may be of any age, and of another table.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Hint {
+    index: usize,
+    slot: usize,
+}
+
+/// An object whose value is being changed. Its key must stay the same, and so must whether it has an expiry. Unlike an [`ObjectMut`] it
+/// fits into registers.
+#[derive(Debug)]
+pub struct Opened<'a> {
+    object: &'a mut Object,
+    /// Whether it had an expiry, in debug builds.
+    expires: bool,
+}
+
+impl Deref for Opened<'_> {
+    type Target = Object;
+
+    #[inline]
+    fn deref(&self) -> &Object {
+        self.object
+    }
+}
+
+impl DerefMut for Opened<'_> {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut Object {
+        self.object
+    }
+}
+
+impl Drop for Opened<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        debug_assert_eq!(self.expires, self.object.expires(), "the table has to learn of an expiry");
     }
 }
 

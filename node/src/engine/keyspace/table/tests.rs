@@ -373,3 +373,22 @@ fn an_empty_table_answers() {
     assert_eq!(table.walk(123, |_| panic!("nothing is there")), None);
     assert!(!table.free_some(1));
 }
+
+proptest! {
+    #[test]
+    fn a_hint_of_any_age_leads_to_the_right_object_or_none(steps in prop::collection::vec((0..60u32, 0..4), 0..400)) {
+        let (mut table, mut hint) = (filled(0..60), Hint::default());
+        for (n, step) in steps {
+            match step {
+                0 if remove(&mut table, n).is_none() => insert(&mut table, n, 0, None),
+                1 => (n..n + 10).for_each(|n| drop(remove(&mut table, n))),
+                _ => {}
+            }
+            // The second look follows the hint that the first has left.
+            for key in [key(n / 20), key(n), key(n)] {
+                let expected = table.find(table.hash(&key), &key).map(std::ptr::from_ref);
+                prop_assert_eq!(table.open_again(&mut hint, &key).map(|object| std::ptr::from_ref(&*object)), expected);
+            }
+        }
+    }
+}

@@ -3,8 +3,9 @@
 use triomphe::Arc;
 
 use super::leaf::{self, Halves, Leaf};
-use super::{BITS, Hashed, KeyHasher, Layout};
-use crate::memory::{Ahead, prefetch, prefetch_whole};
+use super::{BITS, Hashed, KeyHasher, LEVELS_PER_HASH, Layout, slot_of, tag_of};
+use crate::engine::types::unshared;
+use crate::memory::{LOOK_AHEAD, prefetch, prefetch_whole};
 
 /// Slots of a branch.
 const SLOTS: u32 = 1 << BITS;
@@ -19,14 +20,15 @@ pub(super) struct Child {
 #[derive(Debug, Clone)]
 pub(super) enum Node {
     Leaf(Arc<Leaf>),
-    Branch(Arc<Branch>),
+    Branch(Branch),
 }
 
-/// Children in hash order, each over a run of slots that begins where `starts` has a bit.
+/// Children in hash order, each over a run of slots that begins where `starts` has a bit. It lies in its parent, so that a level
+/// costs one step through memory.
 #[derive(Debug, Clone)]
 pub(super) struct Branch {
     starts: u64,
-    children: Vec<Child>,
+    children: Arc<[Child]>,
 }
 
 impl Child {
@@ -39,13 +41,14 @@ impl Child {
     }
 
     /// The leaf and the index in it at which a key lies.
+    #[inline(always)]
     pub(super) fn find<L: Layout>(&self, hashed: &Hashed<'_>) -> Option<(&Leaf, usize)> {
         let leaf = self.leaf_of(hashed);
         leaf.find::<L>(hashed).map(|index| (leaf, index))
     }
 
     /// The leaf that a key belongs into. The leaf itself is not read.
-    #[inline]
+    #[inline(always)]
     fn leaf_of(&self, hashed: &Hashed<'_>) -> &Leaf {
         let (mut child, mut level) = (self, 0);
         loop {
@@ -57,36 +60,51 @@ impl Child {
         }
     }
 
-    /// Starts loading the leaves that keys belong into. All descend together, and each step reads what the one before asked for.
-    pub(super) fn prefetch_leaves(&self, hashes: &[Hashed<'_>]) -> Ahead<&Leaf> {
-        let mut ways: Ahead<_> = hashes.iter().map(|_| self).collect();
-        for level in 0.. {
-            for (child, hashed) in ways.iter_mut().zip(hashes) {
-                if let Node::Branch(branch) = &child.node {
-                    *child = &branch.children[branch.index_of(hashed.slot(level))];
-                    prefetch(*child);
-                }
-            }
-            let branches = ways.iter().filter_map(|child| match &child.node {
-                Node::Branch(branch) => Some(&**branch),
-                Node::Leaf(_) => None,
-            });
-            if branches.inspect(|branch| prefetch_whole(*branch)).count() == 0 {
+    /// Starts loading the entries of the first keys. All descend together, and each step reads what the one before asked for.
+    pub(super) fn prefetch(&self, hasher: &KeyHasher, keys: &[&[u8]]) {
+        let mut ways = [(self, 0); LOOK_AHEAD];
+        let ways = &mut ways[..keys.len().min(LOOK_AHEAD)];
+        for ((_, word), key) in ways.iter_mut().zip(keys) {
+            *word = hasher.hash(key).word;
+        }
+        for level in 0..LEVELS_PER_HASH {
+            if ways.iter().all(|(child, _)| matches!(child.node, Node::Leaf(_))) {
                 break;
             }
+            for (child, word) in ways.iter_mut() {
+                if let Node::Branch(branch) = &child.node {
+                    *child = &branch.children[branch.index_of(slot_of(*word, level))];
+                    // A child may lie across two cache lines.
+                    let start = std::ptr::from_ref(*child).cast::<u8>();
+                    prefetch(start);
+                    prefetch(start.wrapping_add(size_of::<Child>() - 1));
+                }
+            }
         }
-        let leaves = ways.iter().zip(hashes).map(|(child, hashed)| child.leaf_of(hashed));
-        leaves.inspect(|leaf| prefetch_whole(*leaf)).collect()
+        for (child, _) in ways.iter() {
+            if let Node::Leaf(leaf) = &child.node {
+                leaf.prefetch(child.count);
+            }
+        }
+        for (child, word) in ways.iter() {
+            if let Node::Leaf(leaf) = &child.node {
+                leaf.tagged(tag_of(*word)).for_each(|index| prefetch_whole(leaf.entry(index)));
+            }
+        }
     }
 
     /// The leaf that a key belongs into, for a change that keeps the number of its entries.
-    pub(super) fn leaf_mut(&mut self, hashed: &Hashed<'_>, level: u32) -> &mut Leaf {
-        match &mut self.node {
-            Node::Leaf(leaf) => Arc::make_mut(leaf),
-            Node::Branch(branch) => {
-                let index = branch.index_of(hashed.slot(level));
-                Arc::make_mut(branch).children[index].leaf_mut(hashed, level + 1)
+    pub(super) fn leaf_mut(&mut self, hashed: &Hashed<'_>) -> &mut Leaf {
+        let (mut child, mut level) = (self, 0);
+        loop {
+            match &mut child.node {
+                Node::Leaf(leaf) => return unshared(leaf),
+                Node::Branch(branch) => {
+                    let index = branch.index_of(hashed.slot(level));
+                    child = &mut branch.children_mut()[index];
+                }
             }
+            level += 1;
         }
     }
 
@@ -119,18 +137,16 @@ impl Child {
                 self.count += 1;
                 return;
             }
-            let whole = Branch { starts: 1, children: vec![self.clone()] };
-            self.node = Node::Branch(Arc::new(whole));
+            self.node = Node::Branch(Branch { starts: 1, children: vec![self.clone()].into() });
         }
         let Node::Branch(branch) = &mut self.node else { unreachable!("it was made a branch above") };
-        let branch = Arc::make_mut(branch);
         let slot = hashed.slot(level);
         let mut index = branch.index_of(slot);
         while branch.must_split(index, len) {
             branch.split::<L>(index, hashed.hasher, level);
             index = branch.index_of(slot);
         }
-        branch.children[index].insert::<L>(hashed, value, level + 1);
+        branch.children_mut()[index].insert::<L>(hashed, value, level + 1);
         self.count += 1;
     }
 
@@ -148,13 +164,13 @@ impl Child {
                 }
                 return;
             }
-            Node::Branch(branch) => Arc::make_mut(branch),
+            Node::Branch(branch) => branch,
         };
         let slot = hashed.slot(level);
         let index = branch.index_of(slot);
-        branch.children[index].remove::<L>(hashed, level + 1);
+        branch.children_mut()[index].remove::<L>(hashed, level + 1);
         while branch.merge(branch.index_of(slot)) {}
-        if let [only] = branch.children.as_slice()
+        if let [only] = branch.children()
             && matches!(only.node, Node::Leaf(_))
         {
             *self = only.clone();
@@ -176,8 +192,30 @@ impl Branch {
         &self.children
     }
 
+    /// The children, to be changed: copies of them if a frozen table shares them.
+    #[inline]
+    fn children_mut(&mut self) -> &mut [Child] {
+        if !self.children.is_unique() {
+            self.children = self.children.iter().cloned().collect();
+        }
+        Arc::get_mut(&mut self.children).expect("nobody else has them")
+    }
+
+    /// Puts `new` children in the place of some. The others are moved: a clone would have to load each one's count of references.
+    fn splice<const N: usize>(&mut self, old: std::ops::Range<usize>, new: [Child; N]) {
+        let mut children = Vec::with_capacity(self.children.len() + N);
+        children.extend(self.children_mut().iter_mut().map(|child| std::mem::replace(child, new[0].clone())));
+        children.splice(old, new);
+        self.children = children.into();
+    }
+
     /// Index of the child that covers `slot`: as many as begin up to there, less one.
+    #[inline(always)]
     fn index_of(&self, slot: u32) -> usize {
+        // The upper branches of a large table are full, and not every processor counts bits in one step.
+        if self.starts == u64::MAX {
+            return slot as usize;
+        }
         (self.starts << (SLOTS - 1 - slot)).count_ones() as usize - 1
     }
 
@@ -211,8 +249,7 @@ impl Branch {
             Halves::AllRight => (Arc::new(Leaf::new()), Arc::clone(whole)),
             Halves::Both(left, right) => (left, right),
         };
-        self.children[index] = Child::shared_leaf(left);
-        self.children.insert(index + 1, Child::shared_leaf(right));
+        self.splice(index..index + 1, [left, right].map(Child::shared_leaf));
         self.starts |= 1 << middle;
     }
 
@@ -246,8 +283,7 @@ impl Branch {
             return false;
         };
         self.starts &= !(1 << self.span(right).0);
-        self.children[left] = Child::shared_leaf(merged);
-        self.children.remove(right);
+        self.splice(left..right + 1, [Child::shared_leaf(merged)]);
         true
     }
 }

@@ -1,10 +1,11 @@
 //! A leaf: up to 64 entries in one run of bytes, each with one byte of its hash in front for a quick no.
 
-use memchr::memchr_iter;
 use triomphe::Arc;
 
-use super::{Hashed, KeyHasher, Layout};
+use super::{Hashed, KeyHasher, Layout, tag_of};
+use crate::bytes::{places_of, same};
 use crate::engine::types::reserve_tight;
+use crate::memory::prefetch_bytes;
 
 /// Most entries of a leaf.
 pub(super) const MAX_ENTRIES: usize = 64;
@@ -13,13 +14,15 @@ pub(super) const MAX_BYTES: usize = 4096;
 
 /// Entries in the order they came.
 #[derive(Debug, Clone)]
+// What a leaf of few entries does not use comes last.
+#[repr(C)]
 pub(super) struct Leaf {
+    data: Vec<u8>,
     count: u8,
     /// Eight bits of each entry's hash that its place in the trie does not already tell.
     tags: [u8; MAX_ENTRIES],
     /// Where each entry but the last ends; the last one ends with `data` and may be of any length.
     ends: [u16; MAX_ENTRIES],
-    data: Vec<u8>,
 }
 
 impl Leaf {
@@ -45,6 +48,7 @@ impl Leaf {
         self.count == 0 || self.len() < MAX_ENTRIES && self.data.len().saturating_add(len) <= MAX_BYTES
     }
 
+    #[inline(always)]
     pub(super) fn entry(&self, index: usize) -> &[u8] {
         &self.data[self.start(index)..self.end(index)]
     }
@@ -53,14 +57,30 @@ impl Leaf {
         (0..self.len()).map(|index| self.entry(index))
     }
 
+    #[inline(always)]
     pub(super) fn find<L: Layout>(&self, hashed: &Hashed<'_>) -> Option<usize> {
-        memchr_iter(hashed.tag(), &self.tags[..self.len()])
-            .find(|&index| L::split(self.entry(index)).0 == hashed.key)
+        let mut tagged = self.tagged(tag_of(hashed.word));
+        loop {
+            let index = tagged.next()?;
+            if same(L::split(self.entry(index)).0, hashed.key) {
+                return Some(index);
+            }
+        }
     }
 
-    /// The entry that is probably the key's, found without reading it.
-    pub(super) fn guess(&self, hashed: &Hashed<'_>) -> Option<&[u8]> {
-        memchr::memchr(hashed.tag(), &self.tags[..self.len()]).map(|index| self.entry(index))
+    /// The entries with this tag, found without reading them.
+    #[inline(always)]
+    pub(super) fn tagged(&self, tag: u8) -> impl Iterator<Item = usize> + use<> {
+        places_of(tag, &self.tags, 0..self.len())
+    }
+
+    /// Starts loading the leaf, which is known to have `count` entries, but not their bytes.
+    #[inline(always)]
+    pub(super) fn prefetch(&self, count: usize) {
+        prefetch_bytes(
+            std::ptr::from_ref(self).cast(),
+            std::mem::offset_of!(Leaf, ends) + count * size_of::<u16>(),
+        );
     }
 
     /// Replaces the value of an entry by one of the same length. An entry ends with its value.
@@ -72,7 +92,7 @@ impl Leaf {
     /// Adds an entry that [`Self::admits`] allowed and that is not here yet.
     pub(super) fn push<L: Layout>(&mut self, hashed: &Hashed<'_>, value: &[u8]) {
         reserve_tight(&mut self.data, L::entry_len(hashed.key, value));
-        self.start_entry(hashed.tag());
+        self.start_entry(tag_of(hashed.word));
         L::append(&mut self.data, hashed.key, value);
     }
 

@@ -15,6 +15,9 @@ use crate::memory::{Ahead, prefetch_whole};
 /// Entries of a bucket, on average, at which there comes one more.
 const LOAD: usize = 32;
 
+/// An entry is mostly within so many of its [`guess`].
+const NEAR: usize = 6;
+
 /// Bits of a position.
 const POSITION_BITS: u32 = 32;
 
@@ -39,10 +42,6 @@ impl Index {
         Index { buckets, len: 0 }
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.len
-    }
-
     /// The leaves that may hold a member with this hash.
     #[inline]
     pub(super) fn leaves_of(&self, hash: u32) -> impl Iterator<Item = u32> {
@@ -53,18 +52,27 @@ impl Index {
             .map(|entry| entry.leaf)
     }
 
-    /// Starts loading the buckets of these hashes.
+    /// Starts loading the entries of these hashes.
     pub(super) fn prefetch(&self, hashes: &[u32]) {
         let buckets: Ahead<_> = hashes.iter().map(|hash| self.buckets.get(self.bucket_of(*hash))).collect();
         buckets.iter().for_each(|bucket| prefetch_whole(*bucket));
-        buckets.iter().for_each(|bucket| prefetch_whole(&bucket[..]));
+        for (bucket, hash) in buckets.iter().zip(hashes) {
+            let guess = guess(bucket, *hash);
+            prefetch_whole(&bucket[guess.saturating_sub(NEAR)..bucket.len().min(guess + NEAR)]);
+        }
+    }
+
+    /// Starts loading the entries that a new one of this hash will move.
+    pub(super) fn prefetch_behind(&self, hash: u32) {
+        let bucket = self.buckets.get(self.bucket_of(hash));
+        prefetch_whole(&bucket[guess(bucket, hash)..]);
     }
 
     /// A member came into `leaf`.
     pub(super) fn insert(&mut self, hash: u32, leaf: u32) {
         let bucket = self.buckets.get_mut(self.bucket_of(hash));
         reserve(bucket, 1);
-        bucket.insert(bucket.partition_point(|entry| entry.hash <= hash), Entry { hash, leaf });
+        bucket.insert(first_of(bucket, hash), Entry { hash, leaf });
         self.len += 1;
         if self.len > self.buckets.len() * LOAD {
             self.split();
@@ -124,6 +132,7 @@ impl Index {
         self.buckets.memory_usage() + self.len * size_of::<Entry>() * 17 / 16
     }
 
+    #[inline]
     fn bucket_of(&self, hash: u32) -> usize {
         let (buckets, mask) = (self.buckets.len(), self.buckets.len().next_power_of_two() - 1);
         let bucket = hash as usize & mask;
@@ -169,10 +178,20 @@ impl Index {
     }
 }
 
-/// Where the entries of a hash begin. A bucket is in the order of its hashes.
+/// About where the entries of a hash lie: a bucket is in the order of its hashes, and those are spread evenly.
+#[inline]
+fn guess(bucket: &[Entry], hash: u32) -> usize {
+    ((u64::from(hash) * bucket.len() as u64) >> u32::BITS) as usize
+}
+
+/// Where the entries of a hash begin.
 #[inline]
 fn first_of(bucket: &[Entry], hash: u32) -> usize {
-    bucket.partition_point(|entry| entry.hash < hash)
+    let (before, behind) = bucket.split_at(guess(bucket, hash));
+    match behind.iter().take_while(|entry| entry.hash < hash).count() {
+        0 => before.len() - before.iter().rev().take_while(|entry| entry.hash >= hash).count(),
+        lower => before.len() + lower,
+    }
 }
 
 fn place_of(bucket: &[Entry], entry: Entry) -> Option<usize> {
@@ -252,7 +271,7 @@ mod tests {
             }),
             0
         );
-        assert_eq!(calls, [(7, 1), (7, 2)]);
+        assert_eq!(calls, [(7, 2), (7, 1)]);
         index.remove(7, 1);
         assert!(index.leaves_of(7).eq([1, 2]) || index.leaves_of(7).eq([2, 1]));
     }

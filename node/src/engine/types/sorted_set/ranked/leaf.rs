@@ -14,9 +14,8 @@
 use std::hint::select_unpredictable;
 use std::ops::Range;
 
-use memchr::{memchr, memchr_iter};
-
 use super::{Bound, Member, reserve};
+use crate::bytes::{places_of, same};
 use crate::memory::{prefetch_compared, prefetch_whole};
 
 /// Most members of a leaf.
@@ -70,6 +69,7 @@ impl Frame {
     }
 
     /// The bits that are kept.
+    #[inline]
     fn mask(self) -> u64 {
         let kept = u64::MAX.checked_shr(64 - 8 * u32::from(self.width)).unwrap_or(0);
         kept.checked_shl(8 * u32::from(self.skipped)).unwrap_or(0)
@@ -139,15 +139,18 @@ impl Leaf {
         prefetch_whole(&self.bytes[self.text_len().saturating_sub(32)..]);
     }
 
-    /// Starts loading the first member with this tag.
+    /// Starts loading the members with this tag.
     pub(super) fn prefetch_tagged(&self, tag: u8) {
-        memchr(tag, self.tags()).inspect(|at| prefetch_compared(self.member(*at)));
+        self.tagged(tag).for_each(|at| prefetch_whole(self.member(at)));
     }
 
     /// Starts loading the member that a new one of this score will be compared with, if they tie.
     pub(super) fn prefetch_rival(&self, score: f64) {
-        let lower = partition(0..self.len() - 1, |at| self.score(at) < score);
-        prefetch_compared(self.member(lower));
+        let score_at = self.scores();
+        let lower = partition(0..self.len() - 1, |at| score_at(at) < score);
+        if score_at(lower) == score {
+            prefetch_compared(self.member(lower));
+        }
     }
 
     /// Bytes of all members.
@@ -167,20 +170,23 @@ impl Leaf {
 
     #[inline]
     pub(super) fn score(&self, at: usize) -> f64 {
-        let (width, skipped) = (usize::from(self.frame.width), u32::from(self.frame.skipped));
-        if width == 0 {
-            return f64::from_bits(self.frame.common);
+        self.scores()(at)
+    }
+
+    /// [`Leaf::score`], for several looks.
+    #[inline(always)]
+    fn scores(&self) -> impl Fn(usize) -> f64 {
+        let (Frame { common, width, skipped }, mask) = (self.frame, self.frame.mask());
+        // The word is read so that its kept bytes are in their place.
+        let (start, width, skipped) = (self.parts().scores, usize::from(width), usize::from(skipped));
+        move |at| {
+            let from = start + width * at;
+            let word = match self.bytes.get(from.wrapping_sub(skipped)..).and_then(<[u8]>::first_chunk) {
+                Some(word) => u64::from_le_bytes(*word),
+                None => word_of(&self.bytes[from..from + width], skipped),
+            };
+            f64::from_bits(common | word & mask)
         }
-        let start = self.parts().scores + width * at;
-        let word = match self.bytes[start..].first_chunk::<8>() {
-            Some(word) => u64::from_le_bytes(*word) & (u64::MAX >> (64 - 8 * width)),
-            None => {
-                let mut word = [0; 8];
-                word[..width].copy_from_slice(&self.bytes[start..start + width]);
-                u64::from_le_bytes(word)
-            }
-        };
-        f64::from_bits(self.frame.common | word << (8 * skipped))
     }
 
     #[inline]
@@ -189,27 +195,28 @@ impl Leaf {
     }
 
     /// Where a member with this tag and these bytes is.
+    #[inline]
     pub(super) fn find(&self, tag: u8, member: &[u8]) -> Option<usize> {
-        memchr_iter(tag, self.tags()).find(|&at| self.member(at) == member)
+        self.tagged(tag).find(|&at| same(self.member(at), member))
     }
 
     /// Where members with this tag are.
-    pub(super) fn tagged(&self, tag: u8) -> impl Iterator<Item = usize> {
-        memchr_iter(tag, self.tags())
+    #[inline(always)]
+    pub(super) fn tagged(&self, tag: u8) -> impl Iterator<Item = usize> + use<> {
+        places_of(tag, &self.bytes, self.parts().tags..self.parts().seats)
     }
 
     /// How many members lie before a place in the order.
     pub(super) fn count_before(&self, bound: &Bound<'_>) -> usize {
-        let Some(score) = bound.score() else {
-            return partition(0..self.len(), |at| bound.is_after(self.score(at), || self.member(at)));
-        };
+        let score_at = self.scores();
+        let is_before = |at: usize| bound.is_after(score_at(at), || self.member(at));
+        let Some(score) = bound.score() else { return partition(0..self.len(), is_before) };
         // Scores decide nearly always, and without a look at the members.
-        let lower = partition(0..self.len(), |at| self.score(at) < score);
-        if lower == self.len() || self.score(lower) != score {
+        let lower = partition(0..self.len(), |at| score_at(at) < score);
+        if lower == self.len() || score_at(lower) != score {
             return lower;
         }
-        let is_before = |at: usize| bound.is_after(self.score(at), || self.member(at));
-        if lower + 1 == self.len() || self.score(lower + 1) != score {
+        if lower + 1 == self.len() || score_at(lower + 1) != score {
             return lower + usize::from(is_before(lower));
         }
         partition(lower..self.len(), is_before)
@@ -242,7 +249,7 @@ impl Leaf {
         if span.len() == of_last.len() {
             // The last member takes the seat, and no other moves.
             bytes.copy_within(of_last.clone(), span.start);
-            let moved = memchr(last as u8, &bytes[seats..]).expect("every seat is taken");
+            let moved = places_of(last as u8, bytes, seats..bytes.len()).next().expect("every seat is taken");
             bytes[seats + moved] = seat as u8;
             (seat, span) = (last, of_last);
         } else {
@@ -300,6 +307,14 @@ impl Leaf {
     }
 }
 
+/// The word that has `kept` behind so many `skipped` bytes.
+#[cold]
+fn word_of(kept: &[u8], skipped: usize) -> u64 {
+    let mut word = [0; 8];
+    word[skipped..][..kept.len()].copy_from_slice(kept);
+    u64::from_le_bytes(word)
+}
+
 /// Makes room at several places, each given with its length, in rising order. Returns where the gaps begin then.
 #[inline(always)]
 fn open_gaps<const N: usize>(bytes: &mut Vec<u8>, gaps: [(usize, usize); N]) -> [usize; N] {
@@ -351,13 +366,13 @@ mod tests {
 
     #[test]
     fn scores_take_the_bytes_in_which_they_differ() {
-        let mut leaf = Leaf::of(&Member { score: 1000.0, bytes: b"a", hash: 0 });
+        let mut leaf = Leaf::of(&Member { score: 1000.0, bytes: b"a", hash: 0, indexed: None });
         assert_eq!(leaf.frame.width, 0);
-        leaf.insert(1, &Member { score: 1000.0, bytes: b"b", hash: 0 });
+        leaf.insert(1, &Member { score: 1000.0, bytes: b"b", hash: 0, indexed: None });
         assert_eq!(leaf.frame.width, 0);
-        leaf.insert(2, &Member { score: 1001.0, bytes: b"a", hash: 0 });
+        leaf.insert(2, &Member { score: 1001.0, bytes: b"a", hash: 0, indexed: None });
         assert_eq!(leaf.frame.width, 1);
-        leaf.insert(3, &Member { score: f64::INFINITY, bytes: b"a", hash: 0 });
+        leaf.insert(3, &Member { score: f64::INFINITY, bytes: b"a", hash: 0, indexed: None });
         let scores: Vec<f64> = (0..4).map(|at| leaf.score(at)).collect();
         assert_eq!(scores, [1000.0, 1000.0, 1001.0, f64::INFINITY]);
         assert_eq!(Leaf::join(&[(&leaf, 0..2)]).frame.width, 0);
@@ -366,7 +381,7 @@ mod tests {
     #[test]
     fn a_huge_member_is_alone() {
         let huge = vec![b'x'; 100_000];
-        let leaf = Leaf::of(&Member { score: 0.5, bytes: &huge, hash: 0 });
+        let leaf = Leaf::of(&Member { score: 0.5, bytes: &huge, hash: 0, indexed: None });
         assert!(!leaf.admits(0) && leaf.member(0) == huge);
         assert_eq!(contents(&Leaf::join(&[(&leaf, 0..1)])), contents(&leaf));
     }
@@ -383,7 +398,7 @@ mod tests {
         fn holds_what_was_inserted_and_not_removed(
             steps in prop::collection::vec((any::<prop::sample::Index>(), any_score(), "[a-c]{0,40}", any::<bool>()), 1..120),
         ) {
-            let mut leaf = Leaf::of(&Member { score: 1.0, bytes: b"first", hash: 1 << 24 });
+            let mut leaf = Leaf::of(&Member { score: 1.0, bytes: b"first", hash: 1 << 24, indexed: None });
             let mut model = vec![(1f64.to_bits(), b"first".to_vec())];
             for (at, score, text, removes) in steps {
                 if removes && model.len() > 1 {
@@ -392,7 +407,7 @@ mod tests {
                     model.remove(at);
                 } else if leaf.admits(text.len()) {
                     let at = at.index(model.len() + 1);
-                    leaf.insert(at, &Member { score, bytes: text.as_bytes(), hash: 5 << 24 });
+                    leaf.insert(at, &Member { score, bytes: text.as_bytes(), hash: 5 << 24, indexed: None });
                     model.insert(at, (score.to_bits(), text.into_bytes()));
                 }
                 prop_assert_eq!(&contents(&leaf), &model);

@@ -35,7 +35,7 @@ use triomphe::Arc;
 pub use super::bound::Bound;
 pub use iter::Iter;
 use leaf::Leaf;
-use store::Store;
+use store::{Found, Store};
 
 use crate::engine::types::unshared;
 use crate::memory::{Ahead, prefetch_whole, size_class};
@@ -53,6 +53,8 @@ struct Member<'a> {
     score: f64,
     bytes: &'a [u8],
     hash: u32,
+    /// The leaf that it was taken out of, which the index still names.
+    indexed: Option<u32>,
 }
 
 impl<'a> Member<'a> {
@@ -117,7 +119,7 @@ impl Ranked {
 
     /// The score of a member.
     pub fn score(&self, member: &[u8]) -> Option<f64> {
-        self.store.score(&self.store.member(0.0, member))
+        self.store.find(&self.store.member(0.0, member)).map(|found| found.score)
     }
 
     /// Starts loading the leaves of `members` and of `scores`.
@@ -140,9 +142,12 @@ impl Ranked {
         let scores = scores.filter(|_| !self.is_empty());
         let mut ways: Ahead<(f64, &[Child])> = scores.map(|score| (score, &self.root[..])).collect();
         while ways.first().is_some_and(|(_, children)| children[0].below.is_some()) {
-            let lower =
-                ways.iter().filter_map(|(score, children)| child_of_score(children, *score).below.as_deref());
-            let lower: Ahead<_> = lower.inspect(|branch| prefetch_whole(*branch)).collect();
+            let mut lower = Ahead::new();
+            for (score, children) in &ways {
+                let Some(branch) = &child_of_score(children, *score).below else { continue };
+                prefetch_whole(&**branch);
+                lower.push(&**branch);
+            }
             for ((_, children), below) in ways.iter_mut().zip(lower) {
                 *children = below;
                 prefetch_whole(*children);
@@ -153,12 +158,13 @@ impl Ranked {
 
     /// Adds a member or changes its score; returns the score that it had.
     pub fn insert(&mut self, member: &[u8], score: f64) -> Option<f64> {
-        let new = self.store.member(score, member);
-        let old = self.store.score(&new);
-        match old {
-            Some(old) if old == score => return Some(old),
-            Some(old) if self.change_score(&new, old) => return Some(old),
-            _ => {}
+        let mut new = self.store.member(score, member);
+        let old = self.store.find(&new);
+        if let Some(old) = old {
+            if old.score == score || self.change_score(&new, old) {
+                return Some(old.score);
+            }
+            new.indexed = Some(old.id);
         }
         if self.is_empty() {
             let id = self.store.insert_alone(&new);
@@ -168,18 +174,18 @@ impl Ranked {
                 insert(store, children, at, &new)
             });
         }
-        old
+        old.map(|old| old.score)
     }
 
     /// Removes a member; returns the score that it had.
     pub fn remove(&mut self, member: &[u8]) -> Option<f64> {
         let member = self.store.member(0.0, member);
-        let score = self.store.score(&member)?;
-        self.descend(Place::Order(Bound::behind(score, member.bytes)), |store, children, at, _| {
-            store.remove(children[at].head, &member);
+        let old = self.store.find(&member)?;
+        self.descend(Place::Order(Bound::behind(old.score, member.bytes)), |store, children, at, _| {
+            store.remove(old, &member);
             lighten(store, children, at);
         });
-        Some(score)
+        Some(old.score)
     }
 
     /// Removes the members of a range of ranks, which must lie within the set.
@@ -257,18 +263,19 @@ impl Ranked {
         }
     }
 
-    /// Gives a member another score. Where that leads out of its leaf, the member is removed instead, to be added again.
-    fn change_score(&mut self, new: &Member<'_>, old: f64) -> bool {
-        self.descend(Place::Order(Bound::behind(old, new.bytes)), |store, children, at, _| {
-            let leaf = store.leaf(children[at].head);
+    /// Gives a member another score. Where that leads out of its leaf, the member is taken out instead, to be added again.
+    fn change_score(&mut self, new: &Member<'_>, old: Found) -> bool {
+        self.descend(Place::Order(Bound::behind(old.score, new.bytes)), |store, children, at, _| {
+            debug_assert_eq!(children[at].head, old.id, "order and index lead to the same leaf");
+            let leaf = store.leaf(old.id);
             let (last, place) = (leaf.len() - 1, new.place());
             let stays = place.is_after(leaf.score(0), || leaf.member(0))
                 && !place.is_after(leaf.score(last), || leaf.member(last));
             if stays {
-                store.move_within(children[at].head, new);
+                store.move_within(old, new);
                 children[at].refresh(store);
             } else {
-                store.remove(children[at].head, new);
+                store.take_out(old);
                 lighten(store, children, at);
             }
             stays
@@ -343,14 +350,10 @@ fn children_before(store: &Store, children: &[Child], bound: &Bound<'_>) -> usiz
     }
 }
 
-/// How many children begin with a lower score. Two rounds of comparisons that do not wait for each other are faster than five that do.
-#[inline]
+/// How many children begin with a lower score.
+#[inline(always)]
 fn scores_below(children: &[Child], score: f64) -> usize {
-    const STEP: usize = FANOUT.isqrt() + 1;
-    let Some(last) = children.len().checked_sub(1) else { return 0 };
-    let is_below = |at: usize| usize::from(children[at.min(last)].first < score);
-    let from = STEP * (1..STEP).map(|run| is_below(run * STEP - 1)).sum::<usize>();
-    (from + (0..STEP - 1).map(|at| is_below(from + at)).sum::<usize>()).min(children.len())
+    children.partition_point(|child| child.first < score)
 }
 
 /// The child that a score belongs into, but for equal scores.

@@ -12,6 +12,7 @@ use super::index::Index;
 use super::leaf::{Leaf, MAX_BYTES, MAX_MEMBERS};
 use super::pages::Pages;
 use super::{Member, tag_of};
+use crate::bytes::hash_of;
 use crate::engine::types::unshared;
 use crate::memory::{Ahead, prefetch, prefetch_whole};
 
@@ -32,12 +33,22 @@ impl Slot {
     }
 }
 
+/// A member of the set: its leaf, its place there, and its score.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Found {
+    pub(super) id: u32,
+    pub(super) at: usize,
+    pub(super) score: f64,
+}
+
 /// Leaves and index.
 #[derive(Debug, Clone)]
 pub(super) struct Store {
     slots: Pages<Slot>,
     free: Option<u32>,
     index: Index,
+    /// Members in all leaves.
+    len: usize,
     hasher: RandomState,
 }
 
@@ -47,23 +58,23 @@ impl Store {
         let [a, b, c, d] =
             [5, 6, 7, 8].map(|round: u64| seed.wrapping_add(round).wrapping_mul(0x9E37_79B9_7F4A_7C15));
         let hasher = RandomState::with_seeds(a, b, c, d);
-        Store { slots: Pages::new(), free: None, index: Index::new(), hasher }
+        Store { slots: Pages::new(), free: None, index: Index::new(), len: 0, hasher }
     }
 
     /// Number of members.
     pub(super) fn len(&self) -> usize {
-        self.index.len()
+        self.len
     }
 
     /// A member with its hash.
     #[inline]
     pub(super) fn member<'a>(&self, score: f64, bytes: &'a [u8]) -> Member<'a> {
-        Member { score, bytes, hash: self.hash(bytes) }
+        Member { score, bytes, hash: self.hash(bytes), indexed: None }
     }
 
     #[inline]
     fn hash(&self, member: &[u8]) -> u32 {
-        self.hasher.hash_one(member) as u32
+        hash_of(&self.hasher, member) as u32
     }
 
     #[inline]
@@ -78,12 +89,12 @@ impl Store {
         }
     }
 
-    /// The score of a member.
+    /// Where a member is, and its score.
     #[inline]
-    pub(super) fn score(&self, member: &Member<'_>) -> Option<f64> {
+    pub(super) fn find(&self, member: &Member<'_>) -> Option<Found> {
         self.index.leaves_of(member.hash).find_map(|id| {
             let leaf = self.leaf(id);
-            leaf.find(member.tag(), member.bytes).map(|at| leaf.score(at))
+            leaf.find(member.tag(), member.bytes).map(|at| Found { id, at, score: leaf.score(at) })
         })
     }
 
@@ -91,8 +102,13 @@ impl Store {
     pub(super) fn prefetch_members(&self, members: &[&[u8]]) -> Ahead<&Leaf> {
         let hashes: Ahead<_> = members.iter().map(|member| self.hash(member)).collect();
         self.index.prefetch(&hashes);
-        let found = |hash: &u32| Some((self.index.leaves_of(*hash).next()?, tag_of(*hash)));
-        let found: Ahead<_> = hashes.iter().filter_map(found).collect();
+        let mut found = Ahead::new();
+        for &hash in &hashes {
+            match self.index.leaves_of(hash).next() {
+                Some(id) => found.push((id, tag_of(hash))),
+                None => self.index.prefetch_behind(hash),
+            }
+        }
         let leaves = self.prefetch_leaves(found.iter().map(|(id, _)| *id), Leaf::prefetch_marks);
         leaves.iter().zip(&found).for_each(|(leaf, (_, tag))| leaf.prefetch_tagged(*tag));
         leaves
@@ -111,38 +127,47 @@ impl Store {
     /// Adds a member that is not there to leaf `id`, which has room, before the one at `at`.
     pub(super) fn insert(&mut self, id: u32, at: usize, new: &Member<'_>) {
         self.leaf_mut(id).insert(at, new);
-        self.index.insert(new.hash, id);
+        self.enter(new, id);
     }
 
     /// Adds a member that is not there as a leaf of its own, and returns that.
     pub(super) fn insert_alone(&mut self, new: &Member<'_>) -> u32 {
         let id = self.name(Leaf::of(new));
-        self.index.insert(new.hash, id);
+        self.enter(new, id);
         id
     }
 
-    /// Puts a member that stays within its leaf to its new place there.
-    pub(super) fn move_within(&mut self, id: u32, new: &Member<'_>) {
-        let leaf = self.leaf_mut(id);
-        if let Some(from) = leaf.find(new.tag(), new.bytes) {
-            leaf.remove(from);
+    #[inline]
+    fn enter(&mut self, new: &Member<'_>, id: u32) {
+        self.len += 1;
+        match new.indexed {
+            Some(old) => self.index.relocate(new.hash, old, id),
+            None => self.index.insert(new.hash, id),
         }
+    }
+
+    /// Puts a member that stays within its leaf to its new place there.
+    pub(super) fn move_within(&mut self, old: Found, new: &Member<'_>) {
+        let leaf = self.leaf_mut(old.id);
+        leaf.remove(old.at);
         let to = leaf.count_before(&new.place());
         leaf.insert(to, new);
     }
 
-    /// Removes a member of a leaf, which may be left empty.
-    pub(super) fn remove(&mut self, id: u32, member: &Member<'_>) {
-        let Some(at) = self.leaf(id).find(member.tag(), member.bytes) else {
-            debug_assert!(false, "a member was not in its leaf");
-            return;
-        };
-        self.index.remove(member.hash, id);
-        if self.leaf(id).len() > 1 {
-            self.leaf_mut(id).remove(at);
+    /// Removes a member. Its leaf may be left empty.
+    pub(super) fn remove(&mut self, old: Found, member: &Member<'_>) {
+        self.index.remove(member.hash, old.id);
+        self.take_out(old);
+    }
+
+    /// The same for a member that comes back at once, as [`Member::indexed`]: the index keeps its entry.
+    pub(super) fn take_out(&mut self, old: Found) {
+        self.len -= 1;
+        if self.leaf(old.id).len() > 1 {
+            self.leaf_mut(old.id).remove(old.at);
         } else {
             // A huge member that a snapshot shares need not be copied to be dropped.
-            self.replace(id, Leaf::join(&[]));
+            self.replace(old.id, Leaf::join(&[]));
         }
     }
 
@@ -152,6 +177,7 @@ impl Store {
             let hash = self.hash(self.leaf(id).member(at));
             self.index.remove(hash, id);
         }
+        self.len -= range.len();
         let old = self.leaf(id);
         let rest = Leaf::join(&[(old, 0..range.start), (old, range.end..old.len())]);
         self.replace(id, rest);
