@@ -43,7 +43,7 @@ fn parse_ahead(bytes: &[u8], most: usize, limits: &Limits) -> (Requests, Option<
         }
         while !pipeline.is_empty() {
             let buf = &bytes[start..];
-            let second = pipeline.each_arg(1, buf).first().copied();
+            let second = pipeline.requests(buf).find_map(|request| request.arg(1));
             let args = pipeline.args(buf);
             if let Some(arg) = args.get(1) {
                 assert_eq!(second, Some(*arg));
@@ -52,7 +52,7 @@ fn parse_ahead(bytes: &[u8], most: usize, limits: &Limits) -> (Requests, Option<
                 requests.push(args.iter().map(|arg| arg.to_vec()).collect());
             }
             drop(args);
-            start += pipeline.pop();
+            start += pipeline.pop(1);
         }
     }
 }

@@ -208,6 +208,14 @@ pub struct OutputLimit {
     pub soft_secs: u64,
 }
 
+impl OutputLimit {
+    /// Below so many bytes neither limit matters.
+    pub fn least_bytes(&self) -> usize {
+        let limits = [self.hard_bytes, self.soft_bytes].into_iter().filter(|bytes| *bytes > 0);
+        limits.min().map_or(usize::MAX, |bytes| bytes as usize)
+    }
+}
+
 /// The output limits of every class of clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutputLimits {

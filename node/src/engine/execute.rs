@@ -8,7 +8,7 @@ use redoubt_wire::resp::reply::Reply;
 use super::Engine;
 use super::commands::spec::Flags;
 use super::commands::{COMMANDS, Command, Cx};
-use super::error::{self, CommandError};
+use super::error::{self, CommandError, Handled};
 use super::request::{Hole, Output, Task};
 use super::session::{Class, ClientId, ReplyMode, Session};
 use super::transaction::Queued;
@@ -54,11 +54,19 @@ impl Caller {
 pub struct Batch<'e> {
     /// The engine without the session.
     pub engine: &'e mut Engine,
-    session: Option<Box<Session>>,
+    pub(super) session: Option<Box<Session>>,
     /// The last command is not answered, and what would fill its holes is dropped as well.
     pub silent: bool,
-    /// The monotonic time in ns, and the count of commands, at its beginning.
-    began: (u64, u64),
+    pub(super) began: Beginning,
+}
+
+/// When a batch began.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Beginning {
+    /// The monotonic time in ns.
+    tick: u64,
+    /// The count of commands.
+    commands: u64,
     /// The Unix time in µs at which the monotonic time was 0.
     origin_us: i64,
 }
@@ -84,12 +92,23 @@ impl Engine {
         self.tracker = session.tracking.clone();
         self.attention = self.watch.trackers > 0 || !self.watch.is_empty();
         Some(Batch {
-            began: (self.last_tick, self.stats.commands),
-            origin_us: now_us - (self.last_tick / 1000) as i64,
+            began: Beginning {
+                tick: self.last_tick,
+                commands: self.stats.commands,
+                origin_us: now_us - (self.last_tick / 1000) as i64,
+            },
             engine: self,
             session: Some(session),
             silent: false,
         })
+    }
+
+    /// The commands before may have been slow, and a lock that is set now must not be expired already.
+    #[inline(always)]
+    pub(super) fn keep_time(&mut self, began: &Beginning) {
+        if self.last_tick.saturating_sub(began.tick) >= STALE_TIME_NS {
+            self.set_time(began.origin_us + (self.last_tick / 1000) as i64);
+        }
     }
 
     #[inline]
@@ -102,8 +121,8 @@ impl Drop for Batch<'_> {
     fn drop(&mut self) {
         let stats = &mut self.engine.stats;
         stats.cycles.record(
-            self.engine.last_tick.saturating_sub(self.began.0),
-            stats.commands.saturating_sub(self.began.1),
+            self.engine.last_tick.saturating_sub(self.began.tick),
+            stats.commands.saturating_sub(self.began.commands),
         );
         self.engine.current = None;
         self.engine.applying = false;
@@ -150,10 +169,7 @@ impl Batch<'_> {
         let start = reply.buf.len();
         reply.protocol = session.protocol;
         let began_ns = engine.last_tick;
-        // The commands before may have been slow, and a lock that is set now must not be expired already.
-        if began_ns.saturating_sub(self.began.0) >= STALE_TIME_NS {
-            engine.set_time(self.origin_us + (began_ns / 1000) as i64);
-        }
+        engine.keep_time(&self.began);
         engine.keyspace.set_running(args.get(1).copied());
         let executed = engine.process(session, args, reply);
         engine.keyspace.set_running(None);
@@ -246,9 +262,7 @@ impl Engine {
             if self.waits_for_debugger() {
                 return Executed::Paused;
             }
-            if !self.sends_away(session, &error) {
-                self.refuse(session, Some(command), error, reply);
-            }
+            self.turn_away(session, command, error, reply);
             return Executed::Done;
         }
         if self.pauses.any() && self.held_back(session, command, args) {
@@ -270,6 +284,19 @@ impl Engine {
         executed
     }
 
+    /// A gate has refused the command.
+    pub(super) fn turn_away(
+        &mut self,
+        session: &mut Session,
+        command: &'static Command,
+        error: CommandError,
+        reply: &mut Reply,
+    ) {
+        if !self.sends_away(session, &error) {
+            self.refuse(session, Some(command), error, reply);
+        }
+    }
+
     /// The client speaks HTTP: nothing of what follows is a command.
     fn end_http(&mut self, session: &mut Session) {
         session.close_asap = true;
@@ -280,6 +307,7 @@ impl Engine {
     }
 
     /// Runs a command that has passed the gates.
+    #[inline(always)]
     pub(super) fn call(
         &mut self,
         session: &mut Session,
@@ -310,17 +338,9 @@ impl Engine {
             }
             self.note_keys(session, command, args, self.effects_seen > effects);
         }
-        let failed = match result {
-            Ok(()) => reply.buf.get(start) == Some(&b'-') && self.holes.len() == holes,
-            Err(error) => {
-                reply.buf.truncate(start);
-                self.holes.truncate(holes);
-                reply.error(&error.0);
-                true
-            }
-        };
-        if failed && !std::mem::take(&mut self.scripts.error_is_counted) {
-            self.stats.count_error(error_code(&reply.buf[start + 1..]));
+        let failed = result.is_err() || reply.buf.get(start) == Some(&b'-') && self.holes.len() == holes;
+        if failed {
+            self.fail(result, start, holes, reply);
         }
         let tick = (self.ticks)();
         let mut spent = tick.saturating_sub(self.last_tick);
@@ -340,6 +360,19 @@ impl Engine {
         stats.ns += spent;
         stats.failed += failed as u64;
         Executed::Done
+    }
+
+    /// Counts the error that a handler has written at `start`, or puts the one that it has returned in the place of all it wrote.
+    #[cold]
+    fn fail(&mut self, result: Handled, start: usize, holes: usize, reply: &mut Reply) {
+        if let Err(error) = result {
+            reply.buf.truncate(start);
+            self.holes.truncate(holes);
+            reply.error(&error.0);
+        }
+        if !std::mem::take(&mut self.scripts.error_is_counted) {
+            self.stats.count_error(error_code(&reply.buf[start + 1..]));
+        }
     }
 
     /// What a command pushed to its own client follows its reply, which begins at `start`, whatever became of that. Only what tells
@@ -414,14 +447,24 @@ impl Engine {
     }
 }
 
-/// The row that `args` call; a pipeline of one command looks it up once.
+/// The row of the session's last command, if `name` calls it: a pipeline of one command looks it up once.
+#[inline(always)]
+fn repeated(session: &Session, name: &[u8]) -> Option<&'static Command> {
+    session.last_command.filter(|last| {
+        last.spec.subcommands.is_empty() && last.spec.parent.is_none() && COMMANDS.is_call_of(last, name)
+    })
+}
+
+/// The command, not a subcommand, that a client calls by `name`.
+#[inline(always)]
+pub(super) fn called(session: &Session, name: &[u8]) -> Option<&'static Command> {
+    repeated(session, name).or_else(|| COMMANDS.called(name))
+}
+
+/// The row that `args` call.
 #[inline(always)]
 fn resolve(session: &Session, args: &[&[u8]]) -> Result<&'static Command, CommandError> {
-    if let Some(last) = session.last_command
-        && last.spec.subcommands.is_empty()
-        && last.spec.parent.is_none()
-        && COMMANDS.is_call_of(last, args[0])
-    {
+    if let Some(last) = repeated(session, args[0]) {
         return Ok(last);
     }
     if session.class == Class::Master { COMMANDS.resolve_of_master(args) } else { COMMANDS.resolve(args) }

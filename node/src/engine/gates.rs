@@ -59,23 +59,8 @@ impl Engine {
         if session.tx.open && flags.has(Flags::NO_MULTI) {
             return Err(error::NO_MULTI);
         }
-        if let Err(denied) = self.permit(session, command, args, context_of(session)) {
-            return Err(error::no_permission(&denied.text(session.user(), &command.full_name)));
-        }
-        self.route(session, command, args, flags)?;
+        self.gates_of_call(session, command, args, flags)?;
         let write = flags.has(Flags::WRITE);
-        if let Some(busy) = &self.scripts.busy {
-            if !command.has(Flags::ALLOW_BUSY) {
-                return Err(busy.error());
-            }
-        } else if self.config.maxmemory > 0 {
-            let has_room = self.make_room();
-            self.scripts.out_of_memory = !has_room;
-            self.early_pushes = self.own_pushes.len();
-            if !has_room && flags.has(Flags::DENYOOM) {
-                return Err(error::OUT_OF_MEMORY);
-            }
-        }
         // Reads would be stale, and a script without flags would fail at its first write.
         if self.has_handed_over() && is_about_keys(session, command) {
             return Err(error::READ_ONLY);
@@ -125,6 +110,50 @@ impl Engine {
             self.insync_gate(session, command)?;
         }
         Ok(())
+    }
+
+    /// The gates whose answer depends on the arguments, or on what the commands before have stored.
+    #[inline(always)]
+    fn gates_of_call(
+        &mut self,
+        session: &Session,
+        command: &Command,
+        args: &[&[u8]],
+        flags: Flags,
+    ) -> Result<(), CommandError> {
+        if let Err(denied) = self.permit(session, command, args, context_of(session)) {
+            return Err(error::no_permission(&denied.text(session.user(), &command.full_name)));
+        }
+        self.route(session, command, args, flags)?;
+        if let Some(busy) = &self.scripts.busy {
+            if !command.has(Flags::ALLOW_BUSY) {
+                return Err(busy.error());
+            }
+        } else if self.config.maxmemory > 0 {
+            let has_room = self.make_room();
+            self.scripts.out_of_memory = !has_room;
+            self.early_pushes = self.own_pushes.len();
+            if !has_room && flags.has(Flags::DENYOOM) {
+                return Err(error::OUT_OF_MEMORY);
+            }
+        }
+        Ok(())
+    }
+
+    /// The gates for a command of a streak, after an earlier one has passed them all (a write, if this is one). Those left out depend
+    /// on the state of session and node, which no plain command changes. Only the lease of the in-sync set runs out by itself.
+    #[inline(always)]
+    pub(super) fn gates_again(
+        &mut self,
+        session: &Session,
+        command: &Command,
+        args: &[&[u8]],
+    ) -> Result<(), CommandError> {
+        self.gates_of_call(session, command, args, command.spec.flags)?;
+        match command.has(Flags::WRITE) {
+            true => self.replication.feed.insync.may_write(self.boot_ms).map_err(refused),
+            false => Ok(()),
+        }
     }
 
     /// Whether this node takes a write of a client's now.

@@ -2,30 +2,41 @@
 //!
 //! Everything here is a guess, made from the first command of a pipeline. A wrong guess costs time and changes no result.
 
+use redoubt_wire::acl::Categories;
 use redoubt_wire::resp::pipeline::Pipeline;
 
+use super::commands::Cx;
 use super::commands::args::float;
-use super::commands::{COMMANDS, Cx};
-use super::execute::Batch;
+use super::execute::{Batch, called};
 use super::keyspace::object::ValueRef;
+use crate::bytes::same;
+use crate::memory::Ahead;
+
+/// If so many commands have the key of the first, all are taken to have it.
+const SAMPLED_KEYS: usize = 4;
 
 impl Batch<'_> {
     /// Starts loading what the commands of `pipeline` look up: their keys or, where all have one key, its members.
     pub fn look_ahead(&mut self, pipeline: &Pipeline, pending: &[u8]) {
         self.engine.keyspace.forget_ahead();
-        let each_arg = |index| pipeline.each_arg(index, pending);
-        if pipeline.len() < 2 {
-            return;
+        let Some(first) = pipeline.requests(pending).next().filter(|_| pipeline.len() > 1) else { return };
+        let session = self.session.as_ref().expect("a batch holds its session until it is dropped");
+        let Some(command) = first.arg(0).and_then(|name| called(session, name)) else { return };
+        let (name, db, keyspace) = (command.spec.name, session.db, &mut self.engine.keyspace);
+        let each_arg = |index| {
+            let mut args = Ahead::new();
+            args.extend(pipeline.requests(pending).filter_map(|request| request.arg(index)));
+            args
+        };
+        let key_at = if command.runs_script() { 3 } else { 1 };
+        let mut keys = pipeline.requests(pending).filter_map(|request| request.arg(key_at));
+        let Some(key) = keys.next() else { return };
+        if !keys.take(SAMPLED_KEYS).all(|other| same(other, key)) {
+            return keyspace.hash_ahead(db, &each_arg(key_at));
         }
-        let Some(&first) = pipeline.args(pending).first() else { return };
-        let name = COMMANDS.find(first).map_or("", |command| command.spec.name);
-        let db = self.session().db;
-        let keyspace = &mut self.engine.keyspace;
-        let key_at = if name.starts_with("eval") || name.starts_with("fcall") { 3 } else { 1 };
-        let keys = each_arg(key_at);
-        let [key, .., last] = keys[..] else { return };
-        if key != last || key != keys[1] {
-            return keyspace.hash_ahead(db, &keys);
+        let with_members = Categories::SET.with(Categories::HASH).with(Categories::SORTEDSET);
+        if command.spec.own_categories.and(with_members).is_empty() {
+            return;
         }
         let scores = || each_arg(2).into_iter().filter_map(|score| float(score).ok());
         match keyspace.find(db, key).map(|object| object.value()) {

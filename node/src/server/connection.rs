@@ -385,7 +385,8 @@ impl<S: Socket> Connection<S> {
         let first = replies.position();
         let mut answered = 0;
         together::load(&mut batch);
-        for done in 0..COMMANDS_PER_TURN {
+        let mut done = 0;
+        while done < COMMANDS_PER_TURN {
             if pipeline.is_empty() {
                 limits.authenticated = batch.may_command();
                 // What a client may send can change when it authenticates.
@@ -405,26 +406,33 @@ impl<S: Socket> Connection<S> {
                 }
                 batch.look_ahead(pipeline, input.pending());
             }
-            let start = replies.position();
-            let args = pipeline.args(input.pending());
-            let executed = if args.is_empty() {
-                batch.keep_alive();
-                Executed::Done
+            let room = most_output.min(self.limit.least_bytes()).saturating_sub(replies.charged());
+            let mut start = replies.position();
+            if let Some(streak) = batch.execute_streak(pipeline, input.pending(), replies.writer(), room) {
+                input.consume(pipeline.pop(streak.commands));
+                (start, done) = (streak.last_reply, done + streak.commands);
+                answered += streak.commands - 1;
             } else {
-                batch.execute(&args, replies.writer())
-            };
-            drop(args);
-            if executed != Executed::Done {
-                turn = match &batch.session().wait {
-                    Some(wait) => Turn::Waits(wait.deadline_ms),
-                    None => Turn::Paused,
+                let args = pipeline.args(input.pending());
+                let executed = if args.is_empty() {
+                    batch.keep_alive();
+                    Executed::Done
+                } else {
+                    batch.execute(&args, replies.writer())
                 };
-                if executed == Executed::Waits {
-                    input.consume(pipeline.pop());
+                drop(args);
+                if executed != Executed::Paused {
+                    input.consume(pipeline.pop(1));
                 }
-                break;
+                if executed != Executed::Done {
+                    turn = match &batch.session().wait {
+                        Some(wait) => Turn::Waits(wait.deadline_ms),
+                        None => Turn::Paused,
+                    };
+                    break;
+                }
+                done += 1;
             }
-            input.consume(pipeline.pop());
             answered += usize::from(replies.position() > start);
             // A client that is to be closed still gets what its last command answers.
             if batch.engine.has_holes() {

@@ -4,8 +4,7 @@
 //! first runs, so that the memory which they look up can be loaded while others are still waiting for theirs. A
 //! [`Pipeline`] parses each request once, and keeps where its arguments stand until it is executed.
 //!
-//! Places are relative to the first byte of the first request that waits. The buffer may move between calls, as long as
-//! that byte stays at its start.
+//! The buffer may move between calls, as long as the first request that waits stays at its start.
 
 use smallvec::SmallVec;
 
@@ -16,26 +15,53 @@ use crate::quoting::Span;
 /// The arguments of one request; few have more than these many.
 pub type Args<'a> = SmallVec<[&'a [u8]; 8]>;
 
-/// A request that waits to be executed.
-#[derive(Clone, Copy, Debug)]
-struct Waiting {
-    /// Bytes that it takes.
-    len: usize,
-    /// One past its last argument in `spans`; its first is where the one before ends.
-    end: usize,
+/// Where a request ends, and the next begins.
+#[derive(Clone, Copy, Debug, Default)]
+struct Border {
+    /// In the bytes that were parsed.
+    byte: usize,
+    /// In `spans`.
+    span: usize,
 }
 
 /// Requests that are parsed and not executed yet, oldest first, and the parser behind them.
 #[derive(Debug, Default)]
 pub struct Pipeline {
     parser: RequestParser,
-    /// The arguments of all waiting requests, each place relative to its own request's first byte.
+    /// The arguments of all requests, as places in the bytes that were parsed.
     spans: Vec<Span>,
-    waiting: Vec<Waiting>,
-    /// How many of `waiting` are executed.
+    ends: Vec<Border>,
+    /// How many requests are executed, and where the next one begins.
     done: usize,
-    /// Where the arguments of the first one that is not begin in `spans`.
-    first_span: usize,
+    next: Border,
+}
+
+/// A request that waits.
+#[derive(Clone, Copy, Debug)]
+pub struct Request<'a> {
+    spans: &'a [Span],
+    bytes: &'a [u8],
+    /// Bytes of executed requests, which the spans still count.
+    gone: usize,
+}
+
+impl<'a> Request<'a> {
+    /// Its arguments, the command's name first; none if it is an empty request.
+    #[inline(always)]
+    pub fn args(self) -> impl ExactSizeIterator<Item = &'a [u8]> {
+        self.spans.iter().map(move |span| self.bytes_of(span))
+    }
+
+    /// One of them.
+    #[inline(always)]
+    pub fn arg(self, index: usize) -> Option<&'a [u8]> {
+        self.spans.get(index).map(|span| self.bytes_of(span))
+    }
+
+    #[inline(always)]
+    fn bytes_of(self, span: &Span) -> &'a [u8] {
+        Span { start: span.start - self.gone, len: span.len }.of(self.bytes)
+    }
 }
 
 impl Pipeline {
@@ -52,13 +78,13 @@ impl Pipeline {
     /// How many requests wait.
     #[inline]
     pub fn len(&self) -> usize {
-        self.waiting.len() - self.done
+        self.ends.len() - self.done
     }
 
     /// Whether no request waits.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.done == self.waiting.len()
+        self.done == self.ends.len()
     }
 
     /// Parses up to `most` requests out of `buf`, once all earlier ones are executed. `buf` starts behind the last of those.
@@ -69,97 +95,90 @@ impl Pipeline {
     #[inline]
     pub fn fill(&mut self, buf: &[u8], limits: &Limits, most: usize) -> Result<usize, ProtocolError> {
         debug_assert!(self.is_empty(), "what waits comes first");
-        self.waiting.clear();
+        self.ends.clear();
         self.spans.clear();
         // One exceptional request must not pin its memory for the life of the connection.
         if self.spans.capacity() > KEPT_CAPACITY {
             self.spans.shrink_to(KEPT_CAPACITY);
         }
-        (self.done, self.first_span) = (0, 0);
+        (self.done, self.next) = (0, Border::default());
+        if buf.is_empty() {
+            self.parser.reset();
+            return Ok(1);
+        }
         let mut start = if self.parser.is_midway() { 0 } else { self.take_whole(buf, limits, most) };
-        let mut missing = 0;
-        while self.waiting.len() < most {
+        // The arguments of an inline request live in the parser, so it waits alone.
+        while self.ends.len() < most && !(self.parser.is_inline() && start > 0) {
             let len = match self.parser.parse(&buf[start..], limits) {
-                Ok(Parsed::Complete { len }) => {
-                    self.spans.extend_from_slice(self.parser.spans());
+                Ok(Parsed::Incomplete { wanted }) => return Ok(wanted),
+                Err(error) if start == 0 => return Err(error),
+                Ok(Parsed::Complete { len } | Parsed::Empty { len })
+                    if start == 0 || !self.parser.is_inline() =>
+                {
                     len
                 }
-                Ok(Parsed::Empty { len }) => len,
-                Ok(Parsed::Incomplete { wanted }) => {
-                    missing = wanted;
-                    break;
-                }
-                Err(error) if self.waiting.is_empty() => return Err(error),
-                Err(_) => {
+                _ => {
                     self.parser.reset();
                     break;
                 }
             };
+            let moved = |span: &Span| Span { start: start + span.start, len: span.len };
+            self.spans.extend(self.parser.spans().iter().map(moved));
             start += len;
-            self.waiting.push(Waiting { len, end: self.spans.len() });
-            if self.parser.is_inline() {
-                // See `bytes`.
-                break;
-            }
+            self.ends.push(Border { byte: start, span: self.spans.len() });
         }
-        Ok(missing)
+        Ok(0)
     }
 
     /// Takes the short way for as many requests as it serves. Returns their bytes.
     fn take_whole(&mut self, buf: &[u8], limits: &Limits, most: usize) -> usize {
         self.parser.reset();
-        let (mut start, mut end) = (0, 0);
-        while self.waiting.len() < most
-            && let Some(len) = parse_whole(&buf[start..], limits, &mut self.spans)
+        // The compiler keeps the length of a local vector in a register.
+        let mut spans = std::mem::take(&mut self.spans);
+        let mut end = Border::default();
+        while self.ends.len() < most
+            && let Some(byte) = parse_whole(buf, end.byte, limits, &mut spans)
         {
-            (start, end) = (start + len, self.spans.len());
-            self.waiting.push(Waiting { len, end });
+            end = Border { byte, span: spans.len() };
+            self.ends.push(end);
         }
-        self.spans.truncate(end);
-        start
+        spans.truncate(end.span);
+        self.spans = spans;
+        end.byte
     }
 
-    /// The arguments of the first waiting request, none if it is an empty one; `buf` starts at its first byte.
+    /// The requests that wait, in order; `buf` starts at the first one's first byte.
+    #[inline(always)]
+    pub fn requests<'a>(&'a self, buf: &'a [u8]) -> impl Iterator<Item = Request<'a>> {
+        let (bytes, gone, mut first) = (self.parser.bytes(buf), self.next.byte, self.next.span);
+        self.ends[self.done..].iter().map(move |end| Request {
+            spans: &self.spans[std::mem::replace(&mut first, end.span)..end.span],
+            bytes,
+            gone,
+        })
+    }
+
+    /// The arguments of the first of them.
     #[inline(always)]
     pub fn args<'a>(&'a self, buf: &'a [u8]) -> Args<'a> {
-        let end = self.waiting.get(self.done).map_or(self.first_span, |request| request.end);
-        let bytes = self.bytes(self.done, buf);
-        let spans = &self.spans[self.first_span..end];
-        let mut args = [&bytes[..0]; 8];
-        if spans.len() > args.len() {
-            return spans.iter().map(|span| span.of(bytes)).collect();
+        let Some(request) = self.requests(buf).next() else { return Args::new() };
+        let (mut args, count) = ([&buf[..0]; 8], request.args().len());
+        if count > args.len() {
+            return request.args().collect();
         }
-        args.iter_mut().zip(spans).for_each(|(arg, span)| *arg = span.of(bytes));
-        Args::from_buf_and_len(args, spans.len())
+        args.iter_mut().zip(request.args()).for_each(|(place, arg)| *place = arg);
+        Args::from_buf_and_len(args, count)
     }
 
-    /// Argument `index` of each waiting request that has it, in order; `buf` starts at the first one's first byte.
+    /// The first `count` requests that wait are executed: returns the bytes that they take.
+    ///
+    /// # Panics
+    /// If fewer wait, or `count` is 0.
     #[inline]
-    pub fn each_arg<'a>(&'a self, index: usize, buf: &'a [u8]) -> SmallVec<[&'a [u8]; 16]> {
-        let (mut rest, mut first, mut found) = (buf, self.first_span, SmallVec::new());
-        for (number, request) in self.waiting.iter().enumerate().skip(self.done) {
-            if first + index < request.end {
-                found.push(self.spans[first + index].of(self.bytes(number, rest)));
-            }
-            (rest, first) = (&rest[request.len..], request.end);
-        }
-        found
-    }
-
-    /// The bytes in which the arguments of request `number` stand, which begins at `buf`. Only the last request can be inline: its
-    /// arguments live in the parser until it is executed.
-    #[inline]
-    fn bytes<'a>(&'a self, number: usize, buf: &'a [u8]) -> &'a [u8] {
-        if number + 1 == self.waiting.len() { self.parser.bytes(buf) } else { buf }
-    }
-
-    /// The first waiting request is executed: returns the bytes that it takes.
-    #[inline]
-    pub fn pop(&mut self) -> usize {
-        let Some(request) = self.waiting.get(self.done) else { return 0 };
-        self.done += 1;
-        self.first_span = request.end;
-        request.len
+    pub fn pop(&mut self, count: usize) -> usize {
+        let end = self.ends[self.done..][count - 1];
+        self.done += count;
+        end.byte - std::mem::replace(&mut self.next, end).byte
     }
 }
 
@@ -184,7 +203,8 @@ mod tests {
                 }
                 while !pipeline.is_empty() {
                     let buf = &stream[start..end];
-                    let seconds = pipeline.each_arg(1, buf).to_vec();
+                    let seconds: Vec<_> =
+                        pipeline.requests(buf).filter_map(|request| request.arg(1)).collect();
                     let args = pipeline.args(buf);
                     if let Some(second) = args.get(1) {
                         assert_eq!(seconds.first(), Some(second));
@@ -193,7 +213,7 @@ mod tests {
                         requests.push(args.iter().map(|arg| arg.to_vec()).collect());
                     }
                     drop(args);
-                    start += pipeline.pop();
+                    start += pipeline.pop(1);
                 }
             }
         }
@@ -205,6 +225,18 @@ mod tests {
         let (requests, error) = collect(b"*1\r\n$4\r\nPING\r\n*1\r\n:4\r\n", &[], 16);
         assert_eq!(requests, [[b"PING".to_vec()]]);
         assert_eq!(error, Some(ProtocolError::ExpectedBulk(b':')));
+    }
+
+    #[test]
+    fn a_huge_request_that_came_in_pieces_leaves_no_memory_behind() {
+        let request = [&b"*100000\r\n"[..], &b"$1\r\na\r\n".repeat(100_000)].concat();
+        let (mut pipeline, limits) = (Pipeline::new(), Limits::default());
+        for part in [&request[..100], &request[..]] {
+            pipeline.fill(part, &limits, 16).unwrap();
+        }
+        assert_eq!(pipeline.pop(1), request.len());
+        pipeline.fill(&[], &limits, 16).unwrap();
+        assert!(pipeline.memory_usage() <= 2 * KEPT_CAPACITY * size_of::<Span>());
     }
 
     #[test]

@@ -328,37 +328,45 @@ impl RequestParser {
     }
 }
 
-/// The short way for nearly every request: one that has arrived whole and breaks no rule. Appends its arguments to `spans` and returns
-/// its length. Any other is left to [`RequestParser`]; the caller takes back what was appended.
+/// The short way for nearly every request: one that begins at `at`, has arrived whole and breaks no rule. Appends its arguments to
+/// `spans` and returns its end. Any other is left to [`RequestParser`]; the caller takes back what was appended.
 #[inline(always)]
-pub(super) fn parse_whole(buf: &[u8], limits: &Limits, spans: &mut Vec<Span>) -> Option<usize> {
-    let (count, line_len) = short_number(buf)?;
-    if buf[0] != b'*' || count as u64 > limits.max_multibulk as u64 || !limits.authenticated {
+pub(super) fn parse_whole(buf: &[u8], at: usize, limits: &Limits, spans: &mut Vec<Span>) -> Option<usize> {
+    // No argument that ends within these is too long.
+    let buf = &buf[..buf.len().min(limits.max_bulk_len)];
+    let (count, mut at) = marked_number(buf, at, b'*')?;
+    if count > limits.max_multibulk || !limits.authenticated {
         return None;
     }
-    let mut rest = &buf[line_len..];
     for _ in 0..count {
-        let (len, line_len) = short_number(rest)?;
-        if rest[0] != b'$' || len as u64 > limits.max_bulk_len as u64 {
-            return None;
-        }
-        spans.push(Span { start: buf.len() - rest.len() + line_len, len: len as usize });
-        rest = rest.get(line_len..)?.get(len as usize..)?.get(2..)?;
+        let (len, start) = marked_number(buf, at, b'$')?;
+        spans.push(Span { start, len });
+        at = start + len + 2;
     }
-    Some(buf.len() - rest.len())
+    (at <= buf.len()).then_some(at)
+}
+
+/// [`short_number`] of the line at `at` if that begins with `marker`, and where the next line begins.
+#[inline(always)]
+fn marked_number(buf: &[u8], at: usize, marker: u8) -> Option<(usize, usize)> {
+    let line = buf.get(at..)?;
+    let &[first, high, low, end, _] = line.first_chunk()?;
+    let (tens, ones) = (usize::from(high.wrapping_sub(b'0')), usize::from(low.wrapping_sub(b'0')));
+    if first != marker || tens > 9 {
+        None
+    } else if low == b'\r' {
+        Some((tens, at + 4))
+    } else if end == b'\r' && tens > 0 && ones <= 9 {
+        Some((tens * 10 + ones, at + 5))
+    } else {
+        short_number(line).map(|(number, len)| (number as usize, at + len))
+    }
 }
 
 /// The number after a marker byte, and the length of its line with marker and line end, when
 /// it is complete, canonical and of at most nine digits: what nearly every line is.
-#[inline(always)]
+#[inline]
 fn short_number(line: &[u8]) -> Option<(i64, usize)> {
-    match *line {
-        [_, ones @ b'0'..=b'9', b'\r', _, ..] => return Some(((ones - b'0').into(), 4)),
-        [_, tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', _, ..] => {
-            return Some((((tens - b'0') * 10 + (ones - b'0')).into(), 5));
-        }
-        _ => {}
-    }
     let mut value = 0i64;
     for at in 1..line.len().min(11) {
         let byte = line[at];

@@ -88,6 +88,8 @@ pub struct Command {
     pub index: usize,
     /// `container|subcommand` for a subcommand, else the name.
     pub full_name: String,
+    /// It may be part of a streak (`engine/streak.rs`).
+    pub is_plain: bool,
 }
 
 impl std::fmt::Debug for Command {
@@ -125,7 +127,7 @@ impl CommandTable {
             let index = table.rows.len();
             let twice = table.by_name.insert(full_name.as_bytes().into(), index);
             assert!(twice.is_none(), "{full_name} stands twice in the command table");
-            table.rows.push(Command { spec, handler, index, full_name });
+            table.rows.push(Command { spec, handler, index, full_name, is_plain: is_plain(spec) });
         }
         table
     }
