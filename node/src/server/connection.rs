@@ -123,6 +123,8 @@ pub struct Connection<S> {
     closing: bool,
     /// The last turn had one command, on a large database.
     looks_up_singly: bool,
+    /// It has given up room for input that it did not use, and owns no buffer again until much comes at once.
+    is_slow: bool,
 }
 
 impl<S> Drop for Connection<S> {
@@ -152,6 +154,7 @@ impl<S: Socket> Connection<S> {
             output_ended: false,
             closing: false,
             looks_up_singly: false,
+            is_slow: false,
         }
     }
 
@@ -257,10 +260,8 @@ impl<S: Socket> Connection<S> {
     async fn wait(&mut self, wanted: usize, most: usize) -> Event {
         poll_fn(|cx| {
             let event = self.poll(cx, wanted, most);
-            if event.is_pending()
-                && let Some(work) = self.work.take_if(|work| work.is_idle())
-            {
-                work.give_back();
+            if event.is_pending() {
+                self.poll_rest(cx);
             }
             event
         })
@@ -364,6 +365,13 @@ impl<S: Socket> Connection<S> {
         let most_input = config.client_query_buffer_limit;
         // One turn must not take what all clients may.
         let most_output = config.clients_limit().map_or(usize::MAX, |limit| limit / 8);
+        // Where memory is limited, none is spent on speed.
+        self.is_slow &= input.pending().len() < READ_BYTES;
+        let may_own = !self.is_slow && config.maxmemory == 0 && config.clients_limit().is_none();
+        let owners = &self.place.shared.owners;
+        if may_own != input.is_owned() && (!may_own || owners.available_permits() > 0) {
+            input.set_ownership(may_own.then(|| owners.clone().try_acquire_owned().ok()).flatten());
+        }
         let Some(mut batch) = core.engine.begin_at_us(self.place.id, now_us) else {
             return (Turn::Kill, false);
         };
@@ -375,9 +383,7 @@ impl<S: Socket> Connection<S> {
         batch.session().buffers = Buffers {
             input: input.pending().len(),
             input_free: input.free(),
-            output: replies.waiting(),
-            unsent: self.unsent,
-            unsent_capacity: if self.unsent > 0 { replies.capacity() } else { 0 },
+            ..replies.buffers(self.unsent)
         };
         batch.session().blocked = false;
         self.limit = *batch.output_limit();
@@ -462,11 +468,15 @@ impl<S: Socket> Connection<S> {
             }
         }
         self.limit = *batch.output_limit();
-        if input.pending().is_empty() {
+        let buffers = &mut batch.session().buffers;
+        buffers.input = input.pending().len();
+        buffers.input_free = match turn {
             // The workspace goes to others unless there is more to do.
-            let buffers = &mut batch.session().buffers;
-            (buffers.input, buffers.input_free) = (0, 0);
-        }
+            _ if buffers.input == 0 && !input.is_owned() => 0,
+            // The next read takes its room at once.
+            Turn::Idle(missing) => input.free().max(missing).max(READ_BYTES),
+            _ => input.free(),
+        };
         let replica = batch.session().replica;
         drop(batch);
         let delivered = self.place.shared.deliver(&mut core);
@@ -526,6 +536,7 @@ fn warn_of_input(session: &Session, input: &[u8]) {
     warning!("Closing client that reached max query buffer length: {client} (qbuf initial bytes: {start})");
 }
 
+mod resting;
 mod sending;
 #[cfg(test)]
 mod tests;

@@ -17,6 +17,7 @@ pub mod cuts;
 pub mod facts;
 pub mod fault;
 pub mod heart;
+mod input;
 pub mod insync;
 pub mod leftovers;
 pub mod listener;

@@ -38,6 +38,7 @@ use redoubt_wire::resp::reply::{Protocol, Reply};
 
 use super::insync::Hold;
 use super::workspace::KEEP_BYTES;
+use crate::engine::session::Buffers;
 
 const UNCOMMITTED: &str = "UNCOMMITTED The command was executed, but the in-sync set has not confirmed it: it may be kept or lost. Connect to the master again, and check.";
 
@@ -141,6 +142,13 @@ impl Replies {
     #[inline]
     pub fn charged(&self) -> usize {
         self.waiting() - self.behind_barrier() - self.lifted.saturating_sub(self.sent)
+    }
+
+    /// Its part of a session's figures, if the socket has left so many bytes `unsent`.
+    #[inline]
+    pub fn buffers(&self, unsent: usize) -> Buffers {
+        let unsent_capacity = if unsent > 0 { self.capacity() } else { 0 };
+        Buffers { output: self.waiting(), unsent, unsent_capacity, ..Buffers::default() }
     }
 
     /// Whether nothing waits.

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
-use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
+use tokio::sync::{Notify, Semaphore};
 
 use super::aof::Aof;
 use super::client_memory::ClientMemory;
@@ -68,6 +68,8 @@ pub struct Shared {
     pub cluster: Option<Arc<ClusterBus>>,
     /// Up to which place of the stream the append-only file is as durable as `appendfsync` asks for.
     pub on_disk: Watermark,
+    /// The rights to own a buffer for input.
+    pub(super) owners: Arc<Semaphore>,
     /// What the feed last said of slowing writers, to be read without the engine's lock.
     pub(super) write_delay_ms: AtomicU64,
     /// The output sides of all replicas, to be written to without the engine's lock.
@@ -195,6 +197,7 @@ impl Shared {
             aof,
             cluster: None,
             on_disk: Watermark::default(),
+            owners: Arc::new(Semaphore::new(super::input::MOST_OWNERS)),
             writers: RwLock::default(),
             write_delay_ms: AtomicU64::new(0),
             trash,

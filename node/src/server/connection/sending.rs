@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::{Connection, Event, Socket};
+use crate::engine::session::Buffers;
 use crate::server::clock;
 use crate::server::outbox::{Close, Overrun, Verdict};
 use crate::server::workspace::READ_BYTES;
@@ -107,9 +108,8 @@ impl<S: Socket> Connection<S> {
             // CLIENT LIST and INFO would show the old figure until the client's next command.
             let mut core = self.place.shared.visit();
             if let Some(session) = core.engine.clients.get_mut(self.place.id) {
-                session.buffers.output = replies.waiting();
-                session.buffers.unsent = unsent;
-                session.buffers.unsent_capacity = if unsent > 0 { replies.capacity() } else { 0 };
+                let Buffers { input, input_free, .. } = session.buffers;
+                session.buffers = Buffers { input, input_free, ..replies.buffers(unsent) };
             }
             core.weigh_client(self.place.id);
         }

@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use super::*;
 use crate::config::{Config, OutputLimits};
+use crate::server::input::MOST_OWNERS;
 use crate::server::testing::Stage;
 
 /// No test waits for longer.
@@ -269,6 +270,7 @@ async fn reads_and_writes_are_counted() {
 #[tokio::test]
 async fn an_idle_connection_holds_no_buffers() {
     let stage = Stage::new(Config::default());
+    let _owned_by_others = stage.shared.owners.try_acquire_many(MOST_OWNERS as u32).unwrap();
     let (mut connection, _, mut client) = stage.connect();
     client.write_all(b"PING\r\n").await.unwrap();
     assert!(matches!(connection.wait(READ_BYTES, usize::MAX).await, Event::Read));
@@ -457,4 +459,45 @@ async fn the_limit_of_input_holds_in_a_wait_for_keys() {
     client.write_all(b"BLPOP list 0\r\n").await.unwrap();
     assert!(within(client.write_all(&b"PING\r\n".repeat(AHEAD_BYTES))).await.is_err());
     ends(served).await;
+}
+
+/// The bytes that CLIENT LIST shows as a client's buffer for input.
+fn input_buffer(stage: &Stage, id: u64) -> usize {
+    let buffers = stage.shared.visit().engine.clients.get(id).expect("it is connected").buffers;
+    buffers.input + buffers.input_free
+}
+
+#[tokio::test]
+async fn a_client_that_stalls_amid_a_large_request_loses_the_room_and_can_go_on() {
+    let stage = Stage::new(Config { maxmemory: 1 << 40, ..Config::default() });
+    let (connection, id, mut client) = stage.connect();
+    serve(connection);
+    client.write_all(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$500000\r\nab").await.unwrap();
+    until(|| input_buffer(&stage, id) > 500_000).await;
+    until(|| input_buffer(&stage, id) < 100).await;
+    client.write_all(&[&[b'c'; 499_998][..], b"\r\nGETRANGE k 0 2\r\n"].concat()).await.unwrap();
+    reads(&mut client, "+OK\r\n$3\r\nabc\r\n").await;
+    assert_eq!(input_buffer(&stage, id), 0, "where memory is limited nobody owns a buffer");
+}
+
+#[tokio::test]
+async fn few_clients_own_a_buffer_and_only_while_they_use_it() {
+    let stage = Stage::new(Config::default());
+    let owners = &stage.shared.owners;
+    let (connection, id, mut client) = stage.connect();
+    serve(connection);
+    let large = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$300000\r\n{}\r\n", "x".repeat(300_000));
+    for (request, sizes) in [(&*large, 300_000..400_000), ("SET k v\r\n", READ_BYTES..2 * READ_BYTES)] {
+        client.write_all(request.as_bytes()).await.unwrap();
+        reads(&mut client, "+OK\r\n").await;
+        assert!(sizes.contains(&input_buffer(&stage, id)), "{sizes:?}");
+    }
+    until(|| input_buffer(&stage, id) == 0).await;
+    client.write_all(b"PING\r\n").await.unwrap();
+    reads(&mut client, "+PONG\r\n").await;
+    assert_eq!(input_buffer(&stage, id), 0, "a heartbeat gets no buffer");
+    let _taken = owners.try_acquire_many(MOST_OWNERS as u32).expect("the right is given back");
+    client.write_all(large.as_bytes()).await.unwrap();
+    reads(&mut client, "+OK\r\n").await;
+    assert_eq!(input_buffer(&stage, id), 0);
 }
