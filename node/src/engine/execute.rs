@@ -272,7 +272,10 @@ impl Engine {
             return Executed::Paused;
         }
         if session.tx.open && !runs_in_multi(command) {
-            session.tx.push(Queued::new(command, args));
+            // EXEC would be judged by what it will never run.
+            if !session.tx.aborted {
+                session.tx.push(Queued::new(command, args));
+            }
             reply.simple("QUEUED");
             return Executed::Done;
         }
@@ -526,6 +529,17 @@ mod tests {
         h.run("DISCARD");
         h.run("SUBSCRIBE c");
         assert!(h.run("SLOWLOG RESET").starts_with("-ERR Can't execute 'slowlog|reset'"));
+    }
+
+    #[test]
+    fn what_comes_behind_an_error_in_a_transaction_does_not_hide_it() {
+        let mut h = Harness::new();
+        h.run("MULTI");
+        h.run("GET");
+        assert_eq!(h.run("SET k v"), "+QUEUED\r\n");
+        let other = h.connect();
+        h.run_as(other, "CONFIG SET min-replicas-to-write 1");
+        assert_eq!(h.run("EXEC"), "-EXECABORT Transaction discarded because of previous errors.\r\n");
     }
 
     #[test]
