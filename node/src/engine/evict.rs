@@ -106,11 +106,14 @@ impl Engine {
         }
     }
 
+    /// The wait spares keys. Where none would be evicted it would only let writes pass the limit.
     fn waits_for_freeing(&mut self) -> bool {
-        self.keyspace.freeing().is_guessed() && {
-            let now_ms = self.monotonic_ms();
-            now_ms - *self.eviction.waits_since_ms.get_or_insert(now_ms) < FREEING_PATIENCE_MS
-        }
+        self.config.maxmemory_policy != MaxmemoryPolicy::NoEviction
+            && self.keyspace.freeing().is_guessed()
+            && {
+                let now_ms = self.monotonic_ms();
+                now_ms - *self.eviction.waits_since_ms.get_or_insert(now_ms) < FREEING_PATIENCE_MS
+            }
     }
 
     /// Bytes in use that `maxmemory` does not bound: what slow readers keep of the stream beyond the backlog's size,
@@ -395,5 +398,16 @@ mod tests {
         let later = e.evict();
         USED.store(0, Relaxed);
         assert_eq!((at_once, later), (("+OK\r\n".into(), 0), Room::Full));
+    }
+
+    #[test]
+    fn a_flush_that_frees_little_lets_no_write_pass_the_limit() {
+        let mut h = crate::engine::testing::Harness::new();
+        h.run("SET k v");
+        h.run("FLUSHDB");
+        h.engine.memory_used = || 2_000_000;
+        h.run("CONFIG SET maxmemory 1000000");
+        assert!(h.engine.keyspace.freeing().is_guessed());
+        assert!(h.run("SET k v").starts_with("-OOM"));
     }
 }
