@@ -21,7 +21,9 @@ use crate::config::KeyspaceEvents;
 pub enum Access {
     /// A command's read: counts as hit or miss and refreshes the access field.
     Read,
-    /// A look that leaves no trace (OBJECT, TTL, TYPE, EXISTS of a NO-TOUCH client).
+    /// A question about the key (TYPE, TTL, EXISTS): counts as hit or miss, and is no use of it.
+    Ask,
+    /// A look that leaves no trace.
     Peek,
 }
 
@@ -38,7 +40,7 @@ impl Instant {
 
 impl Engine {
     /// The live object at `key`, or `None` if there is none or its time is over. A miss or a
-    /// hit is counted with [`Access::Read`].
+    /// hit is counted unless it is a [`Access::Peek`].
     pub fn read(&mut self, db: usize, key: &[u8], access: Access) -> Option<&Object> {
         let tells_misses = self.events().has(KeyspaceEvents::KEY_MISS);
         if self.expire_if_past(db, key) || tells_misses && self.keyspace.find(db, key).is_none() {
@@ -47,7 +49,7 @@ impl Engine {
         if access == Access::Peek {
             return self.keyspace.find(db, key);
         }
-        let object = if self.no_touch {
+        let object = if self.no_touch || access == Access::Ask {
             self.keyspace.find(db, key)
         } else {
             let field = self.next_access(db, key);
@@ -68,7 +70,7 @@ impl Engine {
     }
 
     fn miss(&mut self, db: usize, key: &[u8], access: Access) -> Option<&Object> {
-        if access == Access::Read {
+        if access != Access::Peek {
             self.stats.keyspace_misses += 1;
             if self.events().has(KeyspaceEvents::KEY_MISS) {
                 self.notify_event(db, key, KeyspaceEvents::KEY_MISS, "keymiss");

@@ -97,7 +97,7 @@ fn expire(cx: &mut Cx<'_>, args: &[&[u8]], unit: Expire, reply: &mut Reply) -> H
 /// TTL and relatives: -2 without a key, -1 without an expiry.
 fn time_left(cx: &mut Cx<'_>, args: &[&[u8]], unit: Expire, reply: &mut Reply) -> Handled {
     let now_ms = cx.now_ms();
-    let Some(object) = cx.peek(args[1]) else {
+    let Some(object) = cx.ask(args[1]) else {
         reply.integer(-2);
         return Ok(());
     };

@@ -78,7 +78,7 @@ fn count_keys(cx: &mut Cx<'_>, args: &[&[u8]], touches: bool, reply: &mut Reply)
 
 /// TYPE key.
 fn type_of(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    reply.simple(cx.peek(args[1]).map_or("none", |object| object.kind().name()));
+    reply.simple(cx.ask(args[1]).map_or("none", |object| object.kind().name()));
     Ok(())
 }
 
@@ -342,11 +342,24 @@ mod tests {
     use crate::engine::testing::Harness;
 
     #[test]
+    fn a_question_about_a_key_is_one_hit_or_miss() {
+        for command in ["TYPE", "TTL", "PEXPIRETIME", "EXISTS", "GETDEL"] {
+            let mut h = Harness::new();
+            h.run("SET k v");
+            h.run(&format!("{command} k"));
+            h.run(&format!("{command} other"));
+            assert_eq!((h.engine.stats.keyspace_hits, h.engine.stats.keyspace_misses), (1, 1), "{command}");
+        }
+    }
+
+    #[test]
     fn exists_keeps_no_key_from_eviction() {
         let mut h = Harness::new();
         h.run("SET k v");
         h.now_ms += 9000;
-        for (command, idle) in [("EXISTS k", ":9\r\n"), ("TOUCH k", ":0\r\n")] {
+        for (command, idle) in
+            [("EXISTS k", ":9\r\n"), ("TYPE k", ":9\r\n"), ("TTL k", ":9\r\n"), ("TOUCH k", ":0\r\n")]
+        {
             h.run(command);
             assert_eq!(h.run("OBJECT IDLETIME k"), idle);
         }

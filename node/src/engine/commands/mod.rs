@@ -253,6 +253,11 @@ impl Cx<'_> {
         self.engine.read(self.session.db, key, Access::Read)
     }
 
+    /// The live object at `key`; counts as hit or miss, but not as an access.
+    pub fn ask(&mut self, key: &[u8]) -> Option<&Object> {
+        self.engine.read(self.session.db, key, Access::Ask)
+    }
+
     /// The live object at `key`; leaves no trace.
     pub fn peek(&mut self, key: &[u8]) -> Option<&Object> {
         self.engine.read(self.session.db, key, Access::Peek)

@@ -198,9 +198,8 @@ fn getset(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 /// GETDEL key.
 fn getdel(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let key = args[1];
-    let found = cx.read(key).is_some();
     get(cx, args, reply)?;
-    if found && cx.delete(key) {
+    if cx.peek(key).is_some() && cx.delete(key) {
         cx.commit(key, KeyspaceEvents::GENERIC, "del");
         cx.effect(&[b"DEL", key]);
     }
