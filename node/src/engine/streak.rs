@@ -131,6 +131,8 @@ impl Engine {
             && !session.in_pubsub()
             && session.debugger.is_none()
             && !self.attention
+            // WATCH in this very batch draws no attention.
+            && self.watch.is_empty()
             && !self.holds.any()
             && !self.pauses.any()
             && !self.scripts.is_busy()

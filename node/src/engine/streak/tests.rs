@@ -136,6 +136,13 @@ fn what_a_monitor_sees_of_its_own_streak_goes_to_nobody_else() {
 }
 
 #[test]
+fn a_watch_of_the_same_batch_sees_the_writes_behind_it() {
+    let mut h = Harness::new();
+    run(&mut h, &["WATCH k", "GET k", "SET k v"], Some(usize::MAX));
+    assert!(h.session().tx.dirty);
+}
+
+#[test]
 fn what_waits_or_runs_scripts_is_not_plain() {
     let is_plain = |name: &str| COMMANDS.find(name.as_bytes()).unwrap().is_plain;
     assert!(["get", "mset", "lpush", "zadd", "xadd", "del"].into_iter().all(is_plain));
