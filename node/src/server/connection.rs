@@ -365,8 +365,8 @@ impl<S: Socket> Connection<S> {
         let most_input = config.client_query_buffer_limit;
         // One turn must not take what all clients may.
         let most_output = config.clients_limit().map_or(usize::MAX, |limit| limit / 8);
-        // Where memory is limited, none is spent on speed.
         self.is_slow &= input.pending().len() < READ_BYTES;
+        // Where memory is limited, none is spent on speed.
         let may_own = !self.is_slow && config.maxmemory == 0 && config.clients_limit().is_none();
         let owners = &self.place.shared.owners;
         if may_own != input.is_owned() && (!may_own || owners.available_permits() > 0) {
@@ -396,7 +396,7 @@ impl<S: Socket> Connection<S> {
             if pipeline.is_empty() {
                 limits.authenticated = batch.may_command();
                 // What a client may send can change when it authenticates.
-                let most = if limits.authenticated { LOOK_AHEAD } else { 1 };
+                let most = if limits.authenticated { LOOK_AHEAD.min(COMMANDS_PER_TURN - done) } else { 1 };
                 let missing = match pipeline.fill(input.pending(), &limits, most) {
                     Ok(wanted) => wanted,
                     Err(error) => {

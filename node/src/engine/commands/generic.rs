@@ -69,8 +69,9 @@ fn delete(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// EXISTS and TOUCH key …: only TOUCH counts as a use of the keys, and does so under CLIENT NO-TOUCH too.
 fn count_keys(cx: &mut Cx<'_>, args: &[&[u8]], touches: bool, reply: &mut Reply) -> Handled {
-    let before = std::mem::replace(&mut cx.engine.no_touch, !touches);
-    let count = args[1..].iter().filter(|key| cx.read(key).is_some()).count();
+    let before = std::mem::replace(&mut cx.engine.no_touch, false);
+    let count =
+        args[1..].iter().filter(|key| if touches { cx.read(key) } else { cx.ask(key) }.is_some()).count();
     cx.engine.no_touch = before;
     reply.integer(count as i64);
     Ok(())
