@@ -52,11 +52,27 @@ pub fn same(one: &[u8], other: &[u8]) -> bool {
 pub fn places_of(tag: u8, bytes: &[u8], range: Range<usize>) -> impl Iterator<Item = usize> + use<> {
     debug_assert!(range.len() <= TAGS && range.end <= bytes.len());
     let start = range.start.min(bytes.len().saturating_sub(TAGS));
-    let mut found = match bytes[start..].first_chunk() {
+    places(match bytes[start..].first_chunk::<TAGS>() {
         _ if range.is_empty() => 0,
         Some(window) => all_matches(tag, window) >> (range.start - start) & u64::MAX >> (TAGS - range.len()),
         None => matches(tag, &bytes[range]),
-    };
+    })
+}
+
+/// Where `tag` stands among the first `count` of `tags`. `N` is a multiple of 16 below 64.
+#[inline(always)]
+pub fn places_among_first<const N: usize>(
+    count: usize,
+    tag: u8,
+    tags: &[u8; N],
+) -> impl Iterator<Item = usize> + use<N> {
+    const { assert!(N < TAGS) };
+    places(all_matches(tag, tags) & ((1 << count) - 1))
+}
+
+/// The places of the bits that are set, the lowest first.
+#[inline(always)]
+fn places(mut found: u64) -> impl Iterator<Item = usize> {
     std::iter::from_fn(move || {
         let place = (found != 0).then(|| found.trailing_zeros() as usize);
         found &= found.wrapping_sub(1);
@@ -70,14 +86,15 @@ fn matches(tag: u8, tags: &[u8]) -> u64 {
 }
 
 #[cfg(not(target_arch = "x86_64"))]
-fn all_matches(tag: u8, tags: &[u8; TAGS]) -> u64 {
+fn all_matches<const N: usize>(tag: u8, tags: &[u8; N]) -> u64 {
     memchr::memchr_iter(tag, tags).fold(0, |found, at| found | 1 << at)
 }
 
 #[cfg(target_arch = "x86_64")]
 #[inline(always)]
-fn all_matches(tag: u8, tags: &[u8; TAGS]) -> u64 {
+fn all_matches<const N: usize>(tag: u8, tags: &[u8; N]) -> u64 {
     use std::arch::x86_64::{_mm_cmpeq_epi8, _mm_loadu_si128, _mm_movemask_epi8, _mm_set1_epi8};
+    const { assert!(N.is_multiple_of(16) && N <= TAGS) };
     tags.as_chunks::<16>().0.iter().rev().fold(0, |found, part| {
         // SAFETY: the processor has SSE2, and `part` has the 16 bytes that are loaded.
         let bits = unsafe {
@@ -100,6 +117,12 @@ mod tests {
             let range = start..bytes.len().min(start + len);
             let expected = (0..range.len()).filter(|at| bytes[start + at] == 255);
             prop_assert!(places_of(255, &bytes, range.clone()).eq(expected));
+        }
+
+        #[test]
+        fn tags_behind_the_count_are_not_found(tags in prop::collection::vec(254..=255u8, 48), count in 0usize..=48) {
+            let expected = (0..count).filter(|at| tags[*at] == 255);
+            prop_assert!(places_among_first::<48>(count, 255, tags[..].try_into().unwrap()).eq(expected));
         }
     }
 

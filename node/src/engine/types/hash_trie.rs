@@ -3,7 +3,7 @@
 //! Large sets and hashes live here. A branch covers six bits of the hash, hence 64 slots, but unlike in
 //! Bagwell's hash-array-mapped trie a child covers a power-of-two run of slots, as the buckets of
 //! extendible hashing do: a leaf that is full is halved by the next bit rather than scattered over
-//! 64 nearly empty ones, and so leaves stay about two thirds full. A leaf holds up to 64 entries in one
+//! 64 nearly empty ones, and so leaves stay about two thirds full. A leaf holds up to 48 entries in one
 //! run of bytes, so an entry costs its bytes and about six more, and `clone()` of the table copies the
 //! root's handle: a later write copies one leaf and the few branches above it.
 //!
@@ -18,6 +18,7 @@
 //! - a leaf with more than one entry holds at most [`leaf::MAX_ENTRIES`] of them in at most [`leaf::MAX_BYTES`] bytes,
 //!   so that a huge entry is alone in its leaf and is never copied for the sake of another.
 
+mod ahead;
 mod branch;
 mod iter;
 mod leaf;
@@ -46,8 +47,8 @@ const POSITION_BITS: u32 = BITS * LEVELS_PER_HASH;
 pub trait Layout {
     /// Bytes of an entry.
     fn entry_len(key: &[u8], value: &[u8]) -> usize;
-    /// Writes an entry at the end of `out`.
-    fn append(out: &mut Vec<u8>, key: &[u8], value: &[u8]);
+    /// Writes an entry to `out`, which is of its length.
+    fn write(out: &mut [u8], key: &[u8], value: &[u8]);
     /// Takes an entry apart into key and value.
     fn split(entry: &[u8]) -> (&[u8], &[u8]);
 }
@@ -61,8 +62,8 @@ impl Layout for Members {
         key.len()
     }
 
-    fn append(out: &mut Vec<u8>, key: &[u8], _value: &[u8]) {
-        out.extend_from_slice(key);
+    fn write(out: &mut [u8], key: &[u8], _value: &[u8]) {
+        out.copy_from_slice(key);
     }
 
     #[inline]
@@ -81,15 +82,16 @@ impl Layout for Fields {
         bits.div_ceil(7) as usize + key.len() + value.len()
     }
 
-    fn append(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
-        let mut len = key.len();
+    fn write(out: &mut [u8], key: &[u8], value: &[u8]) {
+        let (mut len, mut at) = (key.len(), 0);
         while len > 0x7F {
-            out.push(len as u8 | 0x80);
-            len >>= 7;
+            out[at] = len as u8 | 0x80;
+            (len, at) = (len >> 7, at + 1);
         }
-        out.push(len as u8);
-        out.extend_from_slice(key);
-        out.extend_from_slice(value);
+        out[at] = len as u8;
+        let (for_key, for_value) = out[at + 1..].split_at_mut(key.len());
+        for_key.copy_from_slice(key);
+        for_value.copy_from_slice(value);
     }
 
     #[inline]
@@ -129,6 +131,31 @@ pub struct Shape {
     pub leaves: usize,
     /// Entries of the largest leaf.
     pub largest: usize,
+}
+
+/// What it takes to give an entry a value.
+#[derive(Clone, Copy)]
+enum Change {
+    /// It has that value.
+    Nothing,
+    /// The entry at this index of its leaf is overwritten.
+    InPlace(usize),
+    /// It is removed and inserted again.
+    Anew,
+}
+
+impl Change {
+    #[inline(always)]
+    fn to<L: Layout>(value: &[u8], (leaf, index): (&Leaf, usize)) -> Change {
+        let old = L::split(leaf.entry(index)).1;
+        if same(old, value) {
+            Change::Nothing
+        } else if old.len() == value.len() && leaf.byte_len() <= leaf::MAX_BYTES {
+            Change::InPlace(index)
+        } else {
+            Change::Anew
+        }
+    }
 }
 
 /// The keyed hash of one table.
@@ -207,35 +234,43 @@ impl<L: Layout> HashTrie<L> {
 
     /// The value of `key`.
     pub fn get(&self, key: &[u8]) -> Option<&[u8]> {
-        let (leaf, index) = self.root.find::<L>(&self.hasher.hash(key))?;
+        let found = ahead::find::<L>(&self.root, key);
+        let (leaf, index) = found.or_else(|| self.root.find::<L>(&self.hasher.hash(key)))?;
         Some(L::split(leaf.entry(index)).1)
     }
 
-    /// Starts loading the entries of `keys`, for lookups that will follow.
+    /// Starts loading the entries of `keys`, for lookups that will follow in this order.
     pub fn prefetch(&self, keys: &[&[u8]]) {
-        self.root.prefetch(&self.hasher, keys);
+        ahead::look(&self.root, &self.hasher, keys);
     }
 
     /// Sets the value of `key`; says whether the key is new.
+    #[inline(always)]
     pub fn insert(&mut self, key: &[u8], value: &[u8]) -> bool {
+        match ahead::find::<L>(&self.root, key).map(|found| Change::to::<L>(value, found)) {
+            Some(Change::Nothing) => false,
+            known => self.write(key, value, known),
+        }
+    }
+
+    /// The rest of [`Self::insert`], which may know already what is to change.
+    #[inline(never)]
+    fn write(&mut self, key: &[u8], value: &[u8], known: Option<Change>) -> bool {
         let hashed = self.hasher.hash(key);
         // Looking first costs little, as the path is then in the cache, and spares a table that shares its
         // branches with a snapshot the copies where nothing changes.
-        if let Some((leaf, index)) = self.root.find::<L>(&hashed) {
-            let old = L::split(leaf.entry(index)).1;
-            if same(old, value) {
-                return false;
+        let change =
+            known.or_else(|| self.root.find::<L>(&hashed).map(|found| Change::to::<L>(value, found)));
+        match change {
+            None => self.root.insert::<L>(&hashed, value, 0),
+            Some(Change::Nothing) => {}
+            Some(Change::InPlace(index)) => self.root.leaf_mut(&hashed).overwrite(index, value),
+            Some(Change::Anew) => {
+                self.root.remove::<L>(&hashed, 0);
+                self.root.insert::<L>(&hashed, value, 0);
             }
-            if old.len() == value.len() && leaf.byte_len() <= leaf::MAX_BYTES {
-                self.root.leaf_mut(&hashed).overwrite(index, value);
-                return false;
-            }
-            self.root.remove::<L>(&hashed, 0);
-            self.root.insert::<L>(&hashed, value, 0);
-            return false;
         }
-        self.root.insert::<L>(&hashed, value, 0);
-        true
+        change.is_none()
     }
 
     /// Removes `key`; says whether it was there.

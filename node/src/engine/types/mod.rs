@@ -46,16 +46,6 @@ pub struct Corrupt {
     pub what: &'static str,
 }
 
-/// Makes room for `additional` bytes, growing by an eighth at most.
-///
-/// Packed structures are many and mostly at rest, so the doubling of `Vec` would waste more memory
-/// than it saves copies; the allocator's size classes lie an eighth apart as well.
-fn reserve_tight(bytes: &mut Vec<u8>, additional: usize) {
-    if bytes.capacity() - bytes.len() < additional {
-        bytes.reserve_exact(additional.max(bytes.len() / 8));
-    }
-}
-
 /// The chunk, to be changed: a copy of it if a frozen value shares it. Unlike `Arc::make_mut` it costs no call otherwise.
 #[inline(always)]
 fn unshared<T: Clone>(chunk: &mut triomphe::Arc<T>) -> &mut T {

@@ -2,16 +2,18 @@
 
 use triomphe::Arc;
 
-use super::leaf::{self, Halves, Leaf};
-use super::{BITS, Hashed, KeyHasher, LEVELS_PER_HASH, Layout, slot_of, tag_of};
-use crate::engine::types::unshared;
-use crate::memory::{LOOK_AHEAD, prefetch, prefetch_whole};
+use super::leaf::{self, Leaf};
+use super::{BITS, Hashed, KeyHasher, Layout};
 
 /// Slots of a branch.
 const SLOTS: u32 = 1 << BITS;
 
+const _: () = assert!(size_of::<Child>() == 32);
+
 /// A subtree and the number of entries in it.
 #[derive(Debug, Clone)]
+// So that it lies in one cache line.
+#[repr(align(32))]
 pub(super) struct Child {
     pub(super) count: usize,
     pub(super) node: Node,
@@ -19,7 +21,7 @@ pub(super) struct Child {
 
 #[derive(Debug, Clone)]
 pub(super) enum Node {
-    Leaf(Arc<Leaf>),
+    Leaf(Leaf),
     Branch(Branch),
 }
 
@@ -33,10 +35,6 @@ pub(super) struct Branch {
 
 impl Child {
     pub(super) fn leaf(leaf: Leaf) -> Self {
-        Self::shared_leaf(Arc::new(leaf))
-    }
-
-    fn shared_leaf(leaf: Arc<Leaf>) -> Self {
         Child { count: leaf.len(), node: Node::Leaf(leaf) }
     }
 
@@ -60,45 +58,12 @@ impl Child {
         }
     }
 
-    /// Starts loading the entries of the first keys. All descend together, and each step reads what the one before asked for.
-    pub(super) fn prefetch(&self, hasher: &KeyHasher, keys: &[&[u8]]) {
-        let mut ways = [(self, 0); LOOK_AHEAD];
-        let ways = &mut ways[..keys.len().min(LOOK_AHEAD)];
-        for ((_, word), key) in ways.iter_mut().zip(keys) {
-            *word = hasher.hash(key).word;
-        }
-        for level in 0..LEVELS_PER_HASH {
-            if ways.iter().all(|(child, _)| matches!(child.node, Node::Leaf(_))) {
-                break;
-            }
-            for (child, word) in ways.iter_mut() {
-                if let Node::Branch(branch) = &child.node {
-                    *child = &branch.children[branch.index_of(slot_of(*word, level))];
-                    // A child may lie across two cache lines.
-                    let start = std::ptr::from_ref(*child).cast::<u8>();
-                    prefetch(start);
-                    prefetch(start.wrapping_add(size_of::<Child>() - 1));
-                }
-            }
-        }
-        for (child, _) in ways.iter() {
-            if let Node::Leaf(leaf) = &child.node {
-                leaf.prefetch(child.count);
-            }
-        }
-        for (child, word) in ways.iter() {
-            if let Node::Leaf(leaf) = &child.node {
-                leaf.tagged(tag_of(*word)).for_each(|index| prefetch_whole(leaf.entry(index)));
-            }
-        }
-    }
-
     /// The leaf that a key belongs into, for a change that keeps the number of its entries.
     pub(super) fn leaf_mut(&mut self, hashed: &Hashed<'_>) -> &mut Leaf {
         let (mut child, mut level) = (self, 0);
         loop {
             match &mut child.node {
-                Node::Leaf(leaf) => return unshared(leaf),
+                Node::Leaf(leaf) => return leaf,
                 Node::Branch(branch) => {
                     let index = branch.index_of(hashed.slot(level));
                     child = &mut branch.children_mut()[index];
@@ -133,7 +98,7 @@ impl Child {
         let len = L::entry_len(hashed.key, value);
         if let Node::Leaf(leaf) = &mut self.node {
             if leaf.admits(len) {
-                Arc::make_mut(leaf).push::<L>(hashed, value);
+                leaf.push::<L>(hashed, value);
                 self.count += 1;
                 return;
             }
@@ -156,13 +121,7 @@ impl Child {
         let branch = match &mut self.node {
             Node::Leaf(leaf) => {
                 let index = leaf.find::<L>(hashed).expect("the caller found the key");
-                if leaf.len() == 1 {
-                    // A huge entry that a snapshot shares need not be copied to be dropped.
-                    *leaf = Arc::new(Leaf::new());
-                } else {
-                    Arc::make_mut(leaf).remove(index);
-                }
-                return;
+                return leaf.remove(index);
             }
             Node::Branch(branch) => branch,
         };
@@ -188,6 +147,7 @@ impl Branch {
         })
     }
 
+    #[inline(always)]
     pub(super) fn children(&self) -> &[Child] {
         &self.children
     }
@@ -211,7 +171,7 @@ impl Branch {
 
     /// Index of the child that covers `slot`: as many as begin up to there, less one.
     #[inline(always)]
-    fn index_of(&self, slot: u32) -> usize {
+    pub(super) fn index_of(&self, slot: u32) -> usize {
         // The upper branches of a large table are full, and not every processor counts bits in one step.
         if self.starts == u64::MAX {
             return slot as usize;
@@ -244,12 +204,7 @@ impl Branch {
         let (first, slots) = self.span(index);
         let middle = first + slots / 2;
         let Node::Leaf(whole) = &self.children[index].node else { unreachable!("only leaves are halved") };
-        let (left, right) = match whole.halve::<L>(hasher, level, middle) {
-            Halves::AllLeft => (Arc::clone(whole), Arc::new(Leaf::new())),
-            Halves::AllRight => (Arc::new(Leaf::new()), Arc::clone(whole)),
-            Halves::Both(left, right) => (left, right),
-        };
-        self.splice(index..index + 1, [left, right].map(Child::shared_leaf));
+        self.splice(index..index + 1, whole.halve::<L>(hasher, level, middle).map(Child::leaf));
         self.starts |= 1 << middle;
     }
 
@@ -270,20 +225,20 @@ impl Branch {
             return false;
         };
         let merged = if one.len() == 0 {
-            Arc::clone(other)
+            other.clone()
         } else if other.len() == 0 {
-            Arc::clone(one)
+            one.clone()
         } else if one.len() + other.len() <= leaf::MAX_ENTRIES / 2
             && one.byte_len() + other.byte_len() <= leaf::MAX_BYTES / 2
         {
-            let mut merged = Arc::clone(one);
-            Arc::make_mut(&mut merged).absorb(other);
+            let mut merged = one.clone();
+            merged.absorb(other);
             merged
         } else {
             return false;
         };
         self.starts &= !(1 << self.span(right).0);
-        self.splice(left..right + 1, [Child::shared_leaf(merged)]);
+        self.splice(left..right + 1, [Child::leaf(merged)]);
         true
     }
 }

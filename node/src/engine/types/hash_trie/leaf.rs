@@ -1,56 +1,104 @@
-//! A leaf: up to 64 entries in one run of bytes, each with one byte of its hash in front for a quick no.
+//! A leaf: up to 48 entries in one run of bytes, each with one byte of its hash in front for a quick no.
+//!
+//! ```text
+//! | references, lengths, count, tags | ends | entry | entry | … | room |
+//!  ╰──────── one cache line ────────╯
+//! ```
+//!
+//! In a large table a lookup pays for each page and each cache line that it touches. So a leaf is one allocation, and its first line
+//! tells which entry to compare. Where all entries are of one length, as identifiers tend to be, it tells where that entry lies too.
 
-use triomphe::Arc;
+use std::ops::Range;
+
+use triomphe::{Arc, HeaderSlice};
 
 use super::{Hashed, KeyHasher, Layout, tag_of};
-use crate::bytes::{places_of, same};
-use crate::engine::types::reserve_tight;
-use crate::memory::prefetch_bytes;
+use crate::bytes::{places_among_first, same};
+use crate::memory::{prefetch, prefetch_whole, size_class};
 
 /// Most entries of a leaf.
-pub(super) const MAX_ENTRIES: usize = 64;
+pub(super) const MAX_ENTRIES: usize = 48;
 /// Most bytes of a leaf with more than one entry.
 pub(super) const MAX_BYTES: usize = 4096;
+/// Bytes of the allocation before the entries: the count of references and the index.
+const HEAD_BYTES: usize = size_of::<usize>() + size_of::<Index>();
 
-/// Entries in the order they came.
+const _: () = assert!(size_of::<usize>() + std::mem::offset_of!(Index, ends) <= 64);
+
+/// Entries in the order they came. Clones share them until one changes.
 #[derive(Debug, Clone)]
-// What a leaf of few entries does not use comes last.
+pub(super) struct Leaf(Arc<HeaderSlice<Index, [u8]>>);
+
+/// Where the entries of a leaf lie.
+#[derive(Debug, Clone)]
 #[repr(C)]
-pub(super) struct Leaf {
-    data: Vec<u8>,
+struct Index {
+    lengths: Lengths,
     count: u8,
     /// Eight bits of each entry's hash that its place in the trie does not already tell.
     tags: [u8; MAX_ENTRIES],
-    /// Where each entry but the last ends; the last one ends with `data` and may be of any length.
+    /// Where each entry ends. Only [`Lengths::Mixed`] keeps them.
     ends: [u16; MAX_ENTRIES],
+}
+
+/// How long the entries of a leaf are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Lengths {
+    /// All have this length.
+    Same(u16),
+    /// They differ, or once did.
+    Mixed,
+    /// The only entry exceeds [`MAX_BYTES`], and the leaf has no room behind it.
+    Huge,
 }
 
 impl Leaf {
     pub(super) fn new() -> Self {
-        Leaf { count: 0, tags: [0; MAX_ENTRIES], ends: [0; MAX_ENTRIES], data: Vec::new() }
+        Self::with_room(0)
+    }
+
+    /// An empty leaf that takes `bytes` and, unless they are of a huge entry, whatever more its allocation holds.
+    fn with_room(bytes: usize) -> Self {
+        let index =
+            Index { lengths: Lengths::Same(0), count: 0, tags: [0; MAX_ENTRIES], ends: [0; MAX_ENTRIES] };
+        let room = if bytes > MAX_BYTES { bytes } else { size_class(HEAD_BYTES + bytes) - HEAD_BYTES };
+        Leaf(Arc::from_header_and_iter(index, std::iter::repeat_n(0, room)))
     }
 
     pub(super) fn len(&self) -> usize {
-        usize::from(self.count)
+        usize::from(self.0.header.count)
     }
 
     /// Bytes of all entries.
     pub(super) fn byte_len(&self) -> usize {
-        self.data.len()
+        self.len().checked_sub(1).map_or(0, |last| self.span(last).end)
     }
 
     pub(super) fn memory_usage(&self) -> usize {
-        size_of::<usize>() + size_of::<Self>() + self.data.capacity()
+        HEAD_BYTES + self.0.slice.len()
     }
 
     /// Whether an entry of `len` bytes may join those that are here.
     pub(super) fn admits(&self, len: usize) -> bool {
-        self.count == 0 || self.len() < MAX_ENTRIES && self.data.len().saturating_add(len) <= MAX_BYTES
+        self.len() == 0 || self.len() < MAX_ENTRIES && self.byte_len().saturating_add(len) <= MAX_BYTES
     }
 
     #[inline(always)]
     pub(super) fn entry(&self, index: usize) -> &[u8] {
-        &self.data[self.start(index)..self.end(index)]
+        &self.0.slice[self.span(index)]
+    }
+
+    /// Where an entry lies.
+    #[inline(always)]
+    fn span(&self, index: usize) -> Range<usize> {
+        let Index { lengths, ends, .. } = &self.0.header;
+        match *lengths {
+            Lengths::Same(len) => index * usize::from(len)..(index + 1) * usize::from(len),
+            Lengths::Mixed => {
+                index.checked_sub(1).map_or(0, |before| ends[before].into())..ends[index].into()
+            }
+            Lengths::Huge => 0..self.0.slice.len(),
+        }
     }
 
     pub(super) fn entries(&self) -> impl Iterator<Item = &[u8]> {
@@ -62,61 +110,76 @@ impl Leaf {
         let mut tagged = self.tagged(tag_of(hashed.word));
         loop {
             let index = tagged.next()?;
-            if same(L::split(self.entry(index)).0, hashed.key) {
+            if self.has_at::<L>(index, hashed.key) {
                 return Some(index);
             }
         }
     }
 
+    /// Whether there is an entry at `index`, and its key is `key`.
+    #[inline(always)]
+    pub(super) fn has_at<L: Layout>(&self, index: usize, key: &[u8]) -> bool {
+        index < self.len() && same(L::split(self.entry(index)).0, key)
+    }
+
     /// The entries with this tag, found without reading them.
     #[inline(always)]
     pub(super) fn tagged(&self, tag: u8) -> impl Iterator<Item = usize> + use<> {
-        places_of(tag, &self.tags, 0..self.len())
+        places_among_first(self.len(), tag, &self.0.header.tags)
     }
 
-    /// Starts loading the leaf, which is known to have `count` entries, but not their bytes.
+    /// Starts loading the tags.
     #[inline(always)]
-    pub(super) fn prefetch(&self, count: usize) {
-        prefetch_bytes(
-            std::ptr::from_ref(self).cast(),
-            std::mem::offset_of!(Leaf, ends) + count * size_of::<u16>(),
-        );
+    pub(super) fn prefetch_tags(&self) {
+        prefetch(&self.0.header);
+    }
+
+    /// Whether the first cache line tells where each entry lies.
+    #[inline(always)]
+    pub(super) fn is_regular(&self) -> bool {
+        self.0.header.lengths != Lengths::Mixed
+    }
+
+    /// Starts loading what tells where an entry of an irregular leaf lies.
+    #[inline(always)]
+    pub(super) fn prefetch_ends(&self, index: usize) {
+        prefetch_whole(&self.0.header.ends[index.saturating_sub(1)..=index]);
     }
 
     /// Replaces the value of an entry by one of the same length. An entry ends with its value.
     pub(super) fn overwrite(&mut self, index: usize, value: &[u8]) {
-        let end = self.end(index);
-        self.data[end - value.len()..end].copy_from_slice(value);
+        let end = self.span(index).end;
+        self.open(0).slice[end - value.len()..end].copy_from_slice(value);
     }
 
     /// Adds an entry that [`Self::admits`] allowed and that is not here yet.
     pub(super) fn push<L: Layout>(&mut self, hashed: &Hashed<'_>, value: &[u8]) {
-        reserve_tight(&mut self.data, L::entry_len(hashed.key, value));
-        self.start_entry(tag_of(hashed.word));
-        L::append(&mut self.data, hashed.key, value);
+        L::write(self.add(tag_of(hashed.word), L::entry_len(hashed.key, value)), hashed.key, value);
     }
 
     pub(super) fn remove(&mut self, index: usize) {
-        let (start, end) = (self.start(index), self.end(index));
-        let count = self.len();
-        self.data.drain(start..end);
-        if self.data.len() < self.data.capacity() / 2 {
-            self.data.shrink_to(self.data.len() + self.data.len() / 8);
+        if self.len() == 1 {
+            // A huge entry that a snapshot shares need not be copied to be dropped.
+            *self = Leaf::new();
+            return;
         }
-        self.tags.copy_within(index + 1..count, index);
-        self.ends.copy_within(index + 1..count, index);
-        if index + 1 < count {
-            // The removed entry had neighbours, so its length is within MAX_BYTES; the end of the
-            // last entry is not recorded, so what is subtracted from there does not matter.
-            let removed = (end - start) as u16;
-            self.ends[index..count - 1].iter_mut().for_each(|end| *end = end.wrapping_sub(removed));
+        let (span, count, used) = (self.span(index), self.len(), self.byte_len());
+        let HeaderSlice { header, slice } = self.open(0);
+        slice.copy_within(span.end..used, span.start);
+        header.tags.copy_within(index + 1..count, index);
+        if header.lengths == Lengths::Mixed {
+            header.ends.copy_within(index + 1..count, index);
+            header.ends[index..count - 1].iter_mut().for_each(|end| *end -= span.len() as u16);
         }
-        self.count -= 1;
+        header.count -= 1;
+        if HEAD_BYTES + used - span.len() < self.memory_usage() / 2 {
+            self.reallocate(0);
+        }
     }
 
     /// Deals the entries to two leaves: those whose slot at `level` is below `middle`, and the others. Where all
-    /// go to one side it only says so, and nothing is copied.
-    pub(super) fn halve<L: Layout>(&self, hasher: &KeyHasher, level: u32, middle: u32) -> Halves {
+    /// go to one side, nothing is copied.
+    pub(super) fn halve<L: Layout>(&self, hasher: &KeyHasher, level: u32, middle: u32) -> [Leaf; 2] {
         let mut sides = [false; MAX_ENTRIES];
         let (mut right_count, mut right_bytes) = (0, 0);
         for (side, entry) in sides.iter_mut().zip(self.entries()) {
@@ -127,59 +190,74 @@ impl Leaf {
             }
         }
         if right_count == 0 {
-            return Halves::AllLeft;
+            return [self.clone(), Leaf::new()];
         }
         if right_count == self.len() {
-            return Halves::AllRight;
+            return [Leaf::new(), self.clone()];
         }
-        let mut left = Leaf::with_capacity(self.data.len() - right_bytes);
-        let mut right = Leaf::with_capacity(right_bytes);
-        for ((goes_right, entry), tag) in sides.into_iter().zip(self.entries()).zip(self.tags) {
-            let side = if goes_right { &mut right } else { &mut left };
-            side.push_copy(tag, entry);
+        let mut halves = [self.byte_len() - right_bytes, right_bytes].map(Leaf::with_room);
+        for ((goes_right, entry), tag) in sides.into_iter().zip(self.entries()).zip(self.0.header.tags) {
+            halves[usize::from(goes_right)].add(tag, entry.len()).copy_from_slice(entry);
         }
-        Halves::Both(Arc::new(left), Arc::new(right))
+        halves
     }
 
     /// Adds all entries of `other`, none of which is here.
     pub(super) fn absorb(&mut self, other: &Leaf) {
-        reserve_tight(&mut self.data, other.data.len());
-        for index in 0..other.len() {
-            self.push_copy(other.tags[index], other.entry(index));
+        self.open(self.byte_len() + other.byte_len());
+        for (entry, tag) in other.entries().zip(other.0.header.tags) {
+            self.add(tag, entry.len()).copy_from_slice(entry);
         }
     }
 
-    fn with_capacity(bytes: usize) -> Self {
-        Leaf { data: Vec::with_capacity(bytes + bytes / 8), ..Self::new() }
+    /// Adds an entry, and returns its `len` bytes to be written.
+    #[inline]
+    fn add(&mut self, tag: u8, len: usize) -> &mut [u8] {
+        let start = self.byte_len();
+        let HeaderSlice { header, slice } = self.open(start + len);
+        header.push(tag, start..start + len);
+        &mut slice[start..start + len]
     }
 
-    fn push_copy(&mut self, tag: u8, entry: &[u8]) {
-        self.start_entry(tag);
-        self.data.extend_from_slice(entry);
+    /// The leaf, to be changed up to the byte at `end`: a copy if it ends earlier, or if a frozen table shares it.
+    #[inline(always)]
+    fn open(&mut self, end: usize) -> &mut HeaderSlice<Index, [u8]> {
+        if !self.0.is_unique() || self.0.slice.len() < end {
+            self.reallocate(end);
+        }
+        Arc::get_mut(&mut self.0).expect("nobody else has it")
     }
 
-    /// Records the end of what was the last entry and the tag of the one to come.
-    fn start_entry(&mut self, tag: u8) {
-        let index = self.len();
-        if let Some(last) = index.checked_sub(1) {
-            self.ends[last] = u16::try_from(self.data.len()).expect("only an entry alone exceeds MAX_BYTES");
+    /// Moves the entries to the smallest allocation that holds them and at least `room` bytes.
+    #[inline(never)]
+    fn reallocate(&mut self, room: usize) {
+        let used = self.byte_len();
+        let mut moved = Leaf::with_room(used.max(room));
+        let HeaderSlice { header, slice } = moved.open(0);
+        header.clone_from(&self.0.header);
+        slice[..used].copy_from_slice(&self.0.slice[..used]);
+        *self = moved;
+    }
+}
+
+impl Index {
+    /// Notes an entry behind the others.
+    fn push(&mut self, tag: u8, span: Range<usize>) {
+        let short = |bytes| u16::try_from(bytes).expect("only an entry alone exceeds MAX_BYTES");
+        let index = usize::from(self.count);
+        self.lengths = match self.lengths {
+            _ if index == 0 && span.len() > MAX_BYTES => Lengths::Huge,
+            _ if index == 0 => Lengths::Same(short(span.len())),
+            Lengths::Same(len) if usize::from(len) != span.len() => {
+                self.ends[..index].iter_mut().zip(1..).for_each(|(end, count)| *end = count * len);
+                Lengths::Mixed
+            }
+            unchanged => unchanged,
+        };
+        if self.lengths == Lengths::Mixed {
+            self.ends[index] = short(span.end);
         }
         self.tags[index] = tag;
         self.count += 1;
     }
-
-    fn start(&self, index: usize) -> usize {
-        index.checked_sub(1).map_or(0, |before| usize::from(self.ends[before]))
-    }
-
-    fn end(&self, index: usize) -> usize {
-        if index + 1 == self.len() { self.data.len() } else { usize::from(self.ends[index]) }
-    }
-}
-
-/// What became of a leaf that was to be cut in two.
-pub(super) enum Halves {
-    AllLeft,
-    AllRight,
-    Both(Arc<Leaf>, Arc<Leaf>),
 }

@@ -72,19 +72,25 @@ enum Op {
     Remove(u16),
     InsertRun(u16, u16),
     RemoveRun(u16, u16),
+    /// A look ahead at a run of keys, a change of the table, and then a value for each of those keys.
+    Pipeline(u16, Box<Op>, usize),
     Freeze,
 }
 
 fn op() -> impl Strategy<Value = Op> {
     let id = || 0u16..3000;
-    let len = prop_oneof![8 => 0usize..40, 2 => 200usize..600, 1 => 3000usize..6000];
-    prop_oneof![
-        4 => (id(), len).prop_map(|(id, len)| Op::Insert(id, len)),
-        2 => id().prop_map(Op::Remove),
-        2 => (id(), 1u16..800).prop_map(|(id, count)| Op::InsertRun(id, count)),
-        1 => (id(), 1u16..800).prop_map(|(id, count)| Op::RemoveRun(id, count)),
-        1 => Just(Op::Freeze),
-    ]
+    let len = || prop_oneof![3 => Just(3usize), 8 => 0usize..40, 2 => 200usize..600, 1 => 3000usize..6000];
+    let single = move || {
+        prop_oneof![
+            4 => (id(), len()).prop_map(|(id, len)| Op::Insert(id, len)),
+            2 => id().prop_map(Op::Remove),
+            2 => (id(), 1u16..800).prop_map(|(id, count)| Op::InsertRun(id, count)),
+            1 => (id(), 1u16..800).prop_map(|(id, count)| Op::RemoveRun(id, count)),
+            1 => Just(Op::Freeze),
+        ]
+    };
+    let pipeline = (id(), single(), len()).prop_map(|(id, op, len)| Op::Pipeline(id, Box::new(op), len));
+    prop_oneof![3 => single(), 1 => pipeline]
 }
 
 fn key(id: u16) -> Vec<u8> {
@@ -101,6 +107,33 @@ fn contents(trie: &HashTrie<Fields>) -> Model {
     model
 }
 
+/// Does `op` to a table and to its model. `frozen` is the last copy of both.
+fn apply(op: &Op, trie: &mut HashTrie<Fields>, model: &mut Model, frozen: &mut (HashTrie<Fields>, Model)) {
+    let insert = |trie: &mut HashTrie<Fields>, model: &mut Model, key: &[u8], value: &[u8]| {
+        assert_eq!(trie.insert(key, value), model.insert(key.to_vec(), value.to_vec()).is_none());
+    };
+    match *op {
+        Op::Insert(id, len) => insert(trie, model, &key(id), &vec![id as u8; len]),
+        Op::Remove(id) => assert_eq!(trie.remove(&key(id)), model.remove(&key(id)).is_some()),
+        Op::InsertRun(id, count) => (id..id + count).for_each(|id| insert(trie, model, &key(id), b"run")),
+        Op::RemoveRun(id, count) => {
+            (id..id + count).for_each(|id| apply(&Op::Remove(id), trie, model, frozen))
+        }
+        Op::Freeze => *frozen = (trie.clone(), model.clone()),
+        Op::Pipeline(id, ref between, len) => {
+            let keys: Vec<_> = (id..id + 20).map(key).collect();
+            let keys: Vec<_> = keys.iter().map(Vec::as_slice).collect();
+            trie.prefetch(&keys);
+            apply(between, trie, model, frozen);
+            keys.iter().for_each(|key| insert(trie, model, key, &vec![b'p'; len]));
+            // These trails are of another table.
+            frozen.0.prefetch(&keys);
+            keys.iter().for_each(|key| assert_eq!(trie.get(key), Some(&model[*key][..])));
+        }
+    }
+    assert_eq!(trie.len(), model.len());
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
@@ -108,29 +141,7 @@ proptest! {
     fn behaves_like_a_map_and_frozen_copies_stay(seed: u64, ops in proptest::collection::vec(op(), 0..60)) {
         let (mut trie, mut model) = (HashTrie::<Fields>::new(seed), Model::new());
         let mut frozen = (trie.clone(), model.clone());
-        for op in ops {
-            match op {
-                Op::Insert(id, len) => {
-                    let value = vec![id as u8; len];
-                    let new = trie.insert(&key(id), &value);
-                    prop_assert_eq!(new, model.insert(key(id), value).is_none());
-                }
-                Op::Remove(id) => prop_assert_eq!(trie.remove(&key(id)), model.remove(&key(id)).is_some()),
-                Op::InsertRun(id, count) => {
-                    for id in id..id + count {
-                        let new = trie.insert(&key(id), b"run");
-                        prop_assert_eq!(new, model.insert(key(id), b"run".to_vec()).is_none());
-                    }
-                }
-                Op::RemoveRun(id, count) => {
-                    for id in id..id + count {
-                        prop_assert_eq!(trie.remove(&key(id)), model.remove(&key(id)).is_some());
-                    }
-                }
-                Op::Freeze => frozen = (trie.clone(), model.clone()),
-            }
-            prop_assert_eq!(trie.len(), model.len());
-        }
+        ops.iter().for_each(|op| apply(op, &mut trie, &mut model, &mut frozen));
         trie.check();
         frozen.0.check();
         for (key, value) in &model {
@@ -243,4 +254,39 @@ fn memory_stays_near_the_bytes_of_the_keys() {
     let per_key = trie.memory_usage(0) as f64 / f64::from(count);
     assert!(per_key < 16.0 + 14.0, "{per_key} bytes for a key of 16");
     assert!(trie.memory_usage(50).abs_diff(trie.memory_usage(0)) < trie.memory_usage(0) / 5);
+}
+
+#[test]
+fn trails_lead_to_nearly_all_keys_and_to_no_other() {
+    for width in [0, 12] {
+        let mut trie = HashTrie::<Members>::new(7);
+        let member = |id: usize| format!("{id:0width$}").into_bytes();
+        (0..20_000).for_each(|id| assert!(trie.insert(&member(id), &[])));
+        let mut found = 0;
+        for first in (0..40_000).step_by(16) {
+            let keys: Vec<_> = (first..first + 16).map(member).collect();
+            trie.prefetch(&keys.iter().map(Vec::as_slice).collect::<Vec<_>>());
+            let led = keys.iter().filter(|key| ahead::find::<Members>(&trie.root, key).is_some()).count();
+            assert!(first < 20_000 || led == 0);
+            found += led;
+        }
+        assert!(found > 18_000, "{found} of 20,000");
+    }
+}
+
+#[test]
+fn entries_of_one_length_stay_whole_when_another_joins_them() {
+    for (len, other) in [(1, 0), (0, 1), (8, 9), (80, 300), (leaf::MAX_BYTES, 0), (leaf::MAX_BYTES + 1, 0)] {
+        let count = if (1..100).contains(&len) { 40 } else { 1 };
+        let mut members: Vec<_> = (0..count).map(|id| vec![id; len]).collect();
+        members.push(vec![b'x'; other]);
+        let mut trie = HashTrie::<Members>::new(7);
+        members.iter().for_each(|member| assert!(trie.insert(member, &[])));
+        while let Some(member) = members.pop() {
+            trie.check();
+            assert!(trie.remove(&member) && members.iter().all(|member| trie.contains(member)));
+            members.reverse();
+        }
+        assert!(trie.is_empty());
+    }
 }
