@@ -273,7 +273,7 @@ impl Engine {
         }
         if session.tx.open && !runs_in_multi(command) {
             // EXEC would be judged by what it will never run.
-            if !session.tx.aborted {
+            if !session.tx.aborted && !session.tx.dirty {
                 session.tx.push(Queued::new(command, args));
             }
             reply.simple("QUEUED");
@@ -540,6 +540,18 @@ mod tests {
         let other = h.connect();
         h.run_as(other, "CONFIG SET min-replicas-to-write 1");
         assert_eq!(h.run("EXEC"), "-EXECABORT Transaction discarded because of previous errors.\r\n");
+    }
+
+    #[test]
+    fn a_transaction_whose_watched_key_has_changed_is_not_judged_by_its_commands() {
+        let mut h = Harness::new();
+        let other = h.connect();
+        h.run("WATCH k");
+        h.run_as(other, "SET k v");
+        h.run("MULTI");
+        assert_eq!(h.run("SET k w"), "+QUEUED\r\n");
+        h.run_as(other, "CONFIG SET min-replicas-to-write 1");
+        assert_eq!(h.run("EXEC"), "*-1\r\n");
     }
 
     #[test]
