@@ -23,6 +23,8 @@ pub enum Access {
     Read,
     /// A question about the key (TYPE, TTL, EXISTS): counts as hit or miss, and is no use of it.
     Ask,
+    /// A question about the object (OBJECT): the same, but a miss is no event.
+    Inspect,
     /// A look that leaves no trace.
     Peek,
 }
@@ -49,7 +51,7 @@ impl Engine {
         if access == Access::Peek {
             return self.keyspace.find(db, key);
         }
-        let object = if self.no_touch || access == Access::Ask {
+        let object = if self.no_touch || access != Access::Read {
             self.keyspace.find(db, key)
         } else {
             let field = self.next_access(db, key);
@@ -72,7 +74,7 @@ impl Engine {
     fn miss(&mut self, db: usize, key: &[u8], access: Access) -> Option<&Object> {
         if access != Access::Peek {
             self.stats.keyspace_misses += 1;
-            if self.events().has(KeyspaceEvents::KEY_MISS) {
+            if access != Access::Inspect && self.events().has(KeyspaceEvents::KEY_MISS) {
                 self.notify_event(db, key, KeyspaceEvents::KEY_MISS, "keymiss");
             }
         }

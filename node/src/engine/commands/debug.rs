@@ -222,7 +222,7 @@ fn htstats(cx: &mut Cx<'_>, db: &[u8], options: &[&[u8]], reply: &mut Reply) -> 
 
 /// DEBUG HTSTATS-KEY key.
 fn htstats_key(cx: &mut Cx<'_>, key: &[u8], reply: &mut Reply) -> Handled {
-    let shape = match cx.peek(key).ok_or(NO_SUCH_KEY)?.value() {
+    let shape = match cx.inspect(key).ok_or(NO_SUCH_KEY)?.value() {
         ValueRef::Set(set) => set.table_shape(),
         ValueRef::Hash(hash) => hash.table_shape(),
         _ => None,
@@ -241,7 +241,7 @@ fn htstats_key(cx: &mut Cx<'_>, key: &[u8], reply: &mut Reply) -> Handled {
 
 /// DEBUG LISTPACK key.
 fn listpack(cx: &mut Cx<'_>, key: &[u8], reply: &mut Reply) -> Handled {
-    let object = cx.peek(key).ok_or(NO_SUCH_KEY)?;
+    let object = cx.inspect(key).ok_or(NO_SUCH_KEY)?;
     if !object.encoding_name().starts_with("listpack") {
         return Err(CommandError::new("ERR Not a listpack encoded object."));
     }

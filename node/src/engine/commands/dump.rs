@@ -158,9 +158,9 @@ mod tests {
         h.run("SET k v");
         h.now_ms += 60_000;
         payload(&mut h, "k");
-        assert_eq!(h.run("OBJECT IDLETIME k"), ":0\r\n");
         assert_eq!((h.engine.stats.keyspace_hits, h.run("DUMP none").as_str()), (1, "$-1\r\n"));
         assert_eq!(h.engine.stats.keyspace_misses, 1);
+        assert_eq!(h.run("OBJECT IDLETIME k"), ":0\r\n");
     }
 
     #[test]

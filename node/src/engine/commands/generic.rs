@@ -343,8 +343,23 @@ mod tests {
     use crate::engine::testing::Harness;
 
     #[test]
+    fn a_miss_of_object_is_no_event() {
+        let mut h = Harness::new();
+        h.run("CONFIG SET notify-keyspace-events Em");
+        let listener = h.connect();
+        h.run_as(listener, "SUBSCRIBE __keyevent@0__:keymiss");
+        h.engine.take_outputs();
+        h.run("OBJECT ENCODING k");
+        assert!(h.engine.take_outputs().is_empty());
+        h.run("TYPE k");
+        assert!(!h.engine.take_outputs().is_empty());
+    }
+
+    #[test]
     fn a_question_about_a_key_is_one_hit_or_miss() {
-        for command in ["TYPE", "TTL", "PEXPIRETIME", "EXISTS", "GETDEL"] {
+        for command in
+            ["TYPE", "TTL", "PEXPIRETIME", "EXISTS", "GETDEL", "OBJECT ENCODING", "OBJECT REFCOUNT"]
+        {
             let mut h = Harness::new();
             h.run("SET k v");
             h.run(&format!("{command} k"));

@@ -258,6 +258,11 @@ impl Cx<'_> {
         self.engine.read(self.session.db, key, Access::Ask)
     }
 
+    /// The live object at `key`, for OBJECT: a hit or a miss, and nothing else.
+    pub fn inspect(&mut self, key: &[u8]) -> Option<&Object> {
+        self.engine.read(self.session.db, key, Access::Inspect)
+    }
+
     /// The live object at `key`; leaves no trace.
     pub fn peek(&mut self, key: &[u8]) -> Option<&Object> {
         self.engine.read(self.session.db, key, Access::Peek)

@@ -33,7 +33,7 @@ const HELP: &[&str] = &[
 
 /// OBJECT ENCODING key.
 fn encoding(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    reply.bulk_or_null(cx.peek(args[2]).map(|object| object.encoding_name().as_bytes()));
+    reply.bulk_or_null(cx.inspect(args[2]).map(|object| object.encoding_name().as_bytes()));
     Ok(())
 }
 
@@ -58,7 +58,7 @@ pub(super) fn reference_count(engine: &Engine, object: &Object) -> i64 {
 
 /// OBJECT REFCOUNT key.
 fn refcount(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    if cx.peek(args[2]).is_none() {
+    if cx.inspect(args[2]).is_none() {
         reply.null();
         return Ok(());
     }
@@ -69,7 +69,7 @@ fn refcount(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// OBJECT IDLETIME key.
 fn idletime(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let Some(field) = cx.peek(args[2]).map(|object| object.lru()) else {
+    let Some(field) = cx.inspect(args[2]).map(|object| object.lru()) else {
         reply.null();
         return Ok(());
     };
@@ -84,7 +84,7 @@ fn idletime(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// OBJECT FREQ key.
 fn freq(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let Some(field) = cx.peek(args[2]).map(|object| object.lru()) else {
+    let Some(field) = cx.inspect(args[2]).map(|object| object.lru()) else {
         reply.null();
         return Ok(());
     };
