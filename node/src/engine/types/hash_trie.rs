@@ -4,7 +4,7 @@
 //! Bagwell's hash-array-mapped trie a child covers a power-of-two run of slots, as the buckets of
 //! extendible hashing do: a leaf that is full is halved by the next bit rather than scattered over
 //! 64 nearly empty ones, and so leaves stay about two thirds full. A leaf holds up to 48 entries in one
-//! run of bytes, so an entry costs its bytes and about six more, and `clone()` of the table copies the
+//! run of bytes, so an entry costs its bytes and about eight more, and `clone()` of the table copies the
 //! root's handle: a later write copies one leaf and the few branches above it.
 //!
 //! Everything lies in hash order, which gives SCAN its cursor: the least hash not yet
@@ -276,7 +276,7 @@ impl<L: Layout> HashTrie<L> {
     /// Removes `key`; says whether it was there.
     pub fn remove(&mut self, key: &[u8]) -> bool {
         let hashed = self.hasher.hash(key);
-        let found = self.root.find::<L>(&hashed).is_some();
+        let found = ahead::find::<L>(&self.root, key).or_else(|| self.root.find::<L>(&hashed)).is_some();
         if found {
             self.root.remove::<L>(&hashed, 0);
         }

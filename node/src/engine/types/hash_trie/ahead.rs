@@ -1,6 +1,6 @@
 //! Looks for several keys at once, so that they wait for memory together, and leaves a trail to each for the lookup that follows.
 //!
-//! A trail spares that lookup its hash and its search. It is a guess: the table may have changed since, or be another one. So it counts
+//! Where the key is there, its trail spares that lookup the search. It is a guess: the table may have changed since, or be another one. So it counts
 //! only if the entry at its end has the key.
 
 use std::cell::Cell;

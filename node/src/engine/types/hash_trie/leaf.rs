@@ -75,7 +75,7 @@ impl Leaf {
     }
 
     pub(super) fn memory_usage(&self) -> usize {
-        HEAD_BYTES + self.0.slice.len()
+        size_class(HEAD_BYTES + self.0.slice.len())
     }
 
     /// Whether an entry of `len` bytes may join those that are here.
