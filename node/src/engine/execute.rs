@@ -345,24 +345,47 @@ impl Engine {
         if failed {
             self.fail(result, start, holes, reply);
         }
-        let tick = (self.ticks)();
-        let mut spent = tick.saturating_sub(self.last_tick);
-        self.last_tick = tick;
+        let mut spent = self.lap();
         if let Some(Hole { task: Task::Freeze { us }, .. }) = self.holes.get(holes..).and_then(<[Hole]>::last)
         {
             // DEBUG SLEEP takes its time when the handler is long through.
             spent += us * 1000;
         }
-        self.log_if_slow(session, command, args, spent / 1000);
+        self.count_calls(session, command, args, 1, spent);
         if !self.monitors.is_empty() && !self.is_serving {
             self.feed_monitors(session, command, args);
         }
-        self.stats.commands += 1;
-        let stats = &mut self.stats.by_command[command.index];
-        stats.calls += 1;
-        stats.ns += spent;
-        stats.failed += failed as u64;
+        if failed {
+            self.stats.by_command[command.index].failed += 1;
+        }
         Executed::Done
+    }
+
+    /// The ns since the last command ended, or the batch began.
+    #[inline(always)]
+    pub(super) fn lap(&mut self) -> u64 {
+        let tick = (self.ticks)();
+        tick.saturating_sub(std::mem::replace(&mut self.last_tick, tick))
+    }
+
+    /// Counts calls of a command that took `ns` together. The slow log would show them as `args`.
+    #[inline(always)]
+    pub(super) fn count_calls(
+        &mut self,
+        session: &Session,
+        command: &Command,
+        args: &[&[u8]],
+        calls: u64,
+        ns: u64,
+    ) {
+        self.stats.commands += calls;
+        let stats = &mut self.stats.by_command[command.index];
+        stats.calls += calls;
+        stats.ns += ns;
+        if self.config.latency_tracking {
+            stats.latency.record(ns / calls / 1000 * 1000, calls);
+        }
+        self.log_if_slow(session, command, args, ns / 1000);
     }
 
     /// Counts the error that a handler has written at `start`, or puts the one that it has returned in the place of all it wrote.

@@ -74,12 +74,9 @@ fn shortened(args: &[&[u8]]) -> Vec<Vec<u8>> {
 }
 
 impl Engine {
-    /// Notes that a command took `us` µs: in the distribution of its times, and here if that is slow.
+    /// Notes that a command took `us` µs, if that is slow.
     #[inline(always)]
     pub(super) fn log_if_slow(&mut self, session: &Session, command: &Command, args: &[&[u8]], us: u64) {
-        if self.config.latency_tracking {
-            self.stats.by_command[command.index].latency.record(us * 1000);
-        }
         let threshold = self.config.slowlog_log_slower_than_us;
         // A negative threshold becomes one that nothing reaches.
         if us >= threshold as u64 && !command.has(Flags::SKIP_SLOWLOG) {

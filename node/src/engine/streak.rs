@@ -2,8 +2,10 @@
 //!
 //! Most of [`Batch::execute`] asks whether something has changed: a transaction, a pause, the mode of replies, who waits for keys.
 //! A *plain* command reads or writes keys and changes none of that. So a streak asks once, and stops before the first command that is
-//! not plain. Each command still has its own handler, time, statistics and unit of effects: nobody can tell a streak from single
-//! commands, and the tests here compare the two.
+//! not plain. Each command still has its own reply, statistics and unit of effects: nobody can tell a streak from single
+//! commands, and the tests here compare the two. Pushes and pops on one key save more yet ([`series`]).
+
+pub mod series;
 
 use redoubt_wire::commands::spec::{CommandSpec, Flags};
 use redoubt_wire::resp::pipeline::Pipeline;
@@ -18,12 +20,15 @@ use crate::bytes::same;
 /// A request with more arguments ends a streak: its own work outweighs what a streak would save.
 const MOST_ARGS: usize = 24;
 
+/// A streak looks for no more series when so many have come to nothing.
+const VAIN_ATTEMPTS: u8 = 3;
+
 /// What a streak has done.
 #[derive(Clone, Copy, Debug)]
 pub struct Streak {
     /// So many commands are executed, one at least. All but the last have a whole reply.
     pub commands: usize,
-    /// Where the reply of the last one begins.
+    /// Where the reply of the last one begins, or the replies of its series.
     pub last_reply: usize,
 }
 
@@ -76,7 +81,9 @@ impl Batch<'_> {
         // Whether a command has passed all gates, and whether that was a write.
         let mut passed = None;
         reply.protocol = session.protocol;
-        for request in pipeline.requests(pending) {
+        let mut attempts = VAIN_ATTEMPTS;
+        let mut requests = pipeline.requests(pending);
+        while let Some(request) = requests.next() {
             let Some(args) = places.get_mut(..request.args().len()) else { break };
             args.iter_mut().zip(request.args()).for_each(|(place, arg)| *place = arg);
             let Some(&name) = args.first() else { break };
@@ -104,8 +111,16 @@ impl Batch<'_> {
             let is_refused = allowed.is_err();
             match allowed {
                 Ok(()) => {
-                    engine.call(session, command, args, reply, Caller::Client);
-                    engine.end_unit(session);
+                    let mut taken = 0;
+                    if command.series.is_some() && attempts > 0 {
+                        taken = engine.call_series(session, command, args, requests.clone(), reply, full);
+                        attempts -= u8::from(taken == 0);
+                    }
+                    if taken == 0 {
+                        engine.call(session, command, args, reply, Caller::Client);
+                        engine.end_unit(session);
+                    }
+                    streak.commands += requests.by_ref().take(taken.saturating_sub(1)).count();
                 }
                 Err(error) => engine.turn_away(session, command, error, reply),
             }

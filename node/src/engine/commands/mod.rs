@@ -17,6 +17,7 @@ use super::keyspace::table::Opened;
 use super::request::{Hole, Task};
 use super::session::Session;
 use super::streak::is_plain;
+use super::streak::series::Series;
 use crate::config::KeyspaceEvents;
 
 pub mod acl;
@@ -90,6 +91,8 @@ pub struct Command {
     pub full_name: String,
     /// It may be part of a streak (`engine/streak.rs`).
     pub is_plain: bool,
+    /// How it runs as a series, if it can.
+    pub series: Option<Series>,
 }
 
 impl std::fmt::Debug for Command {
@@ -127,7 +130,14 @@ impl CommandTable {
             let index = table.rows.len();
             let twice = table.by_name.insert(full_name.as_bytes().into(), index);
             assert!(twice.is_none(), "{full_name} stands twice in the command table");
-            table.rows.push(Command { spec, handler, index, full_name, is_plain: is_plain(spec) });
+            table.rows.push(Command {
+                spec,
+                handler,
+                index,
+                full_name,
+                is_plain: is_plain(spec),
+                series: Series::of(spec),
+            });
         }
         table
     }

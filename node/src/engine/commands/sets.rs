@@ -13,6 +13,7 @@ use crate::config::KeyspaceEvents;
 use crate::engine::Engine;
 use crate::engine::error::{Handled, NOT_POSITIVE, SYNTAX};
 use crate::engine::keyspace::object::{Object, Value};
+use crate::engine::streak::series::Steps;
 use crate::engine::typed::{as_set, as_set_mut};
 use crate::engine::types::{Entry, Set, SetLimits};
 
@@ -82,6 +83,20 @@ fn sadd(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     }
     reply.integer(added as i64);
     Ok(())
+}
+
+/// A series of SADD key member.
+pub fn sadd_series(cx: &mut Cx<'_>, key: &[u8], steps: &mut Steps<'_>) -> Option<()> {
+    let limits = cx.engine.set_limits();
+    let mut object = cx.open(key)?;
+    let set = as_set_mut(&mut object).ok()?;
+    steps.take(usize::MAX, |member, reply| {
+        set.prepare_growth(1, &limits);
+        let is_new = set.add(member, &limits);
+        reply.integer(is_new.into());
+        is_new
+    });
+    Some(())
 }
 
 /// SREM key member …

@@ -26,6 +26,34 @@ const PLAIN: &[&str] = &[
     "TTL k",
 ];
 
+/// Commands that make series where they follow each other, and some that cannot. An element comes for the `#`.
+const REPEATED: &[&str] = &[
+    "LPUSH l #",
+    "lpush l #",
+    "RPUSH l #",
+    "RPUSH other #",
+    "RPUSH # a",
+    "LPOP l",
+    "RPOP l",
+    "RPOP l #",
+    "LPOP s",
+    "SADD s #",
+    "SADD s x #",
+    "SADD l #",
+    "LPUSH k #",
+    "LPUSHX l #",
+];
+/// What bears on a series besides.
+const AROUND_SERIES: &[&str] = &[
+    "OBJECT FREQ l",
+    "PEXPIRE l 5",
+    "CONFIG SET set-max-intset-entries 0",
+    "CONFIG SET set-max-listpack-entries 3",
+    "CONFIG SET list-max-listpack-size 2",
+    "CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0",
+    "CONFIG SET notify-keyspace-events KEA",
+];
+
 /// Commands that change what a streak relies on, and those that change it back.
 const OTHERS: &[&str] = &[
     "MULTI",
@@ -83,16 +111,25 @@ fn run(h: &mut Harness, lines: &[&str], room: Option<usize>) -> (String, Vec<usi
     (String::from_utf8_lossy(&reply.buf).into_owned(), streaks)
 }
 
-/// All that the lines show to anybody.
-fn outcome(lines: &[&str], others: &str, room: Option<usize>) -> [String; 5] {
+/// All that the lines show to anybody, and the data that they leave. They come twice, and what has a short life expires between.
+fn outcome(lines: &[&str], others: &str, room: Option<usize>) -> [String; 6] {
     let mut h = Harness::new();
     h.engine.effects.set_wanted(true);
     let other = h.connect();
     h.run_as(other, others);
-    let replies = run(&mut h, lines, room).0;
+    let mut replies = run(&mut h, lines, room).0;
+    h.now_ms += 10;
+    if h.session().wait.is_none() {
+        replies += &run(&mut h, lines, room).0;
+    }
+    let reader = h.connect();
+    let data = ["DEBUG DIGEST", "OBJECT ENCODING l", "OBJECT ENCODING s"]
+        .map(|line| h.run_as(reader, line))
+        .concat();
     let session = h.session();
     [
         replies,
+        data,
         format!(
             "{:?} {} {} {:?}",
             session.last_command, session.write_offset, session.tx.dirty, session.reply_mode
@@ -112,6 +149,68 @@ proptest! {
     ) {
         prop_assert_eq!(outcome(&lines, others, Some(room)), outcome(&lines, others, None));
     }
+
+    #[test]
+    fn nor_a_series(
+        parts in prop::collection::vec((
+            prop::sample::select(REPEATED),
+            prop::collection::vec("[0-9]|[a-c]", 1..20),
+            prop_oneof![prop::sample::select(PLAIN), prop::sample::select(OTHERS), prop::sample::select(AROUND_SERIES)],
+        ), 1..12),
+        others in prop::sample::select(&["PING", "PING", "MONITOR", "BLPOP l 0", "PSUBSCRIBE *"][..]),
+        room in prop::sample::select(&[20, usize::MAX][..]),
+    ) {
+        let lines: Vec<String> = parts
+            .iter()
+            .flat_map(|(line, elements, then)| {
+                elements.iter().map(move |element| line.replace('#', element)).chain([then.to_string()])
+            })
+            .collect();
+        let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
+        prop_assert_eq!(outcome(&lines, others, Some(room)), outcome(&lines, others, None));
+    }
+}
+
+/// The slow log and INFO after three times `line` on a list of five, while each look at the clock takes 30 ms.
+fn slow_log(line: &str, prepare: impl FnOnce(&mut Harness)) -> String {
+    thread_local!(static NS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) });
+    let mut h = Harness::new();
+    h.run("LPUSH l a a a a a");
+    prepare(&mut h);
+    h.engine.ticks = || NS.replace(NS.get() + 30_000_000);
+    run(&mut h, &[line; 3], Some(usize::MAX));
+    h.engine.ticks = || 0;
+    (h.run("SLOWLOG GET") + &h.run("INFO commandstats")).replace("\r\n", " ")
+}
+
+#[test]
+fn a_slow_series_is_one_entry_of_the_slow_log_and_its_commands_share_the_time() {
+    for (line, as_one) in
+        [("RPUSH l b", "*5 $5 RPUSH $1 l $1 b $1 b $1 b $"), ("RPOP l", "*3 $4 RPOP $1 l $1 3 $")]
+    {
+        let shown = slow_log(line, |_| ());
+        assert!(shown.starts_with("*1 ") && shown.contains(as_one), "{shown}");
+        assert!(shown.contains("calls=3,usec=30000,usec_per_call=10000.00"), "{shown}");
+    }
+}
+
+#[test]
+fn there_is_no_series_where_somebody_needs_each_command() {
+    for setting in ["slowlog-log-slower-than 999", "maxmemory 100gb", "cluster-slot-stats-enabled yes"] {
+        let shown =
+            slow_log("RPUSH l b", |h| drop([h.run(&format!("CONFIG SET {setting}")), h.run("LLEN l")]));
+        assert!(shown.starts_with("*3 "), "{setting}: {shown}");
+    }
+    // A pause may hold back the command behind ASKING, which then begins a streak.
+    let shown = slow_log("RPUSH l b", |h| h.engine.clients.get_mut(h.client).unwrap().asking = true);
+    assert!(shown.starts_with("*3 "), "{shown}");
+}
+
+#[test]
+fn a_series_ends_with_the_room_for_replies() {
+    let mut h = Harness::new();
+    h.run("RPUSH l a b c d e f");
+    assert_eq!(run(&mut h, &["LPOP l"; 5], Some(2 * "$1\r\na\r\n".len())).1, [2, 2, 1]);
 }
 
 #[test]
