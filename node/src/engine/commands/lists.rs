@@ -200,9 +200,17 @@ fn pop_series(cx: &mut Cx<'_>, key: &[u8], end: End, steps: &mut Steps<'_>) -> O
     let limits = cx.engine.list_limits();
     let mut object = cx.open(key)?;
     let list = as_list_mut(&mut object).ok()?;
-    steps.take(list.len() - 1, |_, reply| {
-        list.pop(end.towards(), &limits, |entry| reply_entry(entry, reply)).is_some()
+    let lent = list.lend_end(end.towards(), &limits, |mut node| {
+        steps.take(node.spare(), |_, reply| {
+            node.pop(|entry| reply_entry(entry, reply));
+            true
+        });
     });
+    if lent.is_none() {
+        steps.take(list.len() - 1, |_, reply| {
+            list.pop(end.towards(), &limits, |entry| reply_entry(entry, reply)).is_some()
+        });
+    }
     Some(())
 }
 

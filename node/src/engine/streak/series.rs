@@ -7,7 +7,6 @@
 use redoubt_wire::commands::spec::CommandSpec;
 use redoubt_wire::resp::pipeline::Request;
 use redoubt_wire::resp::reply::Reply;
-use smallvec::SmallVec;
 
 use crate::bytes::same;
 use crate::config::KeyspaceEvents;
@@ -64,16 +63,19 @@ pub struct Steps<'a> {
     reply: &'a mut Reply,
     /// No further command runs once the replies are so long.
     full: usize,
-    /// For each command that has run, whether it has changed the value.
-    changed: SmallVec<[bool; MOST_COMMANDS]>,
+    /// So many commands have run.
+    count: usize,
+    /// Whether each has changed the value.
+    changed: [bool; MOST_COMMANDS],
 }
 
 impl Steps<'_> {
     /// Calls `step` with the element of each command, but of `most` at most. It writes the reply, and says whether the value has changed.
     #[inline(always)]
     pub fn take(&mut self, most: usize, mut step: impl FnMut(&[u8], &mut Reply) -> bool) {
-        for element in self.elements.iter().take(most) {
-            self.changed.push(step(element, self.reply));
+        for (element, changed) in self.elements.iter().zip(&mut self.changed).take(most) {
+            *changed = step(element, self.reply);
+            self.count += 1;
             if self.reply.buf.len() >= self.full {
                 break;
             }
@@ -99,19 +101,22 @@ impl Engine {
         if first[last].len() > MOST_ELEMENT_BYTES || !self.allows_series(session) {
             return 0;
         }
-        let mut args = SmallVec::<[_; 2 + MOST_COMMANDS]>::from_slice(&[name, key, first[last]]);
-        for request in later.take(MOST_COMMANDS - 1) {
+        let (mut args, mut len) = ([first[last]; 2 + MOST_COMMANDS], 3);
+        (args[0], args[1]) = (name, key);
+        for (place, request) in args[3..].iter_mut().zip(later) {
             let has = |at, arg| request.arg(at).is_some_and(|own| same(own, arg));
             let is_alike = request.args().len() == first.len() && has(1, key) && has(0, name);
             match request.arg(last) {
-                Some(element) if is_alike && element.len() <= MOST_ELEMENT_BYTES => args.push(element),
+                Some(element) if is_alike && element.len() <= MOST_ELEMENT_BYTES => {
+                    (*place, len) = (element, len + 1)
+                }
                 _ => break,
             }
         }
-        let elements @ [_, _, ..] = &args[2..] else { return 0 };
-        let mut steps = Steps { elements, reply, full, changed: SmallVec::new() };
+        let elements @ [_, _, ..] = &args[2..len] else { return 0 };
+        let mut steps = Steps { elements, reply, full, count: 0, changed: [false; MOST_COMMANDS] };
         (series.handler)(&mut Cx { engine: self, session, command, in_exec: false }, key, &mut steps);
-        let count = steps.changed.len();
+        let count = steps.count;
         if count == 0 {
             return 0;
         }

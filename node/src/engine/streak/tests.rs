@@ -50,6 +50,7 @@ const AROUND_SERIES: &[&str] = &[
     "CONFIG SET set-max-intset-entries 0",
     "CONFIG SET set-max-listpack-entries 3",
     "CONFIG SET list-max-listpack-size 2",
+    "CONFIG SET list-max-listpack-size 5 list-compress-depth 1",
     "CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0",
     "CONFIG SET notify-keyspace-events KEA",
 ];
