@@ -401,6 +401,7 @@ impl<S: Socket> Connection<S> {
                     Ok(wanted) => wanted,
                     Err(error) => {
                         replies.writer().error(&format!("ERR {error}"));
+                        batch.engine.stats.count_error("ERR");
                         turn = Turn::Close;
                         break;
                     }

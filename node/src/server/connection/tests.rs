@@ -83,6 +83,16 @@ async fn what_was_sent_is_carried_out_although_the_client_has_gone() {
 }
 
 #[tokio::test]
+async fn a_protocol_error_counts_as_an_error_reply() {
+    let stage = Stage::new(Config::default());
+    let (connection, _, mut client) = stage.connect();
+    client.write_all(b"*1\r\n$x\r\n").await.unwrap();
+    ends(serve(connection)).await;
+    reads(&mut client, "-ERR Protocol error: invalid bulk length\r\n").await;
+    assert!(stage.run("INFO errorstats").contains("errorstat_ERR:count=1\r\n"));
+}
+
+#[tokio::test]
 async fn who_had_gone_before_its_wait_begins_is_not_waited_for() {
     let slow = Slow::new();
     let (connection, _, mut client) = slow.stage.connect();
