@@ -239,6 +239,20 @@ impl Engine {
         self.tell_of(db, key, class, event);
     }
 
+    /// [`Engine::commit`] for so many `elements` of `key`, one at least. Each counts as a change for the `save` rules.
+    #[inline]
+    pub fn commit_many(
+        &mut self,
+        db: usize,
+        key: &[u8],
+        class: KeyspaceEvents,
+        event: &str,
+        elements: usize,
+    ) {
+        self.stats.dirty += elements.saturating_sub(1) as u64;
+        self.commit(db, key, class, event);
+    }
+
     /// A second key that has changed with the one that was committed: the two count as one change.
     pub fn commit_with(&mut self, db: usize, key: &[u8], class: KeyspaceEvents, event: &str) {
         self.commits += 1;

@@ -343,6 +343,40 @@ mod tests {
     use crate::engine::testing::Harness;
 
     #[test]
+    fn each_element_counts_as_a_change_for_the_save_rules() {
+        let mut h = Harness::new();
+        for (line, changes) in [
+            ("RPUSH l a b c d e f a a a", 9),
+            ("SORT l ALPHA STORE sorted", 9),
+            ("LPOP l 2", 2),
+            ("LREM l 2 a", 2),
+            ("LTRIM l 0 2", 2),
+            ("LMPOP 1 l LEFT COUNT 9", 3),
+            ("SADD s a b c d e f g a", 7),
+            ("SREM s a b x", 2),
+            ("SPOP s 2", 2),
+            ("SPOP s 9", 3),
+            ("HSET h a 1 b 2 a 3", 3),
+            ("HDEL h a b x", 2),
+            ("ZADD z 1 a 2 b 3 c 4 d 5 e 6 f", 6),
+            ("ZADD z 1 a 0 b 7 g", 2),
+            ("ZREM z a b x", 2),
+            ("ZPOPMIN z 2", 2),
+            ("ZREMRANGEBYRANK z 0 1", 2),
+            ("XADD x 1 f v", 1),
+            ("XADD x 2 f v", 1),
+            ("XADD x 3 f v", 1),
+            ("XADD x 4 f v", 1),
+            ("XDEL x 1 2 9", 2),
+            ("XTRIM x MAXLEN 0", 2),
+        ] {
+            h.engine.stats.dirty = 0;
+            h.run(line);
+            assert_eq!(h.engine.stats.dirty, changes, "{line}");
+        }
+    }
+
+    #[test]
     fn a_miss_of_object_is_no_event() {
         let mut h = Harness::new();
         h.run("CONFIG SET notify-keyspace-events Em");

@@ -113,7 +113,7 @@ fn hset(cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<usize, CommandError> {
         hash.prepare_growth(pairs, limits);
         Ok(pairs.chunks_exact(2).filter(|pair| hash.set(pair[0], pair[1], limits)).count())
     })?;
-    cx.commit(key, KeyspaceEvents::HASH, "hset");
+    cx.commit_many(key, KeyspaceEvents::HASH, "hset", pairs.len() / 2);
     cx.effect(args);
     Ok(added)
 }
@@ -178,7 +178,7 @@ fn hdel(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         Ok((args[2..].iter().filter(|field| hash.remove(field)).count(), hash.is_empty()))
     })?;
     if removed > 0 {
-        cx.commit(key, KeyspaceEvents::HASH, "hdel");
+        cx.commit_many(key, KeyspaceEvents::HASH, "hdel", removed);
         cx.effect(args);
         cx.delete_if_empty(key, is_empty);
     }

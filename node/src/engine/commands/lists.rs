@@ -126,7 +126,7 @@ fn push(cx: &mut Cx<'_>, args: &[&[u8]], end: End, reply: &mut Reply) -> Handled
         cx.put(Object::new(key, Value::List(Box::new(list)), None));
         len
     };
-    cx.commit(key, KeyspaceEvents::LIST, end.push_event());
+    cx.commit_many(key, KeyspaceEvents::LIST, end.push_event(), args.len() - 2);
     cx.effect(args);
     reply.integer(len as i64);
     Ok(())
@@ -248,14 +248,14 @@ fn pop(cx: &mut Cx<'_>, args: &[&[u8]], end: End, reply: &mut Reply) -> Handled 
             let removed = remove_end(list, end, count, &limits);
             let is_empty = list.is_empty();
             drop(object);
-            cx.elements_were_taken(key, end, is_empty);
+            cx.elements_were_taken(key, end, count, is_empty);
             cx.free_elements(removed);
         }
         None => {
             list.pop(end.towards(), &limits, |entry| reply_entry(entry, reply));
             let is_empty = list.is_empty();
             drop(object);
-            cx.elements_were_taken(key, end, is_empty);
+            cx.elements_were_taken(key, end, 1, is_empty);
         }
     }
     cx.effect(args);
@@ -263,10 +263,10 @@ fn pop(cx: &mut Cx<'_>, args: &[&[u8]], end: End, reply: &mut Reply) -> Handled 
 }
 
 impl Cx<'_> {
-    /// Elements were taken from one end of the list at `key`, which is deleted if it `is_empty` now. The caller adds the effect.
+    /// `count` elements were taken from one end of the list at `key`, which is deleted if it `is_empty` now. The caller adds the effect.
     #[inline]
-    fn elements_were_taken(&mut self, key: &[u8], end: End, is_empty: bool) {
-        self.commit(key, KeyspaceEvents::LIST, end.pop_event());
+    fn elements_were_taken(&mut self, key: &[u8], end: End, count: usize, is_empty: bool) {
+        self.commit_many(key, KeyspaceEvents::LIST, end.pop_event(), count);
         self.delete_if_empty(key, is_empty);
     }
 
@@ -306,7 +306,7 @@ impl Cx<'_> {
             let removed = remove_end(list, end, taken, &limits);
             let is_empty = list.is_empty();
             drop(object);
-            self.elements_were_taken(key, end, is_empty);
+            self.elements_were_taken(key, end, taken, is_empty);
             self.free_elements(removed);
             self.effect(&[end.pop_command(), key, itoa::Buffer::new().format(taken).as_bytes()]);
             return Ok(true);
@@ -504,7 +504,7 @@ fn lrem(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let is_empty = list.is_empty();
     drop(object);
     if removed > 0 {
-        cx.commit(key, KeyspaceEvents::LIST, "lrem");
+        cx.commit_many(key, KeyspaceEvents::LIST, "lrem", removed);
         cx.effect(args);
         cx.delete_if_empty(key, is_empty);
     }
@@ -523,12 +523,12 @@ fn ltrim(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     };
     let list = as_list_mut(&mut object)?;
     let kept = range(start, stop, list.len());
-    let changes = kept.len() < list.len();
+    let trimmed = list.len() - kept.len();
     // What goes as a whole is deleted below, which is quick for any length.
-    let removed = (changes && !kept.is_empty()).then(|| list.trim(kept.start, kept.len(), &limits));
+    let removed = (trimmed > 0 && !kept.is_empty()).then(|| list.trim(kept.start, kept.len(), &limits));
     drop(object);
-    if changes {
-        cx.commit(key, KeyspaceEvents::LIST, "ltrim");
+    if trimmed > 0 {
+        cx.commit_many(key, KeyspaceEvents::LIST, "ltrim", trimmed);
         cx.effect(args);
         removed.into_iter().for_each(|removed| cx.free_elements(removed));
         cx.delete_if_empty(key, kept.is_empty());

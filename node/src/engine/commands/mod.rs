@@ -304,6 +304,11 @@ impl Cx<'_> {
         self.engine.commit(self.session.db, key, class, event);
     }
 
+    /// So many `elements` of `key` have really changed, one at least.
+    pub fn commit_many(&mut self, key: &[u8], class: KeyspaceEvents, event: &str, elements: usize) {
+        self.engine.commit_many(self.session.db, key, class, event, elements);
+    }
+
     /// A second key has changed with the one that is committed: the two count as one change.
     pub fn commit_with(&mut self, key: &[u8], class: KeyspaceEvents, event: &str) {
         self.engine.commit_with(self.session.db, key, class, event);

@@ -78,7 +78,7 @@ fn add(cx: &mut Cx<'_>, key: &[u8], members: &[&[u8]]) -> Result<usize, crate::e
 fn sadd(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let added = add(cx, args[1], &args[2..])?;
     if added > 0 {
-        cx.commit(args[1], KeyspaceEvents::SET, "sadd");
+        cx.commit_many(args[1], KeyspaceEvents::SET, "sadd", added);
         cx.effect(args);
     }
     reply.integer(added as i64);
@@ -111,7 +111,7 @@ fn srem(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let emptied = set.is_empty();
     drop(object);
     if removed > 0 {
-        cx.commit(key, KeyspaceEvents::SET, "srem");
+        cx.commit_many(key, KeyspaceEvents::SET, "srem", removed);
         cx.effect(args);
     }
     if emptied && cx.delete(key) {
@@ -252,11 +252,12 @@ fn spop(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         return Ok(());
     };
     let set = as_set_mut(&mut object)?;
-    if count.is_some_and(|count| count >= set.len()) {
+    let len = set.len();
+    if count.is_some_and(|count| count >= len) {
         write_members(set, reply);
         drop(object);
         cx.delete(key);
-        cx.commit(key, KeyspaceEvents::SET, "spop");
+        cx.commit_many(key, KeyspaceEvents::SET, "spop", len);
         cx.note(key, KeyspaceEvents::GENERIC, "del");
         let verb: &[u8] = if cx.engine.config.lazyfree_lazy_server_del { b"UNLINK" } else { b"DEL" };
         cx.effect(&[verb, key]);
@@ -270,7 +271,7 @@ fn spop(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     }
     popped.iter().for_each(|member| reply.bulk(member));
     if !popped.is_empty() {
-        cx.commit(key, KeyspaceEvents::SET, "spop");
+        cx.commit_many(key, KeyspaceEvents::SET, "spop", popped.len());
     }
     for members in popped.chunks(MEMBERS_PER_EFFECT) {
         let mut effect: Vec<&[u8]> = vec![b"SREM", key];

@@ -343,7 +343,7 @@ fn store(cx: &mut Cx<'_>, key: &[u8], outputs: Vec<Option<Vec<u8>>>, reply: &mut
     list.push_back_all(outputs.iter().map(Vec::as_slice), &limits);
     let existed = cx.exists_for_write(key);
     cx.put(Object::new(key, Value::List(Box::new(list)), None));
-    cx.commit(key, KeyspaceEvents::LIST, "sortstore");
+    cx.commit_many(key, KeyspaceEvents::LIST, "sortstore", outputs.len());
     if existed {
         cx.effect(&[b"DEL", key]);
     }

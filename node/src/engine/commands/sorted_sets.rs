@@ -225,14 +225,19 @@ pub(super) fn zadd(cx: &mut Cx<'_>, args: &[&[u8]], add: bool, reply: &mut Reply
         cx.put(Object::new(key, Value::SortedSet(Box::new(set)), None));
     }
     if added + changed > 0 {
-        cx.commit(key, KeyspaceEvents::ZSET, if options.add { "zincr" } else { "zadd" });
+        cx.commit_many(
+            key,
+            KeyspaceEvents::ZSET,
+            if options.add { "zincr" } else { "zadd" },
+            added + changed,
+        );
         cx.effect(args);
     }
     match score {
         Some(score) if options.add => reply.double(score),
         None if options.add => reply.null(),
-        _ if options.count_changes => reply.integer(added + changed),
-        _ => reply.integer(added),
+        _ if options.count_changes => reply.integer((added + changed) as i64),
+        _ => reply.integer(added as i64),
     }
     Ok(())
 }
@@ -249,7 +254,7 @@ fn zrem(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let emptied = set.is_empty();
     drop(object);
     if removed > 0 {
-        cx.commit(key, KeyspaceEvents::ZSET, "zrem");
+        cx.commit_many(key, KeyspaceEvents::ZSET, "zrem", removed);
         cx.effect(args);
     }
     if emptied && cx.delete(key) {

@@ -116,11 +116,11 @@ fn set_expiry(
     }
     if deletes {
         cx.engine.stats.expired_fields += changed.len() as u64;
-        cx.commit(key, KeyspaceEvents::HASH, "hdel");
+        cx.commit_many(key, KeyspaceEvents::HASH, "hdel", changed.len());
         changed.iter().for_each(|field| cx.effect(&[b"HDEL", key, field]));
         cx.delete_if_empty(key, is_empty);
     } else {
-        cx.commit(key, KeyspaceEvents::HASH, "hexpire");
+        cx.commit_many(key, KeyspaceEvents::HASH, "hexpire", changed.len());
         let time = at_ms.to_string();
         effect_on_fields(cx, &[&[b"HPEXPIREAT", key, time.as_bytes()], condition].concat(), &changed);
     }

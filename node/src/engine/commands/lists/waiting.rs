@@ -30,7 +30,7 @@ pub(super) fn bpop(cx: &mut Cx<'_>, args: &[&[u8]], end: End, reply: &mut Reply)
         list.pop(end.towards(), &limits, |entry| reply_entry(entry, reply));
         let is_empty = list.is_empty();
         drop(object);
-        cx.elements_were_taken(key, end, is_empty);
+        cx.elements_were_taken(key, end, 1, is_empty);
         cx.effect(&[end.pop_command(), key]);
         return Ok(());
     }

@@ -96,7 +96,7 @@ impl Engine {
         }
         drop(object);
         if taken > 0 {
-            self.commit(db, key, KeyspaceEvents::ZSET, end.command());
+            self.commit_many(db, key, KeyspaceEvents::ZSET, end.command(), taken);
             match count {
                 Some(_) => {
                     let count = itoa::Buffer::new().format(taken).as_bytes().to_vec();

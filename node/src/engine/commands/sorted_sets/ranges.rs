@@ -269,7 +269,7 @@ fn remove(cx: &mut Cx<'_>, args: &[&[u8]], by: By, reply: &mut Reply) -> Handled
     }
     drop(object);
     if removed > 0 {
-        cx.commit(key, KeyspaceEvents::ZSET, cx.command.spec.name);
+        cx.commit_many(key, KeyspaceEvents::ZSET, cx.command.spec.name, removed);
         cx.effect(args);
     }
     if emptied && cx.delete(key) {

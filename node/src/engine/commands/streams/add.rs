@@ -280,7 +280,7 @@ pub fn xtrim(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     };
     let count = trimmed.as_ref().map_or(0, |(_, trimmed)| trimmed.count);
     if let Some(trimmed) = trimmed.filter(|_| count > 0) {
-        cx.commit(key, KeyspaceEvents::STREAM, "xtrim");
+        cx.commit_many(key, KeyspaceEvents::STREAM, "xtrim", count);
         effect(cx, args, None, Some(&trimmed));
         discard(cx, trimmed.1.removed);
     }
@@ -301,7 +301,7 @@ pub fn xdel(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let count = ids.into_iter().filter(|id| log.delete(*id)).count();
     drop(object);
     if count > 0 {
-        cx.commit(key, KeyspaceEvents::STREAM, "xdel");
+        cx.commit_many(key, KeyspaceEvents::STREAM, "xdel", count);
         cx.effect(args);
     }
     reply.integer(count as i64);
