@@ -106,7 +106,7 @@ impl Engine {
         }
     }
 
-    /// The wait spares keys, and a write behind a DEL a refusal. Only `noeviction` holds the limit even then, as in Redis.
+    /// While it waits, no key is evicted and no write is refused. `noeviction` does not wait, as in Redis.
     fn waits_for_freeing(&mut self) -> bool {
         self.config.maxmemory_policy != MaxmemoryPolicy::NoEviction
             && self.keyspace.freeing().is_guessed()

@@ -3,7 +3,7 @@
 //! Most of [`Batch::execute`] asks whether something has changed: a transaction, a pause, the mode of replies, who waits for keys.
 //! A *plain* command reads or writes keys and changes none of that. So a streak asks once, and stops before the first command that is
 //! not plain. Each command still has its own reply, statistics and unit of effects: nobody can tell a streak from single
-//! commands, and the tests here compare the two. Pushes and pops on one key save more yet ([`series`]).
+//! commands, and the tests here compare the two. Only a [`series`] shows, by its shared time.
 
 pub mod series;
 
