@@ -21,7 +21,7 @@ INSTALL ?= install
 # Takes the debug information out of what is installed; function names stay for reports. STRIP=true keeps everything.
 STRIP ?= strip --strip-debug
 # Where the programs are that get installed.
-BUILD ?= $(or $(CARGO_TARGET_DIR),target)/release
+BUILD ?= $(or $(CARGO_TARGET_DIR),target)/dist
 
 PROGRAMS := redoubt-node redoubt-sentinel redoubt-vip-hook redoubt-lab
 UNITS := redoubt-node@.service redoubt-sentinel.service redoubt-vip-agent.service redoubt-vip-agent.socket
@@ -37,7 +37,7 @@ put = sed -e 's|/usr/local/bin/|$(BINDIR)/|g' -e 's|/usr/local/share/doc/redoubt
 
 .PHONY: all
 all:
-	$(CARGO) build --release --locked $(PROGRAMS:%=--bin %)
+	$(CARGO) build --profile dist --locked $(PROGRAMS:%=--bin %)
 
 .PHONY: install
 install:

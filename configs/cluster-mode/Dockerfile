@@ -2,12 +2,12 @@
 FROM rust:1-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked --bin redoubt-node && strip target/release/redoubt-node
+RUN cargo build --profile dist --locked --bin redoubt-node && strip target/dist/redoubt-node
 
 FROM debian:bookworm-slim
 RUN apt-get update && apt-get install -y --no-install-recommends redis-tools && rm -rf /var/lib/apt/lists/* \
     && useradd --system --user-group redoubt && install -d -o redoubt -g redoubt /data
-COPY --from=build /src/target/release/redoubt-node /usr/local/bin/
+COPY --from=build /src/target/dist/redoubt-node /usr/local/bin/
 COPY --chown=redoubt configs/cluster-mode/node.conf /etc/redoubt/
 USER redoubt
 WORKDIR /data

@@ -2,7 +2,7 @@
 
 use std::ffi::{CStr, CString, c_int};
 
-use mlua::ffi;
+use mlua_sys as ffi;
 
 use super::{Failure, Host, Stack};
 
