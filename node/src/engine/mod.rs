@@ -53,6 +53,7 @@ pub mod scripts;
 pub mod session;
 pub mod slowlog;
 pub mod stats;
+pub mod steps;
 pub mod streak;
 #[cfg(test)]
 pub mod testing;
