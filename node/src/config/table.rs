@@ -247,6 +247,8 @@ directives! {
     "propagation-error-behavior" propagation_error_behavior: PropagationErrors = PropagationErrors::Ignore, OneOf;
     /// Seconds between the pings that a master puts into its stream.
     "repl-ping-replica-period" | "repl-ping-slave-period" repl_ping_replica_period_secs: u32 = 10, int(1, INT_MAX);
+    /// Seconds for which a supervised replica keeps its data from a master that was restarted with less; 0 has it follow at once. Redoubt's own.
+    "repl-hold-timeout" repl_hold_timeout_secs: u32 = 60, int(0, INT_MAX);
     /// Seconds of silence after which a replication link counts as lost.
     "repl-timeout" repl_timeout_secs: u32 = 60, int(1, INT_MAX);
     /// Lets the kernel gather small packets to replicas: less traffic, more delay.

@@ -180,6 +180,7 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("repl-max-write-delay-ms", "0"),
     ("propagation-error-behavior", "panic"),
     ("repl-ping-replica-period", "1"),
+    ("repl-hold-timeout", "0"),
     ("repl-timeout", "5"),
     ("repl-disable-tcp-nodelay", "yes"),
     ("repl-backlog-size", "1"),

@@ -277,6 +277,9 @@ impl Engine {
         if !self.applying {
             self.effects.append(db, args);
             self.export_effect(args);
+            if !self.config.replica_read_only {
+                self.replication.note_own_change();
+            }
         }
     }
 

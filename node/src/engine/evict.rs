@@ -131,6 +131,7 @@ impl Engine {
         let bytes = object.memory_usage(WEIGHED_CHUNKS);
         self.keyspace.discard_weighed(object, bytes);
         self.stats.evicted_keys += 1;
+        self.replication.note_own_change();
         self.commit(db, &key, KeyspaceEvents::EVICTED, "evicted");
         let verb: &[u8] = if self.config.lazyfree_lazy_eviction { b"UNLINK" } else { b"DEL" };
         self.effect(db, &[verb, &key]);

@@ -15,6 +15,8 @@ use crate::replication::Level;
 
 /// Sentinels listen to this channel on every node that they watch.
 pub const HELLO_CHANNEL: &[u8] = b"__sentinel__:hello";
+/// A redoubt-sentinel publishes on this channel when it connects to a node.
+pub const WATCH_CHANNEL: &[u8] = b"__sentinel__:watch";
 /// For so long a master waits for a successor that it has asked for.
 pub const HANDOVER_MS: u64 = 5000;
 
@@ -110,7 +112,7 @@ impl Engine {
         let obeyed = feed.insync.obey((self.boot_ms)(), self.effects.offset(), &order);
         obeyed.map_err(|why| CommandError::new(format!("ERR In-sync order refused: {why}")))?;
         if let Step::Tell { .. } = order.step {
-            feed.lift_guard("it was told its in-sync set");
+            feed.confirm("it was told its in-sync set");
         } else if self.promote() {
             let text = format!("MASTER MODE enabled (user request from '{client}')");
             self.replication.feed.log(Level::Notice, text);
@@ -133,7 +135,8 @@ impl Engine {
     /// Whether a message to `channel` stays out of the stream, and so need not wait in a pause. A handover may pause writes for
     /// seconds, and a Sentinel whose hello waited would take the master for down.
     pub(super) fn passes_hello(&self, channel: &[u8]) -> bool {
-        channel == HELLO_CHANNEL && (self.hands_over || self.replication.feed.insync.status().hands_over)
+        let hands_over = || self.hands_over || self.replication.feed.insync.status().hands_over;
+        channel == WATCH_CHANNEL || (channel == HELLO_CHANNEL && hands_over())
     }
 
     /// Asks the Sentinels for a coordinated failover, for so many ms or no longer.

@@ -115,6 +115,7 @@ impl Engine {
     fn load(&mut self, key: RdbKey, now_ms: i64, expires: bool) -> Loaded {
         let db = key.db as usize;
         if db >= self.keyspace.databases() {
+            self.replication.note_key_left_out();
             return Loaded::Refused;
         }
         if expires && key.expiry_ms.is_some_and(|at| at < now_ms) {

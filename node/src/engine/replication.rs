@@ -14,6 +14,7 @@ use crate::replication::Level;
 use crate::replication::backlog::OutputLimit;
 use crate::replication::failover::{FailoverRequest, FailoverStep};
 use crate::replication::feed::FeedConfig;
+use crate::replication::hold::Standing;
 use crate::replication::info::LinkState;
 use crate::replication::lineage::ReplId;
 use crate::replication::link::LinkConfig;
@@ -64,6 +65,9 @@ impl Engine {
     }
 
     fn settle_role(&mut self) {
+        if self.replication.may_differ() {
+            self.note_difference();
+        }
         if let (Some(link), Role::Replica { link_up, .. }) = (self.replication.link(), &mut self.role) {
             *link_up = link.state() == LinkState::Connected;
         }
@@ -181,7 +185,7 @@ impl Engine {
         let (Some(run_id), Some(rest)) = (fields.next(), fields.next()) else { return };
         if self.is_master() && run_id.eq_ignore_ascii_case(self.facts.process.run_id.as_bytes()) {
             let who = String::from_utf8_lossy(rest);
-            self.replication.feed.lift_guard(&format!("confirmed by Sentinel ({who})"));
+            self.replication.feed.confirm(&format!("confirmed by Sentinel ({who})"));
         }
     }
 
@@ -192,6 +196,9 @@ impl Engine {
         if !self.config.master_rejoin_guard {
             self.replication.feed.lift_guard("the directive is off");
         }
+        if self.config.repl_hold_timeout_secs == 0 {
+            self.replication.end_hold(now_ms, "repl-hold-timeout is 0");
+        }
         self.configure_link();
     }
 
@@ -201,6 +208,24 @@ impl Engine {
             let config = self.link_config(&host, port);
             self.replication.configure_link(config);
         }
+    }
+
+    /// Whether there are keys or functions.
+    pub fn has_data(&self) -> bool {
+        !self.keyspace.is_empty() || self.scripts.libraries.iter().len() > 0
+    }
+
+    /// Bytes of the master are about to be read: tells the link what it needs to decide whether to keep the data.
+    pub fn prepare_for_master(&mut self) {
+        if !self.replication.wants_standing() {
+            return;
+        }
+        let (may_be_promoted, master_answered) = (self.config.replica_priority > 0, true);
+        self.replication.set_standing(Standing {
+            has_data: self.has_data(),
+            may_be_promoted,
+            master_answered,
+        });
     }
 
     /// Whether a master's snapshot is parsed as it arrives rather than put into a file first.
@@ -329,6 +354,7 @@ fn feeding(config: &Config) -> FeedConfig {
             RdbChannel::Auto => limit.hard_bytes > 0 || limit.soft_bytes > 0,
             choice => choice == RdbChannel::Yes,
         },
+        hold_timeout_ms: secs(config.repl_hold_timeout_secs),
         max_write_delay_ms: config.repl_max_write_delay_ms.into(),
     }
 }

@@ -40,6 +40,13 @@ impl Feed {
         advanced
     }
 
+    /// An acknowledgement has said whether the replica's data may differ from ours.
+    pub fn handle_difference(&mut self, id: ReplicaId, may_differ: bool) {
+        if let Some(replica) = self.replicas.get_mut(&id) {
+            replica.may_differ = may_differ;
+        }
+    }
+
     /// The newline by which a replica that is loading shows that it lives.
     pub fn handle_newline(&mut self, now_ms: u64, id: ReplicaId) {
         if let Some(replica) = self.replicas.get_mut(&id) {
@@ -73,9 +80,19 @@ impl Feed {
         replica.ack_offset == offset || (self.getack_end == offset && replica.ack_offset == before_getack)
     }
 
-    /// The online replicas that have acknowledged exactly the stream up to `offset`: address and port.
+    /// Whether every replica at `target`, or every replica at all, has said that its data may differ.
+    pub(super) fn all_differ(&self, target: Option<&(String, u16)>) -> bool {
+        let is_meant = |r: &&Replica| {
+            target.is_none_or(|(host, port)| {
+                r.options.listening_port == i64::from(*port) && r.ip().eq_ignore_ascii_case(host)
+            })
+        };
+        self.distinct_replicas().filter(is_meant).all(|r| r.may_differ)
+    }
+
+    /// The online replicas that hold our data and have acknowledged exactly the stream up to `offset`: address and port.
     pub(super) fn online_with(&self, offset: u64) -> impl Iterator<Item = (String, u16)> {
-        let has_all = move |r: &&Replica| r.is_online() && self.has_all(r, offset);
+        let has_all = move |r: &&Replica| r.is_online() && !r.may_differ && self.has_all(r, offset);
         self.replicas.values().filter(has_all).filter_map(|r| {
             let port = u16::try_from(r.options.listening_port).ok().filter(|port| *port > 0)?;
             Some((r.ip().to_owned(), port))

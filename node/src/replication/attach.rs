@@ -17,6 +17,7 @@ impl Feed {
     pub fn handle_sync(&mut self, now_ms: u64, request: &SyncRequest<'_>) -> Result<ReplicaId, String> {
         self.refuse_sync(request)?;
         self.refuse_second(request.options)?;
+        self.withdraw_ahead(request.options, request.peer_ip);
         let mut replica = Replica {
             options: request.options.clone(),
             peer_ip: request.peer_ip.to_owned(),
@@ -27,6 +28,7 @@ impl Feed {
             fsynced_offset: 0,
             ack_ms: now_ms,
             receipt: None,
+            may_differ: false,
             address: None,
             early_ack: false,
             probe: None,
@@ -64,7 +66,7 @@ impl Feed {
             }
             self.stats.partial_err += u64::from(!replid.starts_with(b"?"));
         }
-        if self.guarded && !request.options.is_tool() {
+        if self.is_guarded() && !request.options.is_tool() {
             // It may hold more than we do, which a snapshot of ours would destroy.
             return Err("NOMASTERLINK Can't SYNC while this former master waits to be confirmed (master-rejoin-guard)".into());
         }
@@ -182,26 +184,5 @@ impl Feed {
             self.stream_beside(now_ms, id, replid, reader);
         }
         true
-    }
-
-    /// We were a master before we were started, and others may have gone on without us.
-    pub fn set_guard(&mut self) {
-        if !std::mem::replace(&mut self.guarded, true) {
-            self.log(Level::Warning, "This node was a master before it was started, or fed replicas of its own: it refuses writes until a replica continues with it, a Sentinel confirms it, or REPLICAOF NO ONE says that it is the master (master-rejoin-guard)".into());
-        }
-    }
-
-    /// Whether we wait to hear that we are still the master.
-    pub fn is_guarded(&self) -> bool {
-        self.guarded
-    }
-
-    /// The wait is over, for this reason. Returns whether there was one.
-    pub fn lift_guard(&mut self, reason: &str) -> bool {
-        let guarded = std::mem::take(&mut self.guarded);
-        if guarded {
-            self.log(Level::Notice, format!("This former master waits no longer: {reason}"));
-        }
-        guarded
     }
 }

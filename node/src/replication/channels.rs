@@ -47,7 +47,7 @@ impl Feed {
             && !request.options.speaks_rdb_channel
             && self.has_two_channels_for(request.options)
             && self.upstream == Upstream::None
-            && !self.guarded
+            && !self.is_guarded()
             && self.refuse_sync(request).is_ok()
             && parse_integer(offset).is_some_and(|offset| {
                 self.lineage.can_continue(replid, offset, self.backlog.as_deref()).is_err()

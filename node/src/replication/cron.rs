@@ -15,11 +15,12 @@ impl Feed {
     pub fn poll_timeout(&self) -> Option<u64> {
         let idle = self.replicas.is_empty() && self.backlog.is_none();
         let tick = (!idle).then_some(self.next_tick);
-        tick.into_iter().chain(self.snapshot_due()).min()
+        tick.into_iter().chain(self.snapshot_due()).chain(self.guard.due_ms()).min()
     }
 
     /// Does what is due.
     pub fn handle_timeout(&mut self, now_ms: u64) {
+        self.expire_ahead(now_ms);
         self.start_snapshot_if_due(now_ms);
         if now_ms < self.next_tick {
             return;

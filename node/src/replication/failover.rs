@@ -54,6 +54,9 @@ impl Failover {
     }
 }
 
+/// FAILOVER promises to lose nothing, which a replica with other data cannot keep.
+pub(super) const DIFFERS: &str = "ERR FAILOVER target replica may differ from its master (replica_may_differ in its INFO). Let it copy the master anew, or promote it with REPLICAOF NO ONE.";
+
 impl Replication {
     /// FAILOVER: begins to wait for a replica that has everything up to `offset`. The engine pauses
     /// writes if this succeeds.
@@ -87,6 +90,9 @@ impl Replication {
                 }
                 Some(_) => {}
             }
+        }
+        if self.feed.all_differ(target.as_ref()) {
+            return Err(DIFFERS);
         }
         let deadline_ms = (timeout_ms > 0).then(|| now_ms.saturating_add(timeout_ms));
         let failover = Failover { target, deadline_ms, force, state: FailoverState::WaitingForSync };

@@ -22,11 +22,12 @@ use redoubt_insync::{CopyId, Member, Receipt, Settings, Terms};
 
 use super::acks::GETACK;
 use super::backlog::{Backlog, OutputLimit, Reader, ReaderProbe};
+use super::guard::Guard;
 use super::info::ReplicaInfo;
 use super::lineage::{Lineage, REPLID_LEN};
 use super::options::ReplicaOptions;
 use super::{Level, LogLine};
-use crate::stream::{FileReader, Name, Part, Stream, Stretch};
+use crate::stream::{Audience, FileReader, Name, Part, Stream, Stretch};
 
 /// The directives that concern the feeding side.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,6 +58,8 @@ pub struct FeedConfig {
     pub two_channels: bool,
     /// `repl-max-write-delay-ms`.
     pub max_write_delay_ms: u64,
+    /// `repl-hold-timeout`, in milliseconds; 0 has a replica copy a master that forgot.
+    pub hold_timeout_ms: u64,
 }
 
 impl Default for FeedConfig {
@@ -75,6 +78,7 @@ impl Default for FeedConfig {
             save_points: true,
             two_channels: true,
             max_write_delay_ms: 50,
+            hold_timeout_ms: 60_000,
         }
     }
 }
@@ -213,6 +217,8 @@ pub(super) struct Replica {
     /// What it vouches for, and its name from when the in-sync set has to know of it.
     pub(super) receipt: Option<Receipt>,
     pub(super) address: Option<String>,
+    /// It has said that its data may differ from ours.
+    pub(super) may_differ: bool,
     /// Acknowledged before the driver reported the end of its payload.
     pub(super) early_ack: bool,
     /// Where the reader is, wherever the reader is.
@@ -283,9 +289,7 @@ pub struct Feed {
     pub(super) upstream: Upstream,
     /// A FAILOVER is handing the mastership over.
     pub(super) failing_over: bool,
-    /// We were a master before we were started, and wait to hear that we still are: whoever cannot
-    /// continue has to wait with us.
-    pub(super) guarded: bool,
+    pub(super) guard: Guard,
     /// Nothing may be put in the stream for now (CLIENT PAUSE of a failover or shutdown).
     pub(super) paused: bool,
     pub(super) replicas: BTreeMap<ReplicaId, Replica>,
@@ -310,8 +314,10 @@ pub struct Feed {
 impl Feed {
     /// A feed without replicas and without a backlog, on a history of its own.
     pub fn new(now_ms: u64, config: FeedConfig, mut rng: StdRng) -> Feed {
+        let lineage = Lineage::new(&mut rng);
         Feed {
-            lineage: Lineage::new(&mut rng),
+            guard: Guard::new(now_ms, lineage.replid()),
+            lineage,
             insync: Member::new(0, CopyId(rng.next_u64()), true, Settings::default(), Terms::default()),
             config,
             stream: Arc::default(),
@@ -320,7 +326,6 @@ impl Feed {
             backlog: None,
             upstream: Upstream::None,
             failing_over: false,
-            guarded: false,
             paused: false,
             replicas: BTreeMap::new(),
             next_id: 0,
@@ -355,12 +360,16 @@ impl Feed {
     pub fn append_parts(&mut self, now_ms: u64, bytes: &[u8], parts: &[Stretch]) -> u64 {
         if !self.is_read() {
             self.lineage.advance(u64::from(!bytes.is_empty()));
+            self.lineage.note_change();
             return self.lineage.offset();
         }
         self.name_history();
         let before = self.lineage.offset();
         let appended = self.stream.append(bytes, parts);
         self.lineage.advance(appended.fed);
+        if parts.iter().any(|stretch| stretch.part.audience == Audience::All) {
+            self.lineage.note_change();
+        }
         debug_assert!(self.backlog.as_ref().is_none_or(|backlog| backlog.end() == self.lineage.offset()));
         if appended.sealed {
             // What was just added had no chance yet to be written to anybody.
@@ -411,7 +420,10 @@ impl Feed {
     /// Without a reader the offset tells all the same that there was a write: moves it on to `offset`.
     pub fn count_unread(&mut self, offset: u64) {
         debug_assert!(!self.is_read(), "the offset counts the bytes of the stream");
-        self.lineage.advance(offset.saturating_sub(self.lineage.offset()));
+        if offset > self.lineage.offset() {
+            self.lineage.advance(offset - self.lineage.offset());
+            self.lineage.note_change();
+        }
     }
 
     /// What we hold goes on under a new name, so that nobody can continue (DEBUG CHANGE-REPL-ID).

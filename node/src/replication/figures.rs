@@ -65,7 +65,7 @@ impl ReplicaLink {
     pub fn in_sync_until(&self) -> Option<u64> {
         match self.state {
             State::Connected => Some(self.last_io),
-            _ => self.fed_until.filter(|_| self.is_resumable()),
+            _ => self.fed_until.filter(|_| self.resumable),
         }
     }
 

@@ -8,6 +8,7 @@ use redoubt_insync::Terms;
 use redoubt_wire::REDIS_VERSION;
 
 use super::Level;
+use super::introduction::Introduction;
 use super::lineage::ReplId;
 use super::link::{LinkConfig, LinkEvent, LinkOutput, Queued, ReplicaLink, State, Step, Takeover, command};
 use super::payload::{Framing, Payload};
@@ -55,6 +56,7 @@ impl ReplicaLink {
                 self.log(Level::Warning, format!("Unable to AUTH to MASTER: {text}"));
                 self.retry_later(now_ms);
             }
+            State::Handshake(Step::Ahead) => self.retry_later(now_ms),
             State::Handshake(Step::Psync) => return self.handle_psync_reply(now_ms, line),
             State::Handshake(Step::Second(step)) => self.handle_second_line(now_ms, step, &text),
             State::Handshake(step) => {
@@ -69,7 +71,11 @@ impl ReplicaLink {
                     let terms = text.strip_prefix("+OK ").and_then(Terms::parse);
                     self.heeds_beats = terms.is_some();
                     self.greeting =
-                        Some(if is_error { Err(text.into_owned()) } else { Ok(terms.unwrap_or_default()) });
+                        Some(if is_error { Err(text.to_string()) } else { Ok(terms.unwrap_or_default()) });
+                }
+                if step == Step::Version {
+                    self.introduction = text.strip_prefix("+OK ").and_then(Introduction::parse);
+                    self.is_greeted = true;
                 }
                 self.next_step(step);
             }
@@ -96,6 +102,7 @@ impl ReplicaLink {
             self.send(&[b"REPLCONF", b"ip-address", ip.as_bytes()]);
         }
         let mut can: Vec<&[u8]> = vec![b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"insync"];
+        can.extend([&b"capa"[..], b"introduction"]);
         if self.asks_for_two() {
             can.extend([&b"capa"[..], b"rdb-channel-repl", b"capa", b"dual-channel"]);
         }
@@ -112,7 +119,7 @@ impl ReplicaLink {
             Step::Port if self.config.announce_ip.is_some() => Step::Ip,
             Step::Port | Step::Ip => Step::Capa,
             Step::Capa => Step::Version,
-            Step::Version | Step::Psync | Step::Second(_) => {
+            Step::Version | Step::Ahead | Step::Psync | Step::Second(_) => {
                 self.outputs.push_back(Queued::Psync);
                 Step::Psync
             }
@@ -248,7 +255,7 @@ impl Step {
             Step::Ip => "ip-address",
             Step::Capa => "capa",
             Step::Version => "version",
-            Step::Pong | Step::Auth | Step::Psync | Step::Second(_) => "",
+            Step::Pong | Step::Auth | Step::Ahead | Step::Psync | Step::Second(_) => "",
         }
     }
 }

@@ -5,6 +5,7 @@
 
 use std::fmt::Write;
 
+use super::hold::Hold;
 use super::lineage::ReplId;
 
 /// The state of a replica's link to its master, by the names that ROLE uses.
@@ -96,6 +97,10 @@ pub struct UpstreamInfo {
     pub announced: bool,
     /// Commands of the master that failed here since its dataset was copied: the two differ if there are any.
     pub failed_commands: u64,
+    /// Why the replica keeps its data instead of copying its master.
+    pub hold: Option<Hold>,
+    /// Its data may differ from the master's.
+    pub may_differ: bool,
     /// Bytes of the stream that wait here for the end of a full synchronisation.
     pub ahead_bytes: u64,
 }
@@ -135,6 +140,8 @@ pub struct BacklogInfo {
 pub struct ReplicationInfo {
     /// A former master that waits to be confirmed.
     pub guarded: bool,
+    /// A master whose data were declared a restore.
+    pub restored: bool,
     /// By how many ms writers are slowed for a replica that is far behind.
     pub write_delay_ms: u64,
     /// Set on a replica.
@@ -169,6 +176,9 @@ impl ReplicationInfo {
         field("role", &if self.upstream.is_some() { "slave" } else { "master" });
         if self.guarded {
             field("master_rejoin_guard", &"waiting");
+        }
+        if self.restored {
+            field("master_restored", &1);
         }
         if let Some(upstream) = &self.upstream {
             upstream.format(&mut field);
@@ -220,6 +230,12 @@ impl UpstreamInfo {
         if self.ahead_bytes > 0 {
             field("replica_full_sync_buffer_size", &self.ahead_bytes);
         }
+        if let Some(hold) = self.hold {
+            field("master_sync_held", &hold.as_str());
+        }
+        if self.may_differ {
+            field("replica_may_differ", &1);
+        }
         if self.failed_commands > 0 {
             field("master_failed_commands", &self.failed_commands);
         }
@@ -268,6 +284,7 @@ mod tests {
     fn master() -> ReplicationInfo {
         ReplicationInfo {
             guarded: false,
+            restored: false,
             write_delay_ms: 0,
             upstream: None,
             connected_replicas: 2,
@@ -325,6 +342,8 @@ mod tests {
             read_only: true,
             announced: true,
             failed_commands: 0,
+            hold: None,
+            may_differ: false,
             ahead_bytes: 0,
         };
         let mut text = String::new();

@@ -69,6 +69,8 @@ pub fn random_hex(rng: &mut impl RngCore) -> [u8; REPLID_LEN] {
 pub struct Lineage {
     replid: ReplId,
     offset: u64,
+    /// The offset after the last change of the data, or a later one. Pings and messages move only `offset`.
+    changed_at: u64,
     /// The former id and the highest PSYNC offset (1-based) that it is valid for.
     second: Option<(ReplId, u64)>,
     /// Somebody else has learnt the current id.
@@ -92,7 +94,7 @@ pub enum Mismatch {
 impl Lineage {
     /// A new history at offset zero.
     pub fn new(rng: &mut impl RngCore) -> Lineage {
-        Lineage { replid: ReplId::random(rng), offset: 0, second: None, told: false }
+        Lineage { replid: ReplId::random(rng), offset: 0, changed_at: 0, second: None, told: false }
     }
 
     /// The name of the current history.
@@ -118,6 +120,34 @@ impl Lineage {
     /// Moves the offset over bytes that joined the stream.
     pub fn advance(&mut self, bytes: u64) {
         self.offset += bytes;
+    }
+
+    /// The bytes that joined the stream last have changed the data.
+    pub fn note_change(&mut self) {
+        self.changed_at = self.offset;
+    }
+
+    /// The offset after the last change of the data.
+    pub fn changed_at(&self) -> u64 {
+        self.changed_at
+    }
+
+    /// The former id, and the offset at which this history left it.
+    pub fn former(&self) -> Option<(ReplId, u64)> {
+        self.second.map(|(replid, limit)| (replid, limit - 1))
+    }
+
+    /// Whether `replid` is the current or the former id.
+    pub fn knows(&self, replid: ReplId) -> bool {
+        self.replid == replid || self.former().is_some_and(|(former, _)| former == replid)
+    }
+
+    /// Whether a node that holds each of `histories` up to its offset has all changes that were made here.
+    pub fn is_within(&self, mut histories: impl Iterator<Item = (ReplId, u64)>) -> bool {
+        let former =
+            self.former().filter(|(_, left_at)| self.changed_at <= *left_at).map(|(former, _)| former);
+        histories
+            .any(|(replid, end)| (replid == self.replid || Some(replid) == former) && self.changed_at <= end)
     }
 
     /// Promotion: a new history that shares everything up to here with the old one.
@@ -149,7 +179,7 @@ impl Lineage {
     pub fn take_back(&mut self) -> bool {
         let unused = self.is_unused();
         if unused {
-            self.adopt(self.replid2(), self.offset);
+            *self = Lineage { replid: self.replid2(), second: None, told: true, ..*self };
         }
         unused
     }
@@ -163,7 +193,7 @@ impl Lineage {
 
     /// A full synchronization ended: the history is now the master's, at the offset of its snapshot.
     pub fn adopt(&mut self, replid: ReplId, offset: u64) {
-        *self = Lineage { replid, offset, second: None, told: true };
+        *self = Lineage { replid, offset, changed_at: offset, second: None, told: true };
     }
 
     /// The master continues our history under `replid`. Returns whether that is a new name, in
@@ -189,6 +219,7 @@ impl Lineage {
     pub fn restore_master(&mut self, saved: ReplId, saved_offset: u64) {
         self.second = Some((saved, saved_offset + 1));
         self.offset += saved_offset;
+        self.changed_at = self.offset;
         self.told = false;
     }
 

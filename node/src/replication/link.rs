@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use redoubt_insync::{Receipt, Terms};
 
 use super::info::LinkState;
+use super::introduction::Introduction;
 use super::lineage::ReplId;
 use super::payload::{Framing, Payload};
 use super::retry::Retry;
@@ -60,6 +61,8 @@ pub struct Applied {
     pub fsynced: Option<u64>,
     /// What it vouches for as a member of the in-sync set.
     pub receipt: Option<Receipt>,
+    /// Its data may differ from the master's.
+    pub may_differ: bool,
 }
 
 /// What the bytes from the master mean.
@@ -152,6 +155,8 @@ pub(super) enum Step {
     Ip,
     Capa,
     Version,
+    /// The replica holds back, and has told the master instead of asking for its data.
+    Ahead,
     Psync,
     Second(SecondStep),
 }
@@ -176,6 +181,12 @@ pub struct ReplicaLink {
     pub(super) takeover: Takeover,
     /// What the master has just said of the in-sync set, or its error.
     pub(super) greeting: Option<Result<Terms, String>>,
+    /// What the master has said of itself on this connection.
+    pub(super) introduction: Option<Introduction>,
+    /// The handshake has just come as far as PSYNC, and `hold.rs` has not looked at it yet.
+    pub(super) is_greeted: bool,
+    /// `hold.rs` has looked at the snapshot that was granted on this connection.
+    pub(super) offer_is_judged: bool,
     /// The master has greeted with terms. Redis passes beats on, but cannot vouch for them at the next connection.
     pub(super) heeds_beats: bool,
     /// The master numbers its stream, so that acknowledging makes sense.
@@ -228,6 +239,9 @@ impl ReplicaLink {
             resumable,
             takeover: Takeover::None,
             greeting: None,
+            introduction: None,
+            is_greeted: false,
+            offer_is_judged: false,
             heeds_beats: false,
             numbered: true,
             failed: Failed::default(),
@@ -472,6 +486,9 @@ impl ReplicaLink {
                 }
                 let receipt = applied.receipt.map(|receipt| receipt.to_string());
                 words.extend(receipt.iter().flat_map(|receipt| [b"COPY", receipt.as_bytes()]));
+                if applied.may_differ {
+                    words.extend([b"DIFFERS" as &[u8], b"1"]);
+                }
                 LinkOutput::Send(command(&words))
             }
             Queued::Psync => {
@@ -531,6 +548,11 @@ impl ReplicaLink {
         self.failed.copy_helps.fetch_or(copy_helps, Ordering::Relaxed);
     }
 
+    /// The next connection asks for the whole dataset.
+    pub(super) fn want_copy(&self) {
+        self.failed.copy_helps.store(true, Ordering::Relaxed);
+    }
+
     /// How many commands of the master failed here since we copied its dataset: if there are any, our data differ.
     pub fn failed_commands(&self) -> u64 {
         self.failed.count.load(Ordering::Relaxed)
@@ -561,6 +583,7 @@ impl ReplicaLink {
         self.line.clear();
         self.state = State::Connecting;
         self.second = None;
+        (self.introduction, self.is_greeted, self.offer_is_judged) = (None, false, false);
         self.put(LinkOutput::Connect);
         self.log(Level::Notice, "MASTER <-> REPLICA sync started".into());
     }

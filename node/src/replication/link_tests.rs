@@ -30,7 +30,7 @@ impl Bench {
 
     /// The outputs, logs set aside, as text in which a line break is a space.
     fn outputs(&mut self) -> Vec<String> {
-        let applied = Applied { replid: HERE, offset: 99, fsynced: None, receipt: None };
+        let applied = Applied { replid: HERE, offset: 99, fsynced: None, receipt: None, may_differ: false };
         let mut outputs = Vec::new();
         while let Some(output) = self.link.poll_output(&applied) {
             match output {
@@ -108,7 +108,7 @@ fn the_handshake_says_who_we_are() {
             "AUTH repl secret",
             "REPLCONF listening-port 6380",
             "REPLCONF ip-address 1.2.3.4",
-            "REPLCONF capa eof capa psync2 capa insync",
+            "REPLCONF capa eof capa psync2 capa insync capa introduction",
             "REPLCONF version 7.2.4",
         ]
     );

@@ -32,6 +32,7 @@
 //! - **Bytes from the master.** `handle_master_bytes` until it gives nothing more; what it left is
 //!   offered again after loading. On `Stream`: `next_command`, execute, and `finish_unit` if it ends a
 //!   unit, until there is no command. A link that breaks inside MULTI voids what was queued.
+//!   While `wants_standing`, `set_standing` comes before the bytes: the replica may decide to keep its data (`hold.rs`).
 //! - **A second connection.** After `ConnectSecond` the bytes to hand in are those of the connection that
 //!   `link.listens_to()` names, which may change with any call. `Close` ends both.
 //! - **Loading.** `load_starting` when the old data go (at `StartLoad` if parsed from the socket, at
@@ -42,14 +43,18 @@ mod attach;
 pub mod backlog;
 mod channels;
 mod cron;
+mod difference;
 pub mod failover;
 pub mod feed;
 #[cfg(test)]
 mod feed_tests;
 mod figures;
+mod guard;
 mod handshake;
+pub mod hold;
 pub mod info;
 mod insync;
+pub mod introduction;
 mod limits;
 pub mod lineage;
 pub mod link;

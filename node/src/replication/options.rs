@@ -60,6 +60,8 @@ pub struct ReplicaOptions {
     pub speaks_rdb_channel: bool,
     /// `capa dual-channel`: likewise, as Valkey 8 does.
     pub speaks_dual_channel: bool,
+    /// `capa introduction`: the master answers its `version` with an introduction.
+    pub wants_introduction: bool,
     /// `rdb-channel`: this is such a connection.
     pub rdb_channel: bool,
     /// What the two connections of a replica have in common.
@@ -82,6 +84,10 @@ fn is_version(value: &[u8]) -> bool {
 pub enum Replconf {
     /// Reply `+OK`.
     Ok,
+    /// Reply `+OK` and `Feed::introduction`.
+    Introduce,
+    /// Reply `+OK`, and hand this time in ms to `Feed::handle_ahead`.
+    Ahead(u64),
     /// Reply this error; `text` has its code and no leading `-`.
     Error(String),
     /// Reply nothing.
@@ -117,14 +123,20 @@ impl ReplicaOptions {
                     self.capabilities.psync2 |= value.eq_ignore_ascii_case(b"psync2");
                     self.speaks_rdb_channel |= value.eq_ignore_ascii_case(b"rdb-channel-repl");
                     self.speaks_dual_channel |= value.eq_ignore_ascii_case(b"dual-channel");
+                    self.wants_introduction |= value.eq_ignore_ascii_case(b"introduction");
                     Ok(())
                 }
                 b"ack" => return acknowledgement(&args[2 * i..]),
                 b"getack" => return Replconf::GetAck,
+                b"ahead" => match integer(value).and_then(|ms| u64::try_from(ms).ok()) {
+                    Some(for_ms) => return Replconf::Ahead(for_ms),
+                    None => Err(NOT_AN_INTEGER.into()),
+                },
                 b"rdb-only" => switch(value).map(|on| self.rdb_only = on),
                 b"rdb-channel" => switch(value).map(|on| self.rdb_channel = on),
                 b"main-ch-client-id" | b"set-rdb-client-id" => self.set_ticket(value),
                 b"rdb-filter-only" => self.set_filter(value),
+                b"version" if is_version(value) && self.wants_introduction => return Replconf::Introduce,
                 b"version" if is_version(value) => Ok(()),
                 b"version" => {
                     Err(format!("ERR Unrecognized version format: {}", String::from_utf8_lossy(value)))

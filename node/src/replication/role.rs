@@ -12,8 +12,9 @@ use rand::rngs::StdRng;
 use redoubt_insync::Receipt;
 
 use super::Level;
-use super::failover::Failover;
+use super::failover::{DIFFERS, Failover};
 use super::feed::{Feed, FeedConfig, Upstream};
+use super::hold::Custody;
 use super::info::{LinkState, ReplicationInfo, Role, UpstreamInfo};
 use super::lineage::ReplId;
 use super::link::{Applied, LinkConfig, LinkEvent, LinkOutput, ReplicaLink};
@@ -48,7 +49,8 @@ pub struct Replication {
     pub feed: Feed,
     /// Bytes of the master's stream that the driver holds beside a snapshot.
     pub ahead_bytes: u64,
-    link: Option<ReplicaLink>,
+    pub(super) link: Option<ReplicaLink>,
+    pub(super) custody: Custody,
     /// What a link that was given up still wants done.
     parting: VecDeque<LinkOutput>,
     stream: StreamReader,
@@ -60,7 +62,11 @@ pub struct Replication {
     /// What acknowledgements on the present connection vouch for.
     receipt: Option<Receipt>,
     /// The data may differ from the master's, until they are copied anew.
-    may_differ: bool,
+    pub(super) may_differ: bool,
+    /// The files that the node started with were written while it differed from its master.
+    pub(super) files_differ: bool,
+    /// A key of the snapshot that is being loaded was left out.
+    pub(super) load_is_incomplete: bool,
     pub(super) failover: Option<Failover>,
     start: Start,
 }
@@ -138,9 +144,15 @@ impl Replication {
             fsynced: None,
             receipt: None,
             may_differ: false,
+            files_differ: false,
+            load_is_incomplete: false,
+            custody: Custody::default(),
             failover: None,
             start: Start::Over,
         };
+        if replication.link.is_some() {
+            replication.feed.confirm("it follows another master");
+        }
         replication.settle();
         replication
     }
@@ -158,14 +170,28 @@ impl Replication {
     /// A master was restarted, likewise. To be called before anything is appended to the stream
     /// (the deletion of keys that expired while it was down).
     pub fn restore_master(&mut self, replid: ReplId, offset: u64, db: u32) {
+        if self.feed.is_restored() || self.files_differ {
+            return;
+        }
         self.feed.lineage.restore_master(replid, offset);
         self.feed.create_backlog();
         self.stream = StreamReader::at_db(db);
     }
 
+    /// A person has chosen this master's data. They begin a history of their own, which every replica copies. To be called at the
+    /// start, before or after the files are loaded.
+    pub fn declare_restore(&mut self) {
+        if self.link.is_none() {
+            self.feed.set_restored(true);
+            self.feed.confirm("its data were restored");
+            self.feed.renew_history();
+        }
+    }
+
     /// REPLICAOF: follows a master. Our own replicas stay until we know whether they have to go.
     /// The driver unblocks its blocked clients if we were a master.
     pub fn follow(&mut self, now_ms: u64, config: LinkConfig) {
+        self.may_differ = self.may_differ();
         let resumable = match self.link.take() {
             Some(old) => self.part(old),
             None => {
@@ -179,7 +205,8 @@ impl Replication {
                 if !self.feed.lineage.take_back() {
                     self.stream = StreamReader::default();
                 }
-                self.feed.lift_guard("it follows another master");
+                self.feed.confirm("it follows another master");
+                self.feed.set_restored(false);
                 self.feed.insync.demoted();
                 true
             }
@@ -193,6 +220,7 @@ impl Replication {
             link.request_takeover();
         }
         self.link = Some(link);
+        self.forget_other_master();
         self.settle();
     }
 
@@ -200,6 +228,7 @@ impl Replication {
     /// no REPLICAOF came before. There is a history to continue only if the file told of one.
     pub fn follow_from_start(&mut self, now_ms: u64) {
         self.start = Start::Over;
+        self.feed.guard.serves_from(now_ms);
         self.with_link(|link| link.begin(now_ms));
     }
 
@@ -229,15 +258,17 @@ impl Replication {
     /// whether it was a replica. The engine discards an open MULTI of the stream.
     pub fn promote(&mut self, now_ms: u64) -> bool {
         self.told();
+        let differs = self.may_differ();
         let Some(link) = self.link.take() else { return false };
         self.may_differ = false;
-        let continues = self.part(link);
+        self.forget_other_master();
+        let continues = self.part(link) && !differs;
         let feed = &mut self.feed;
         feed.upstream = Upstream::None;
         feed.insync.promoted();
         match continues {
             true => feed.lineage.shift(&mut feed.rng),
-            // What we held was given up for a payload that never arrived whole.
+            // Our data are not what that history holds: they differ, or were given up for a payload that never arrived whole.
             false => feed.lineage.renew(&mut feed.rng),
         }
         let (old, limit, new) = (feed.lineage.replid2(), feed.lineage.second_offset(), feed.lineage.replid());
@@ -259,6 +290,9 @@ impl Replication {
         }
         if !self.feed.lineage.replid().matches(replid) {
             return Err("ERR PSYNC FAILOVER replid must match my replid.".into());
+        }
+        if self.may_differ() {
+            return Err(DIFFERS.into());
         }
         self.promote(now_ms);
         Ok(())
@@ -288,6 +322,9 @@ impl Replication {
             self.ack_after_unit = false;
             self.unit = Unit::default();
         }
+        if upstream == Upstream::Up && self.feed.upstream != Upstream::Up {
+            self.note_followed();
+        }
         self.receipt.take_if(|_| upstream != Upstream::Up);
         self.feed.upstream = upstream;
     }
@@ -302,7 +339,7 @@ impl Replication {
         self.with_link(|link| link.configure(config));
     }
 
-    fn with_link(&mut self, act: impl FnOnce(&mut ReplicaLink)) {
+    pub(super) fn with_link(&mut self, act: impl FnOnce(&mut ReplicaLink)) {
         if let Some(link) = &mut self.link {
             act(link);
         }
@@ -328,7 +365,7 @@ impl Replication {
     pub fn handle_master_bytes<'i>(&mut self, now_ms: u64, input: &mut &'i [u8]) -> Option<MasterEvent<'i>> {
         let link = self.link.as_mut()?;
         let event = link.handle_bytes(now_ms, input);
-        if link.refuses_master(now_ms, &mut self.feed.insync) {
+        if link.refuses_master(now_ms, &mut self.feed.insync) || self.holds_back(now_ms) {
             return None;
         }
         let event = match event {
@@ -369,6 +406,7 @@ impl Replication {
     /// Loading begins. `replaces` says that the old data go now; otherwise (swapdb) they serve until
     /// the new are complete.
     pub fn load_starting(&mut self, now_ms: u64, replaces: bool) {
+        self.load_is_incomplete = false;
         if replaces {
             self.drop_history(now_ms);
             self.feed.log(Level::Notice, "MASTER <-> REPLICA sync: Flushing old data".into());
@@ -397,6 +435,9 @@ impl Replication {
             Some((replid, offset)) => feed.lineage.adopt(replid, offset),
             // A master that numbers nothing: what we have from it is a history of its own.
             None => feed.lineage.adopt(ReplId::random(&mut feed.rng), 0),
+        }
+        if self.load_is_incomplete {
+            link.note_failed_command(false);
         }
         feed.create_backlog();
         self.stream = StreamReader::at_db(db);
@@ -451,25 +492,10 @@ impl Replication {
 
     /// What the replica vouches for now. The master hears of each change at once.
     pub fn set_receipt(&mut self, receipt: Option<Receipt>) {
-        let receipt = receipt.filter(|_| !self.may_differ);
+        let receipt = receipt.filter(|_| !self.may_differ());
         if self.receipt != receipt && self.feed.upstream == Upstream::Up {
             self.receipt = receipt;
             self.with_link(ReplicaLink::request_ack);
-        }
-    }
-
-    /// A replica that `changes_itself`, or could not execute a command of its master, is another copy from then on. It vouches for
-    /// nothing before its next full synchronisation. With an in-sync set it asks for that when the cause is gone.
-    pub fn note_difference(&mut self, now_ms: u64, changes_itself: bool) {
-        let Some(link) = &self.link else { return };
-        if changes_itself || link.failed_commands() > 0 {
-            if !std::mem::replace(&mut self.may_differ, true) {
-                self.feed.renew_copy();
-            }
-        } else if self.may_differ && self.feed.insync.is_on() && self.feed.upstream == Upstream::Up {
-            let text = "This replica may have changed its own data. It copies its master's anew, so that it can join the in-sync set.";
-            self.feed.log(Level::Notice, text.into());
-            self.with_link(|link| link.stream_corrupt(now_ms));
         }
     }
 
@@ -494,17 +520,23 @@ impl Replication {
             offset: self.feed.lineage.offset(),
             fsynced,
             receipt: self.receipt,
+            may_differ: self.may_differ(),
         }
     }
 
     /// When `handle_timeout` wants to be called next.
     pub fn poll_timeout(&self) -> Option<u64> {
         let link = self.link.as_ref().and_then(ReplicaLink::poll_timeout);
-        link.into_iter().chain(self.failover_deadline()).chain(self.feed.poll_timeout()).min()
+        link.into_iter()
+            .chain(self.hold_due_ms())
+            .chain(self.failover_deadline())
+            .chain(self.feed.poll_timeout())
+            .min()
     }
 
     /// Does what is due. Whatever has arrived is to be handed in first.
     pub fn handle_timeout(&mut self, now_ms: u64) {
+        self.expire_hold(now_ms);
         self.with_link(|link| link.handle_timeout(now_ms));
         self.feed.handle_timeout(now_ms);
     }
@@ -519,6 +551,7 @@ impl Replication {
         let lineage = self.feed.lineage();
         ReplicationInfo {
             guarded: self.feed.is_guarded(),
+            restored: self.feed.is_restored(),
             write_delay_ms: self.feed.write_delay_ms(),
             upstream: self.link.as_ref().map(|link| self.upstream_info(now_ms, link, settings)),
             connected_replicas: self.feed.replica_count(),
@@ -535,7 +568,7 @@ impl Replication {
 
     fn upstream_info(&self, now_ms: u64, link: &ReplicaLink, settings: ReplicaSettings) -> UpstreamInfo {
         // A node that still loads its file does not hold yet what the file's offset stands for.
-        let known = link.state() == LinkState::Connected || (link.is_resumable() && !link.is_waiting());
+        let known = link.state() == LinkState::Connected || (link.resumable && !link.is_waiting());
         let offset = self.feed.lineage.offset();
         let (read_offset, applied_offset) =
             if known { (offset + self.stream.unapplied(), offset) } else { (1, 1) };
@@ -552,6 +585,8 @@ impl Replication {
             read_only: settings.read_only,
             announced: settings.announced,
             failed_commands: link.failed_commands(),
+            hold: self.hold(),
+            may_differ: self.may_differ(),
             ahead_bytes: self.ahead_bytes,
         }
     }

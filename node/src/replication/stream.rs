@@ -27,6 +27,8 @@ pub struct StreamCommand<'a> {
     pub args: SmallVec<[&'a [u8]; 8]>,
     /// The database it applies to (meaningful for commands that have one).
     pub db: u32,
+    /// The database that is selected after it.
+    pub db_after: u32,
     /// Whether with it the data set is at a place where the master's was: call
     /// [`StreamReader::finish_unit`] after executing it.
     pub ends_unit: bool,
@@ -112,7 +114,13 @@ impl StreamReader {
             Kind::Select(selected) => self.unit_db = selected,
             Kind::GetAck | Kind::Other => {}
         }
-        Some(StreamCommand { args, db, ends_unit: !self.in_multi, wants_ack: matches!(kind, Kind::GetAck) })
+        Some(StreamCommand {
+            args,
+            db,
+            db_after: self.unit_db,
+            ends_unit: !self.in_multi,
+            wants_ack: matches!(kind, Kind::GetAck),
+        })
     }
 
     /// A newline that keeps the link alive, outside the stream: it is not counted or passed on.

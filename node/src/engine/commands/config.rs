@@ -103,6 +103,7 @@ fn needs_the_outside(name: &str) -> bool {
             | "repl-diskless-sync"
             | "repl-diskless-sync-delay"
             | "repl-diskless-sync-max-replicas"
+            | "repl-hold-timeout"
             | "repl-ping-replica-period"
             | "repl-timeout"
             | "replica-announce-ip"

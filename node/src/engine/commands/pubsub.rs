@@ -117,6 +117,8 @@ fn publish(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let receivers = cx.engine.publish(args[1], args[2]);
     if args[1] == SENTINEL_CONFIRMS {
         cx.engine.confirm_master(args[2]);
+    } else if args[1] == crate::engine::insync::WATCH_CHANNEL && !cx.engine.applying {
+        cx.engine.replication.note_sentinel();
     }
     if !cx.engine.passes_hello(args[1]) {
         pass_on(cx, false, args);

@@ -56,7 +56,7 @@ fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             cx.engine.replication.feed.log(Level::Notice, text);
             cx.engine.output(Output::RoleChanged);
         } else {
-            cx.engine.replication.feed.lift_guard(&format!("user request from '{client}'"));
+            cx.engine.replication.feed.confirm(&format!("user request from '{client}'"));
         }
         reply.ok();
         return Ok(());
@@ -70,9 +70,13 @@ fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let same = matches!(&cx.engine.role, Role::Replica { host: h, port: p, .. }
         if h.eq_ignore_ascii_case(&host) && *p == port);
     if same {
+        let now_ms = cx.engine.monotonic_ms();
+        if cx.engine.replication.end_hold(now_ms, &format!("user request from '{client}'")) {
+            reply.ok();
+            return Ok(());
+        }
         if cx.engine.replication.feed.insync.is_on() {
             // The master has just been told its set, and its replies wait for us.
-            let now_ms = cx.engine.monotonic_ms();
             cx.engine.replication.hurry(now_ms);
         }
         let text = "REPLICAOF would result into synchronization with the master we are already connected with. No operation performed.";
@@ -195,6 +199,22 @@ fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             reply.simple(&format!("OK {terms}"))
         }
         Replconf::Ok => reply.ok(),
+        Replconf::Introduce => {
+            let node =
+                cx.engine.cluster.as_ref().map(|member| member.visit(|cluster, _| cluster.id().to_string()));
+            let introduction = cx.engine.replication.feed.introduction(cx.engine.monotonic_ms(), node);
+            reply.simple(&format!("OK {introduction}"));
+        }
+        Replconf::Ahead(for_ms) => {
+            let (now_ms, session) = (cx.engine.monotonic_ms(), &*cx.session);
+            cx.engine.replication.feed.handle_ahead(
+                now_ms,
+                &session.replica_options,
+                ip_of(&session.addr),
+                for_ms,
+            );
+            reply.ok();
+        }
         Replconf::Error(text) => return Err(CommandError::new(text)),
         // Where the stream asks for an acknowledgement, its reader has seen to it.
         Replconf::Silent | Replconf::GetAck => {}
@@ -202,12 +222,21 @@ fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             let now_ms = cx.engine.monotonic_ms();
             let Some(replica) = cx.session.replica else { return Ok(()) };
             cx.engine.replication.feed.handle_receipt(replica, values("copy").find_map(Receipt::parse));
+            cx.engine
+                .replication
+                .feed
+                .handle_difference(replica, values("differs").any(|value| value == "1"));
             if cx.engine.replication.feed.handle_ack(now_ms, replica, offset, fsynced) {
                 cx.engine.output(Output::Acknowledged);
             }
         }
     }
     Ok(())
+}
+
+/// A client's address without its port.
+fn ip_of(addr: &str) -> &str {
+    addr.rsplit_once(':').map_or(addr, |(ip, _)| ip)
 }
 
 /// PSYNC replid offset [FAILOVER].
@@ -245,7 +274,7 @@ fn attach(cx: &mut Cx<'_>, psync: Option<(&[u8], &[u8])>, reply: &mut Reply) -> 
     if session.class == Class::Replica {
         return Ok(());
     }
-    let peer_ip = session.addr.rsplit_once(':').map_or(&*session.addr, |(ip, _)| ip);
+    let peer_ip = ip_of(&session.addr);
     let request = SyncRequest {
         psync,
         options: &session.replica_options,

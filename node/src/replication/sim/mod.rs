@@ -6,6 +6,7 @@
 //! held against these notes at every unit it applies. A run is fixed by its seed.
 
 mod node;
+mod returns;
 mod schedules;
 
 use std::collections::{HashMap, VecDeque};
@@ -109,6 +110,8 @@ struct World {
     next_conn: ConnId,
     truth: Truth,
     weather: Weather,
+    /// Masters introduce themselves, which Redis and Valkey do not.
+    introduces: bool,
     /// Never may two nodes take writes at once, nor may any write be lost.
     one_writer: bool,
     /// All writes, in the order in which they were taken.
@@ -129,6 +132,7 @@ impl World {
             next_conn: 0,
             truth: Truth::default(),
             weather: Weather::default(),
+            introduces: true,
             one_writer: false,
             written: DataSet::default(),
         };

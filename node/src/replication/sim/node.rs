@@ -323,7 +323,10 @@ impl World {
         let now = self.now;
         match output {
             FeedOutput::Log(line) => self.nodes[who].log.push(line.text),
-            FeedOutput::Append(bytes) => self.append(who, bytes),
+            FeedOutput::Append(bytes) => {
+                self.nodes[who].repl.feed.append_bare(now, bytes);
+                self.note(who);
+            }
             FeedOutput::Send { replica, bytes } => {
                 if let Some(id) = self.session_of(who, replica) {
                     self.send(id, false, &bytes);
@@ -458,9 +461,16 @@ impl World {
             b"PING" => b"+PONG\r\n".to_vec(),
             b"REPLCONF" => match session.options.replconf(&args[1..]) {
                 Replconf::Ok => b"+OK\r\n".to_vec(),
+                Replconf::Introduce if !self.introduces => b"+OK\r\n".to_vec(),
+                Replconf::Introduce => format!("+OK {}\r\n", feed.introduction(now, None)).into_bytes(),
+                Replconf::Ahead(for_ms) => {
+                    feed.handle_ahead(now, &session.options, "127.0.0.1", for_ms);
+                    b"+OK\r\n".to_vec()
+                }
                 Replconf::Error(text) => format!("-{text}\r\n").into_bytes(),
                 Replconf::Ack { offset, fsynced } => {
                     if let Some(replica) = session.replica {
+                        feed.handle_difference(replica, args.contains(&&b"DIFFERS"[..]));
                         feed.handle_ack(now, replica, offset, fsynced);
                     }
                     Vec::new()

@@ -27,7 +27,7 @@ impl World {
 
     /// Runs until all nodes hold what `master` holds, for at most a minute of virtual time.
     #[track_caller]
-    fn run_until_in_sync_with(&mut self, master: usize) {
+    pub(super) fn run_until_in_sync_with(&mut self, master: usize) {
         for _ in 0..600 {
             self.run_for(100);
             if self.in_sync_with(master) {
@@ -45,7 +45,7 @@ impl World {
         self.nodes[who].repl.feed.stats().full
     }
 
-    fn break_link_of(&mut self, replica: usize) {
+    pub(super) fn break_link_of(&mut self, replica: usize) {
         let mut ids: Vec<ConnId> =
             self.conns.iter().filter(|(_, c)| c.replica == replica).map(|(id, _)| *id).collect();
         ids.sort_unstable();

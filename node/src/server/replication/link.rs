@@ -22,10 +22,11 @@ use super::super::outbox::{Mail, Outbox};
 use super::super::shared::{Core, Shared};
 use super::connection::{Connection, Event};
 use super::feeding::Job;
-use super::lineage_file::LineageFile;
 use super::load::{Loader, check_beginning};
 use super::repeats::Told;
-use super::snapshot;
+use super::replica_file::ReplicaFile;
+use super::side_file::SideFile;
+use super::{lineage_file, snapshot};
 use crate::config::PropagationErrors;
 use crate::engine::execute::Executed;
 use crate::engine::facts::ShutdownPhase;
@@ -80,7 +81,8 @@ struct Driver {
     /// A pause holds the command back; whether it ends its unit.
     held: Option<bool>,
     reply: Reply,
-    lineage_file: LineageFile,
+    lineage_file: SideFile,
+    replica_file: ReplicaFile,
     /// What the log has of the attempts to follow.
     told: Told,
 }
@@ -110,6 +112,7 @@ impl Command {
 
 impl Driver {
     fn new(shared: Arc<Shared>) -> Driver {
+        let replica_file = ReplicaFile::new(&shared.lock().engine);
         Driver {
             shared,
             first: Connection::default(),
@@ -127,7 +130,8 @@ impl Driver {
             command: Command::default(),
             held: None,
             reply: Reply::new(Protocol::Resp2),
-            lineage_file: LineageFile::default(),
+            lineage_file: SideFile::default(),
+            replica_file,
             told: Told::default(),
         }
     }
@@ -186,7 +190,8 @@ impl Driver {
         let _ = shared.deliver(&mut core);
         self.keep_client(&mut core);
         self.told.settle(now_ms, core.engine.replication.link().map(|link| link.state()));
-        self.lineage_file.update(&core);
+        lineage_file::update(&mut self.lineage_file, &core.engine);
+        self.replica_file.update(&core.engine);
         log::set_role(if core.engine.is_master() { log::Role::Master } else { log::Role::Replica });
         core.engine.replication.ahead_bytes = self.first.ahead_bytes();
         let replication = &core.engine.replication;
@@ -277,6 +282,7 @@ impl Driver {
         if saves_to_end(core) {
             return;
         }
+        core.engine.prepare_for_master();
         let mut last = None;
         while let Some(link) = core.engine.replication.link()
             && last != Some(link.listens_to())
@@ -383,7 +389,13 @@ impl Driver {
                 None => {
                     let Some(command) = core.engine.replication.next_command(now_ms) else { return false };
                     self.command.copy(&command.args);
-                    command.ends_unit
+                    let (ends_unit, db) = (command.ends_unit, command.db_after);
+                    drop(command);
+                    if db >= core.engine.config.databases {
+                        core.engine.replication.refuse_database(now_ms, db);
+                        return false;
+                    }
+                    ends_unit
                 }
             };
             let errors = core.engine.stats.error_replies;

@@ -13,6 +13,8 @@ pub mod lineage_file;
 mod link;
 mod load;
 mod repeats;
+pub mod replica_file;
+mod side_file;
 mod snapshot;
 pub mod writer;
 

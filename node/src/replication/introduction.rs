@@ -1,0 +1,103 @@
+//! What a master tells a replica about itself before PSYNC, so that the replica can decide whether to copy it.
+//!
+//! ```text
+//! replica → master   REPLCONF capa eof capa psync2 capa insync capa introduction
+//! replica → master   REPLCONF version 7.2.6
+//! master → replica   +OK replid=<id>:<offset> replid2=<id>:<offset> node=<id> run=<id> started=<ms> empty=1
+//! ```
+//!
+//! Redis and Valkey ignore the capability and introduce nobody. Unknown fields are skipped, so later versions may add some.
+
+use std::fmt;
+
+use super::lineage::ReplId;
+use super::second::parse_place;
+
+/// A master's account of itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Introduction {
+    /// Its history, and the offset up to which it holds it.
+    pub current: (ReplId, u64),
+    /// The history that it was promoted in or restarted from, and the offset at which it left it.
+    pub former: Option<(ReplId, u64)>,
+    /// Its node id, in a cluster.
+    pub node: Option<String>,
+    /// Present while it is the master only because it was started as one.
+    pub started: Option<Started>,
+}
+
+/// The start of a master that no person or supervisor has confirmed since.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Started {
+    /// Tells this run of the master from earlier ones.
+    pub run: ReplId,
+    /// How long it has been serving, in ms.
+    pub age_ms: u64,
+    /// It started without keys and functions.
+    pub empty: bool,
+}
+
+impl Introduction {
+    /// Reads the text after `+OK `.
+    pub fn parse(text: &str) -> Option<Introduction> {
+        let field = |name: &str| text.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
+        let place = |name| field(name)?.split_once(':').and_then(|(id, offset)| parse_place(id, offset));
+        let age_ms = field("started").and_then(|ms| ms.parse().ok());
+        let run = field("run").and_then(|run| ReplId::parse(run.as_bytes()));
+        Some(Introduction {
+            current: place("replid")?,
+            former: place("replid2"),
+            node: field("node").map(str::to_owned),
+            started: run.zip(age_ms).map(|(run, age_ms)| Started {
+                run,
+                age_ms,
+                empty: field("empty") == Some("1"),
+            }),
+        })
+    }
+
+    /// The histories that the master holds, each with the offset up to which it does.
+    pub fn histories(&self) -> impl Iterator<Item = (ReplId, u64)> {
+        std::iter::once(self.current).chain(self.former)
+    }
+}
+
+impl fmt::Display for Introduction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (name, (replid, offset)) in ["replid", " replid2"].into_iter().zip(self.histories()) {
+            write!(f, "{name}={replid}:{offset}")?;
+        }
+        if let Some(node) = &self.node {
+            write!(f, " node={node}")?;
+        }
+        match self.started {
+            Some(Started { run, age_ms, empty }) => {
+                write!(f, " run={run} started={age_ms} empty={}", u8::from(empty))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_introduction_reads_back_and_may_grow() {
+        let id = |letter| ReplId::parse(&[letter; 40]).unwrap();
+        let short = Introduction { current: (id(b'a'), 7), former: None, node: None, started: None };
+        let long = Introduction {
+            former: Some((id(b'b'), 5)),
+            node: Some("c".repeat(40)),
+            started: Some(Started { run: id(b'd'), age_ms: 12, empty: true }),
+            ..short.clone()
+        };
+        for introduction in [short, long] {
+            assert_eq!(Introduction::parse(&format!("{introduction} later=1")), Some(introduction));
+        }
+        for text in ["", "replid=a:1", "started=3", "12/500/1,0,0"] {
+            assert_eq!(Introduction::parse(text), None, "{text}");
+        }
+    }
+}
