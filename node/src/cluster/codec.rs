@@ -12,7 +12,9 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use super::id::{ID_LEN, NodeId};
-use super::message::{Body, Extension, Flags, Gossip, Header, Heartbeat, Marks, Message, Refusal, Text};
+use super::message::{
+    Body, Extension, Flags, Gossip, Header, Heartbeat, Marks, Message, Refusal, Standing, Text,
+};
 use super::slot_set::SlotSet;
 
 /// The length of the header, and of the shortest message.
@@ -44,6 +46,10 @@ const FORGOTTEN: u16 = 2;
 const SHARD: u16 = 3;
 /// Redoubt's own, far from the numbers that Redis and Valkey count up.
 const PRIORITY: u16 = 0x5201;
+
+/// Redoubt's own marks: the highest bits of the last of three bytes, of which Redis and Valkey use the first.
+const MASTER_FORGOT: u8 = 0x80;
+const MAY_DIFFER: u8 = 0x40;
 
 /// Why a connection does not carry the bus's protocol. It is to be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -109,8 +115,12 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
         let (other_port, bus_port, flags) = (fields.u16()?, fields.u16()?, Flags(fields.u16()?));
         let state_ok = fields.u8()? == 0;
         let marks = fields.u8()?;
-        fields.skip(2)?;
-        let marks = Marks { paused: marks & 1 != 0, force: marks & 2 != 0, extensions: marks & 4 != 0 };
+        fields.skip(1)?;
+        let own = fields.u8()?;
+        let standing =
+            Standing { master_forgot: own & MASTER_FORGOT != 0, may_differ: own & MAY_DIFFER != 0 };
+        let marks =
+            Marks { paused: marks & 1 != 0, force: marks & 2 != 0, extensions: marks & 4 != 0, standing };
         Ok((version, kind, gossip_count, extension_count, sender, move |sender| Header {
             sender,
             current_epoch,
@@ -254,8 +264,10 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
         out.extend_from_slice(&number.to_be_bytes());
     }
     let marks = header.marks;
+    let Standing { master_forgot, may_differ } = marks.standing;
+    let own = (u8::from(master_forgot) * MASTER_FORGOT) | (u8::from(may_differ) * MAY_DIFFER);
     let marks = u8::from(marks.paused) | u8::from(marks.force) << 1 | u8::from(marks.extensions) << 2;
-    out.extend_from_slice(&[u8::from(!header.state_ok), marks, 0, 0]);
+    out.extend_from_slice(&[u8::from(!header.state_ok), marks, 0, own]);
     debug_assert_eq!(out.len() - start, HEADER_LEN);
     write_body(body, out);
     let len = (out.len() - start) as u32;

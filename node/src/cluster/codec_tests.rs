@@ -205,7 +205,12 @@ fn message() -> impl Strategy<Value = Message> {
                 bus_port: ports.2,
                 flags: Flags(ports.3),
                 state_ok,
-                marks: Marks { paused, force, extensions: true },
+                marks: Marks {
+                    paused,
+                    force,
+                    extensions: true,
+                    standing: Standing { master_forgot: force, may_differ: state_ok },
+                },
             },
             body,
         })

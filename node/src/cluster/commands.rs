@@ -282,6 +282,12 @@ impl Cluster {
         if takeover == Takeover::Agreed && (node.has_failed() || node.reachable().is_none()) {
             return Err("Master is down or failed, please use CLUSTER FAILOVER FORCE".into());
         }
+        if takeover == Takeover::Agreed && me.standing.may_differ {
+            return Err("This replica's data may differ from its master's: it was writable, evicted keys, or failed a command \
+                of its master. Fail over to another replica, let this one copy its master anew, or accept the difference with \
+                CLUSTER FAILOVER FORCE"
+                .into());
+        }
         if takeover == Takeover::Alone {
             self.log(Level::Notice, "Taking over the master (user request).".into());
             self.bump_epoch();

@@ -238,3 +238,108 @@ fn a_late_heartbeat_does_not_make_a_replaced_master_a_master_again() {
     hear(&mut other, INBOUND, 0, pong(Vec::new()));
     assert!(other.members[other.members.find(&id(0)).unwrap()].is_replica());
 }
+
+/// The requests for votes that have come out, each with its mark of force.
+fn requests(cluster: &mut Cluster) -> Vec<bool> {
+    let force = |output| match output {
+        Output::Send { message, .. } if message.body == Body::VoteRequest => Some(message.header.marks.force),
+        _ => None,
+    };
+    outputs(cluster).into_iter().filter_map(force).collect()
+}
+
+/// Has host 4 speak as a second replica of host 0.
+fn hear_sibling(cluster: &mut Cluster, offset: u64, standing: message::Standing) {
+    let mut header = message::Header { sender: id(4), offset, ..node(3, at(0)).header() };
+    header.marks.standing = standing;
+    let message = Arc::new(Message { header, body: pong(Vec::new()) });
+    cluster.handle(cluster.now, Input::Message { conn: INBOUND, message });
+}
+
+#[test]
+fn a_restarted_replica_stands_against_a_master_that_forgot_until_it_follows_anew() {
+    let mut replica = started(3);
+    connect(&mut replica, 1);
+    replica.handle(at(1), Input::Replication { offset: 50, master_heard_at: NEVER });
+    replica.set_master_forgot(at(1), true);
+    assert_eq!(requests(&mut replica), [true]);
+    let epoch = replica.current_epoch;
+    replica.handle_timeout(at(400));
+    assert_eq!(replica.current_epoch, epoch, "it pauses between attempts");
+    replica.handle_timeout(at(700));
+    assert_eq!(replica.current_epoch, epoch + 1);
+    replica.command(at(700), Command::Replicate { master: id(0), holds_keys: true }).unwrap();
+    replica.handle_timeout(at(9000));
+    assert_eq!(replica.current_epoch, epoch + 1);
+}
+
+#[test]
+fn only_a_sibling_that_remembers_more_stands_before_a_replica_whose_master_forgot() {
+    // The restarted master is at offset 500, and this replica at 50.
+    for (offset, master_forgot, stands) in
+        [(500, false, true), (60, true, false), (40, true, true), (900, false, false)]
+    {
+        let mut replica = started(3);
+        replica.handle(at(1), Input::Replication { offset: 50, master_heard_at: 1 });
+        let master = replica.members.find(&id(0)).unwrap();
+        replica.members[master].offset = 500;
+        hear_sibling(&mut replica, offset, message::Standing { master_forgot, may_differ: false });
+        replica.set_master_forgot(at(1), true);
+        assert_eq!(!requests(&mut replica).is_empty(), stands, "a sibling at {offset}");
+    }
+}
+
+#[test]
+fn a_replica_that_may_differ_ranks_behind_all_that_have_data() {
+    for (we_differ, offset, may_differ, stands) in
+        [(true, 10, false, false), (false, 90, true, true), (true, 0, false, true)]
+    {
+        let mut replica = started(3);
+        connect(&mut replica, 1);
+        replica.handle(at(1), Input::Replication { offset: 50, master_heard_at: 1 });
+        replica.set_may_differ(at(1), we_differ);
+        hear_sibling(&mut replica, offset, message::Standing { master_forgot: false, may_differ });
+        hear(&mut replica, INBOUND, 2, Body::Fail(id(0)));
+        assert_eq!(!requests(&mut replica).is_empty(), stands, "a sibling at {offset}");
+    }
+}
+
+#[test]
+fn a_replica_that_may_differ_is_offered_a_handover_last() {
+    let mut master = started(0);
+    let whole = connect(&mut master, 3);
+    let header = message::Header { offset: 10, ..node(3, at(0)).header() };
+    master.handle(
+        at(1),
+        Input::Message { conn: whole, message: Arc::new(Message { header, body: pong(Vec::new()) }) },
+    );
+    hear_sibling(&mut master, 90, message::Standing { master_forgot: false, may_differ: true });
+    for (attempt, to) in [whole, INBOUND].into_iter().enumerate() {
+        master.offer_mastership(at(1), attempt);
+        let offer = |o: &Output| matches!(o, Output::Send { conn, message } if *conn == to && message.body == Body::HandOver);
+        assert!(outputs(&mut master).iter().any(offer));
+    }
+}
+
+#[test]
+fn a_replica_that_may_differ_takes_over_by_hand_only_with_force() {
+    let mut replica = started(3);
+    connect(&mut replica, 0);
+    replica.set_may_differ(at(1), true);
+    let error = replica.command(at(1), Command::Failover(Takeover::Agreed)).unwrap_err();
+    assert!(error.contains("may differ") && error.contains("FORCE"), "{error}");
+    assert_eq!(replica.command(at(1), Command::Failover(Takeover::Forced)), Ok(Done::Ok));
+}
+
+#[test]
+fn only_the_masters_own_answer_proves_who_is_at_its_address() {
+    let mut replica = started(3);
+    let conn = connect(&mut replica, 0);
+    hear(&mut replica, conn, 0, pong(Vec::new()));
+    assert!(replica.master_answered_since(at(2), 1));
+    outputs(&mut replica);
+    assert!((5..9).all(|ms| !replica.master_answered_since(at(ms), 5)));
+    assert_eq!(outputs(&mut replica).iter().filter(|o| matches!(o, Output::Send { .. })).count(), 1);
+    hear(&mut replica, conn, 1, pong(Vec::new()));
+    assert!(!replica.master_answered_since(at(9), 1), "another node has answered there");
+}

@@ -8,7 +8,11 @@
 //! Here a replica asks its siblings how far they are as soon as it suspects the master. When all have answered, the first
 //! in rank knows that it is, and stands without delay; only the others wait, as long as Redis's would. Of equals the one
 //! with the lower `cluster-replica-priority` is first, then the one with the smaller id.
+//! A replica whose data may differ from its master's comes last (`standing`).
 //! Replicas of other failed masters stand a moment apart, since the epoch is one for all.
+//!
+//! **A master that forgot.** A master that restarts quickly never fails. If it comes back with less than a replica has, that
+//! replica stands all the same, and marks its request as CLUSTER FAILOVER FORCE does.
 //!
 //! **What classic voters need.** They vote only for replicas of a master that they know to have failed. So the candidate
 //! tells them that again on the same connections, in front of the request.
@@ -37,6 +41,8 @@ const MIN_PAUSE_MS: Ms = 500;
 const SPLIT_VOTE_MS: Ms = 40;
 /// How long it waits after fewer refusals. A voter that has not answered by then may be dead as well.
 const CONTESTED_MS: Ms = 300;
+/// The first pause of a candidate whose master forgot. A voter that has just started itself does not vote yet.
+const FORGOT_PAUSE_MS: Ms = 1000;
 /// After so many attempts a candidate no longer hurries.
 const HURRIED_ATTEMPTS: u32 = 6;
 
@@ -113,8 +119,12 @@ impl Cluster {
     }
 
     fn may_stand(&self, master: Key) -> bool {
-        let node = &self.members[master];
-        node.has_failed() && node.slot_count > 0 && !self.config.replica_no_failover && !self.is_outdated()
+        let has_failed = self.members[master].has_failed();
+        self.can_replace_master() && (self.master_forgot() || has_failed && !self.is_outdated())
+    }
+
+    fn master_forgot(&self) -> bool {
+        self.members[self.me].standing.master_forgot
     }
 
     /// Whether our data are older than a replica's may be that takes over.
@@ -133,19 +143,19 @@ impl Cluster {
     /// Our place among the replicas of a failed master, and when it is our turn.
     fn turn(&self, master: Key) -> (usize, Ms) {
         let since = self.election.since.unwrap_or(self.now.ms);
-        let me = (std::cmp::Reverse(self.offset), self.config.replica_priority, self.id());
+        let mine = self.merit(self.me);
         let siblings = || {
             let all = self.members.replicas_of(master);
             all.filter(|(key, node)| *key != self.me && !node.no_failover && node.is_up())
         };
-        let rank = siblings()
-            .filter(|(_, node)| (std::cmp::Reverse(node.offset), node.priority, node.id) < me)
-            .count();
+        let rank = siblings().filter(|(key, _)| self.merit(*key) < mine).count();
         if rank > 0 {
-            return (rank, since + SECOND_RANK_MS + PER_RANK_MS * rank as Ms);
+            // A sibling of Redis ranks by offsets alone, and may wait for us although we are the last choice.
+            let turns = rank + usize::from(self.members[self.me].standing.may_differ);
+            return (rank, since + SECOND_RANK_MS + PER_RANK_MS * turns as Ms);
         }
-        let ailing_since = self.members[master].ailing_since;
-        let all_told = siblings().all(|(_, node)| node.offset_at >= ailing_since);
+        let asked_at = if self.master_forgot() { since } else { self.members[master].ailing_since };
+        let all_told = siblings().all(|(_, node)| node.offset_at >= asked_at);
         let timeout = self.config.node_timeout_ms;
         let patience = (timeout / 30).clamp(*SIBLINGS_MS.start(), *SIBLINGS_MS.end());
         let before = self.members.voters().filter(|(_, n)| n.has_failed() && n.id < self.members[master].id);
@@ -163,12 +173,14 @@ impl Cluster {
             self.broadcast(self.header(), Body::Fail(id));
         }
         let mut header = self.header();
-        header.marks.force = by_hand;
+        header.marks.force = by_hand || self.master_forgot();
         self.broadcast(header, Body::VoteRequest);
         // Voters of Redis do not vote about the same master for two node timeouts: who keeps asking them only drives the
         // epoch up.
         let unanswered = self.election.attempts.saturating_sub(self.election.contested);
-        let pause = (self.vote_pause() << unanswered.min(8)).min(4 * self.config.node_timeout_ms);
+        let first =
+            if self.master_forgot() { self.vote_pause().min(FORGOT_PAUSE_MS) } else { self.vote_pause() };
+        let pause = (first << unanswered.min(8)).min(4 * self.config.node_timeout_ms);
         let again_at = self.now.ms + pause.max(MIN_PAUSE_MS) + self.random(100);
         self.election.attempts += 1;
         self.election.again_at = again_at;

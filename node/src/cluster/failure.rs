@@ -142,7 +142,7 @@ impl Cluster {
         self.plan_ping(key);
         let now = self.now.ms;
         let node = &mut self.members[key];
-        node.pong_at = Some(now);
+        (node.pong_at, node.answered_at) = (Some(now), Some(now));
         node.asked_at = None;
         match node.health {
             Health::Up => return,

@@ -328,6 +328,7 @@ impl Cluster {
         (node.offset, node.offset_at) = (header.offset, now);
         node.extensions |= header.marks.extensions || header.flags.any(Flags::EXTENSIONS);
         node.refusals = header.flags.any(Flags::REFUSALS);
+        node.standing = header.marks.standing;
         self.note_epochs(sender, header);
         if header.marks.paused {
             self.master_paused(sender, header.offset);
@@ -359,7 +360,7 @@ impl Cluster {
                 | Flags::when(Flags::NO_FAILOVER, me.no_failover)
                 | Flags::when(Flags::MASTER_FAILED, master_failed),
             state_ok: self.state.ok,
-            marks: Marks { paused: self.is_paused(), force: false, extensions: true },
+            marks: Marks { paused: self.is_paused(), force: false, extensions: true, standing: me.standing },
         }
     }
 

@@ -64,12 +64,13 @@ impl Cluster {
         }
     }
 
-    /// Asks a replica to take over, unless one is doing so. The first `attempt` goes to the one that is furthest, later ones to the next.
+    /// Asks a replica to take over, unless one is doing so. The first `attempt` goes to the best successor, later ones to the next.
     pub fn offer_mastership(&mut self, now: Now, attempt: usize) {
         self.look_at_clock(now);
         let fit = self.members.replicas_of(self.me).filter(|(_, node)| node.is_up() && !node.no_failover);
-        let mut fit: Vec<_> = fit.filter_map(|(_, node)| Some((node.offset, node.reachable()?))).collect();
-        fit.sort_by_key(|(offset, _)| std::cmp::Reverse(*offset));
+        let mut fit: Vec<_> =
+            fit.filter_map(|(key, node)| Some((self.merit(key), node.reachable()?))).collect();
+        fit.sort_unstable();
         if self.hand_over == HandOver::None && self.members[self.me].is_master() && !fit.is_empty() {
             self.send(fit[attempt % fit.len()].1, Body::HandOver);
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use slab::Slab;
 
 use super::id::NodeId;
-use super::message::{Flags, Text};
+use super::message::{Flags, Standing, Text};
 use super::slot_set::SlotSet;
 use super::{ConnId, Ms};
 
@@ -62,6 +62,8 @@ pub(super) struct Node {
     pub no_failover: bool,
     /// Its `cluster-replica-priority`. Only the replicas of one master tell each other.
     pub priority: u32,
+    /// As a replica: what it knows of its data.
+    pub standing: Standing,
     pub migrate_to: bool,
     /// It reads extensions of heartbeats.
     pub extensions: bool,
@@ -78,6 +80,8 @@ pub(super) struct Node {
     /// Since when an answer is awaited: since a PING was sent, or could not be sent for want of a connection.
     pub asked_at: Option<Ms>,
     pub pong_at: Option<Ms>,
+    /// When it last answered us at its present address. Unlike `pong_at`, gossip never moves this.
+    pub answered_at: Option<Ms>,
     /// When anything last came from it.
     pub heard_at: Ms,
     pub offset: u64,
@@ -123,6 +127,7 @@ impl Node {
             meet: false,
             no_failover: false,
             priority: 0,
+            standing: Standing::default(),
             migrate_to: false,
             extensions: false,
             refusals: false,
@@ -134,6 +139,7 @@ impl Node {
             created_at: now,
             asked_at: None,
             pong_at: None,
+            answered_at: None,
             heard_at: now,
             offset: 0,
             offset_at: 0,

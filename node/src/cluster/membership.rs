@@ -123,6 +123,7 @@ impl Cluster {
             // A name needs its port to find the node again (`search`).
             let bus_port = if node.hostname.is_empty() { 0 } else { node.bus_port };
             (node.ip, node.tcp_port, node.tls_port, node.bus_port) = (Text::default(), 0, 0, bus_port);
+            node.answered_at = None;
             self.changed();
             return Err(Stranger);
         }
@@ -180,6 +181,7 @@ impl Cluster {
         let node = &mut self.members[key];
         (node.ip, node.tcp_port, node.tls_port, node.bus_port, node.retry_at) =
             (ip, tcp_port, tls_port, bus_port, 0);
+        node.answered_at = None;
         let port = if self.config.tls { tls_port } else { tcp_port };
         let text =
             format!("Address updated for node {}, now {}:{port}", self.name(key), self.members[key].ip);
@@ -242,6 +244,9 @@ impl Cluster {
     /// Changes what a node is. A master that has had replicas is meant to have some, unless they left it for another.
     pub(super) fn set_role(&mut self, key: Key, role: Role) {
         let before = std::mem::replace(&mut self.members[key].role, role);
+        if key == self.me {
+            self.members[key].standing.master_forgot = false;
+        }
         if let Role::Replica(Some(master)) = before {
             let has_others = self.members.replicas_of(master).next().is_some();
             self.members[master].migrate_to = has_others;

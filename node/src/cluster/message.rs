@@ -238,4 +238,15 @@ pub struct Marks {
     pub force: bool,
     /// The sender reads extensions.
     pub extensions: bool,
+    /// What the sender, a replica, knows of its own data.
+    pub standing: Standing,
+}
+
+/// What a replica knows of its data besides their offset. Only Redoubt tells it, in bits that Redis and Valkey pass over.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Standing {
+    /// Its master has restarted with less than the replica has.
+    pub master_forgot: bool,
+    /// Its data may differ from its master's at the same offset.
+    pub may_differ: bool,
 }

@@ -42,6 +42,7 @@ mod mistakes;
 mod replica_migration;
 mod search;
 mod slots;
+mod standing;
 mod state;
 mod views;
 
@@ -297,6 +298,8 @@ pub struct Cluster {
     forgotten: BTreeMap<NodeId, Ms>,
     offset: u64,
     master_heard_at: Ms,
+    /// When our master may next be asked out of turn who it is.
+    next_probe_at: Ms,
     suspicions: Vec<Key>,
     election: election::Election,
     search: search::Search,
@@ -334,6 +337,7 @@ impl Cluster {
             forgotten: BTreeMap::new(),
             offset: 0,
             master_heard_at: now.ms,
+            next_probe_at: 0,
             suspicions: Vec::new(),
             election: election::Election::default(),
             search: search::Search::new(conf.is_some()),

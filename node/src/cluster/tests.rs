@@ -316,7 +316,12 @@ fn nonsense(rng: &mut Xoshiro256PlusPlus) -> Message {
         bus_port: rng.random(),
         flags: Flags(rng.random()),
         state_ok: rng.random(),
-        marks: Marks { paused: rng.random(), force: rng.random(), extensions: rng.random() },
+        marks: Marks {
+            paused: rng.random(),
+            force: rng.random(),
+            extensions: rng.random(),
+            standing: message::Standing { master_forgot: rng.random(), may_differ: rng.random() },
+        },
     };
     Message { header, body }
 }

@@ -1,0 +1,123 @@
+//! What replication tells the bus of a replica's data, and what it asks about the replica's master.
+//!
+//! An offset says how far a replica is only while all share one history. Two facts go beyond it, and travel in every message:
+//! the master has restarted with less than the replica has, or the replica's data may differ from the master's. The first is a
+//! reason to stand for election, and both decide the order of candidates (`election`).
+
+use std::cmp::Reverse;
+
+use super::id::NodeId;
+use super::members::Key;
+use super::message::{Heartbeat, Standing};
+use super::{Cluster, Level, Ms, Now};
+
+/// The shortest time between two PINGs that replication asks for.
+const PROBE_SPACING_MS: Ms = 50;
+
+/// A replica's place among its siblings. The smallest is the best successor; the fields count in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Merit {
+    /// The master has forgotten data, and this replica does not have them either.
+    lacks_forgotten: bool,
+    /// It has not copied its master yet. Data that may differ are better than none.
+    is_empty: bool,
+    may_differ: bool,
+    offset: Reverse<u64>,
+    priority: u32,
+    id: NodeId,
+}
+
+impl Cluster {
+    /// The id of our master, if this node is a replica and knows it.
+    pub fn master_id(&self) -> Option<NodeId> {
+        self.members[self.me].master().map(|master| self.members[master].id)
+    }
+
+    /// Our master has restarted with less than we have, or that no longer holds. Meanwhile this replica stands for election
+    /// although the master answers. A change of role or master ends it.
+    ///
+    /// The caller makes sure that it speaks of [`Cluster::master_id`], and keeps telling the offset of the data that it holds.
+    pub fn set_master_forgot(&mut self, now: Now, forgot: bool) {
+        self.look_at_clock(now);
+        let me = &mut self.members[self.me];
+        if let Some(master) = me.master()
+            && std::mem::replace(&mut me.standing.master_forgot, forgot) != forgot
+        {
+            if forgot {
+                let name = self.name(master);
+                self.log(
+                    Level::Warning,
+                    format!("Master {name} has restarted with less data than this replica has."),
+                );
+                self.election = Default::default();
+                // Its answer tells its new offset, by which the siblings that have copied it are known.
+                self.ping(master, Heartbeat::Ping);
+            }
+            self.tell_shard();
+        }
+        self.finish();
+    }
+
+    /// Our data may differ from our master's, or no longer do. Such a replica is the last choice as a successor.
+    pub fn set_may_differ(&mut self, now: Now, differs: bool) {
+        self.look_at_clock(now);
+        if std::mem::replace(&mut self.members[self.me].standing.may_differ, differs) != differs {
+            self.tell_shard();
+        }
+        self.finish();
+    }
+
+    /// Whether this replica could be elected in its master's place at all.
+    pub fn can_replace_master(&self) -> bool {
+        let master = self.members[self.me].master();
+        !self.config.replica_no_failover && master.is_some_and(|master| self.members[master].slot_count > 0)
+    }
+
+    /// Whether our master has answered on the bus, under its id and at its present address, at or after `since`. If not, it is
+    /// asked now, unless a question is under way or was just sent; the caller looks again later.
+    pub fn master_answered_since(&mut self, now: Now, since: Ms) -> bool {
+        self.look_at_clock(now);
+        let Some(master) = self.members[self.me].master() else { return false };
+        let node = &self.members[master];
+        let answered = node.answered_at.is_some_and(|at| at >= since);
+        if !answered && node.asked_at.is_none() && self.next_probe_at <= now.ms {
+            self.next_probe_at = now.ms + PROBE_SPACING_MS;
+            self.ping(master, Heartbeat::Ping);
+        }
+        self.finish();
+        answered
+    }
+
+    /// How good a successor a replica is, we or another one.
+    pub(super) fn merit(&self, key: Key) -> Merit {
+        let node = &self.members[key];
+        let Standing { master_forgot, may_differ } = node.standing;
+        let (offset, priority) = if key == self.me {
+            (self.offset, self.config.replica_priority)
+        } else {
+            (node.offset, node.priority)
+        };
+        // A sibling that is ahead of the restarted master cannot have copied it: it has yet to notice the restart.
+        let is_ahead = self.members[self.me].standing.master_forgot
+            && node.master().is_some_and(|master| offset > self.members[master].offset);
+        Merit {
+            lacks_forgotten: !master_forgot && !is_ahead,
+            is_empty: offset == 0,
+            may_differ,
+            offset: Reverse(offset),
+            priority,
+            id: node.id,
+        }
+    }
+
+    /// Sends a heartbeat to our master and its other replicas, which act on our standing.
+    pub(super) fn tell_shard(&mut self) {
+        let head = self.members[self.me].master().unwrap_or(self.me);
+        let shard: Vec<Key> = self.members.replicas_of(head).map(|(key, _)| key).chain([head]).collect();
+        for key in shard {
+            if let Some(conn) = self.members[key].reachable() {
+                self.heartbeat(conn, Some(key), Heartbeat::Pong);
+            }
+        }
+    }
+}
