@@ -221,12 +221,13 @@ impl IncrementWriter {
         }
     }
 
-    /// Tells the present place, which may lie behind messages to replicas. For the end of the process.
+    /// Tells the present place, which may lie behind messages to replicas. For the end of the process. `at_end` is the node's
+    /// own word on the place of all that is written: a history can get a new name without a byte in the stream.
     ///
     /// # Errors
     /// The file takes no more.
-    pub fn close(&mut self) -> io::Result<()> {
-        if let Some(place) = self.place().filter(|_| self.between_units) {
+    pub fn close(&mut self, at_end: Option<At>) -> io::Result<()> {
+        if let Some(place) = at_end.or(self.place()).filter(|_| self.between_units) {
             self.text.tell(&mut self.buffer, Some(place));
         }
         self.put()
@@ -326,7 +327,7 @@ mod tests {
         append(&stage.stream, Audience::File, 0, "own ");
         append(&stage.stream, Audience::Replicas, 0, "ping ");
         stage.write(None);
-        stage.writer.close().expect("there is room");
+        stage.writer.close(None).expect("there is room");
         assert_eq!(
             stage.text("1"),
             "#REPL:? *2 $6 SELECT $1 0 #REPL:A 100 1234 56 #REPL:A 113 7 #REPL:? own #REPL:A 120 "

@@ -90,13 +90,19 @@ impl Shared {
     /// Writes all that the stream has to the append-only file and syncs it, for somebody who is going to read it or, if it
     /// `ends`, for the end of the process. Blocks. Returns whether there is a file and the disk has all of it.
     pub fn sync_file(&self, ends: bool) -> bool {
-        let end = self.visit().engine.replication.feed.stream().end();
+        let (end, place) = {
+            let core = self.visit();
+            let file = &core.engine.facts.persistence.file;
+            let holds_dataset = file.mode == FileMode::On && !file.stale;
+            (core.engine.replication.feed.stream().end(), core.beginning().place.filter(|_| holds_dataset))
+        };
         loop {
             let (file, written, failed) = {
                 let mut slot = self.aof.writer.lock();
                 let Some(writer) = slot.as_mut() else { return false };
                 self.aof.write(writer);
-                if ends && let Err(error) = writer.close() {
+                let place = place.filter(|_| writer.written() == end);
+                if ends && let Err(error) = writer.close(place) {
                     warning!("Error writing to the AOF file: {error}");
                 }
                 (writer.file(), writer.written(), self.aof.has_failed())
