@@ -5,6 +5,9 @@
 //! others. Each has its own end, and what holds is the strictest of those in force. While writes
 //! are paused nothing expires, nothing is evicted and the master puts no PING and no GETACK into
 //! the stream: the offset stands still, so that replicas can reach it.
+//!
+//! A master that has asked for a successor cannot tell what became of a handover whose pause just ends: a replica may be the
+//! master already. So its writes stay paused until it is a replica, exits, or its shutdown is called off.
 
 use super::Engine;
 use super::request::Output;
@@ -18,6 +21,8 @@ pub enum Reason {
     Shutdown,
     /// FAILOVER waits for its target.
     Failover,
+    /// A master that shuts down was paused for a successor, who may have taken over.
+    Leaving,
 }
 
 /// A pause for one reason.
@@ -37,7 +42,7 @@ impl Pause {
 /// The pauses in force, at most one a reason.
 #[derive(Debug, Default)]
 pub struct Pauses {
-    by_reason: [Option<Pause>; 3],
+    by_reason: [Option<Pause>; 4],
 }
 
 impl Pauses {
@@ -66,6 +71,12 @@ impl Pauses {
         self.by_reason[reason as usize]
     }
 
+    /// Whether a Sentinel's or a replica's pause for a handover is in force at `now_ms`.
+    pub fn is_for_handover(&self, now_ms: i64) -> bool {
+        let pauses = [Reason::Command, Reason::Failover].map(|reason| self.get(reason));
+        pauses.into_iter().flatten().any(|pause| now_ms < pause.until_ms)
+    }
+
     fn forget_ended(&mut self, now_ms: i64) {
         for pause in &mut self.by_reason {
             pause.take_if(|pause| now_ms >= pause.until_ms);
@@ -82,6 +93,25 @@ impl Engine {
             until_ms: old.map_or(pause.until_ms, |old| old.until_ms.max(pause.until_ms)),
             all: pause.all || old.is_some_and(|old| old.all),
         });
+        self.keep_paused_if_leaving();
+    }
+
+    /// This master shuts down and looks for a successor. A handover may be under way already.
+    pub fn begin_leaving(&mut self) {
+        self.hands_over = true;
+        self.keep_paused_if_leaving();
+    }
+
+    /// The shutdown is called off.
+    pub fn end_leaving(&mut self) {
+        self.hands_over = false;
+        self.unpause(Reason::Leaving);
+    }
+
+    fn keep_paused_if_leaving(&mut self) {
+        if self.hands_over && self.is_master() && self.pauses.is_for_handover(self.now_ms) {
+            self.pauses.by_reason[Reason::Leaving as usize] = Some(Pause::WRITES);
+        }
     }
 
     /// Ends the pause for `reason`, and has those looked at again that it held back.
@@ -89,11 +119,18 @@ impl Engine {
         if self.pauses.by_reason[reason as usize].take().is_some() {
             self.output(Output::Unpaused);
         }
+        // A Sentinel also unpauses when it has lost sight of the replica that it promoted. Only an in-sync set makes that safe.
+        if reason == Reason::Command && self.replication.feed.insync.replies_wait() {
+            self.unpause(Reason::Leaving);
+        }
     }
 
     /// Forgets the pauses that are over, so that commands pass without a look at them.
     pub(super) fn settle_pauses(&mut self) {
         self.pauses.forget_ended(self.now_ms);
+        if self.hands_over && !self.is_master() {
+            self.unpause(Reason::Leaving);
+        }
     }
 
     /// Whether writes are held back, or refused by a master that waits for the Sentinels, and
@@ -124,6 +161,35 @@ mod tests {
         h.engine.unpause(Reason::Failover);
         assert!(matches!(h.engine.take_outputs()[..], [Output::Unpaused]));
         assert_eq!(h.engine.pauses.holds(1_200), None);
+    }
+
+    #[test]
+    fn a_leaving_master_that_was_paused_takes_no_write_until_it_knows_the_outcome() {
+        // A Sentinel pauses by a command, a cluster's replica by the bus. Either may come before the shutdown.
+        for (reason, is_paused_first) in [Reason::Command, Reason::Failover]
+            .into_iter()
+            .flat_map(|reason| [(reason, false), (reason, true)])
+        {
+            let mut h = Harness::new();
+            h.engine.now_ms = h.now_ms;
+            if !is_paused_first {
+                h.engine.begin_leaving();
+                assert_eq!(h.run("SET k v"), "+OK\r\n");
+            }
+            h.engine.pause(reason, Pause { until_ms: h.now_ms + 4_000, all: false });
+            if is_paused_first {
+                h.engine.begin_leaving();
+            }
+            h.now_ms += 60_000;
+            h.engine.unpause(reason);
+            assert_eq!(h.engine.pauses.holds(h.now_ms), Some(false), "writes wait, reads do not");
+            assert!(!h.engine.pauses.is_for_handover(h.now_ms));
+            match is_paused_first {
+                true => h.engine.end_leaving(),
+                false => h.engine.follow("10.0.0.1".into(), 6379),
+            }
+            assert_eq!(h.engine.pauses.holds(h.now_ms), None);
+        }
     }
 
     #[test]

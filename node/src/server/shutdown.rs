@@ -174,7 +174,7 @@ impl Attempt<'_> {
         let shared = self.shared;
         let mut core = shared.lock();
         core.engine.facts.process.shutdown = None;
-        core.engine.hands_over = false;
+        core.engine.end_leaving();
         core.engine.now_ms = clock::unix_ms();
         core.engine.unpause(Reason::Shutdown);
         let _ = shared.deliver(&mut core);
@@ -195,7 +195,7 @@ impl Attempt<'_> {
         }
         notice!("User requested shutdown...");
         if options.failover {
-            self.hand_over().await?;
+            self.hand_over(options).await?;
         }
         // A handover may have led to a full synchronisation, so this comes after it. A plain SHUTDOWN is told that the node cannot
         // end yet, but nobody would send a signal again.

@@ -6,12 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use redoubt_lab::binaries::Binaries;
 use redoubt_lab::client::{self, PATIENT};
 use redoubt_lab::dataset;
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::server::{Server, ServerSpec};
 use redoubt_lab::wait;
+
+use crate::resync::logged;
 
 const LIMIT: Duration = Duration::from_secs(20);
 const LINES: [&str; 3] = ["save \"\"", "appendonly no", "repl-diskless-sync-delay 0"];
@@ -260,4 +264,84 @@ async fn a_node_that_ends_takes_no_write_that_its_file_lacks() {
     let held: i64 = node.ask(&["GET", "counter"]).await.unwrap();
     // One more may have been written whose acknowledgement the end cut off.
     assert!((count..=count + 1).contains(&held), "{count} were acknowledged, and {held} are there");
+}
+
+/// Has the test stand in for a Sentinel, and sends SIGTERM. The subscription must be kept.
+async fn ask_to_leave(master: &Server) -> redis::aio::PubSub {
+    let client = redis::Client::open(format!("redis://{}", master.addr())).unwrap();
+    let mut sentinel = client.get_async_pubsub().await.unwrap();
+    sentinel.subscribe("__sentinel__:hello").await.unwrap();
+    let () = master.ask(&["CONFIG", "SET", "shutdown-on-sigterm", "failover"]).await.unwrap();
+    kill(Pid::from_raw(master.pid().unwrap() as i32), Signal::SIGTERM).unwrap();
+    sentinel
+}
+
+#[tokio::test]
+async fn a_leaving_master_takes_no_write_after_a_promotion_that_it_was_not_told_of() {
+    let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let (master, replica) = pair(&scratch, &ours(), &ours()).await;
+    let _sentinel = ask_to_leave(&master).await;
+    logged(&master, "Asking for a failover").await;
+    let () = master.ask(&["CLIENT", "PAUSE", "60000", "WRITE"]).await.unwrap();
+    let () = replica.ask(&["REPLICAOF", "NO", "ONE"]).await.unwrap();
+    let () = master.ask(&["CLIENT", "UNPAUSE"]).await.unwrap();
+    master.ask::<()>(&["SET", "lost", "1"]).await.unwrap_err();
+    logged(&master, "a replica may be the master by now").await;
+    logged(&master, "ready to exit").await;
+}
+
+#[tokio::test]
+async fn a_leaving_master_serves_until_its_replica_is_back() {
+    let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let (master, mut replica) = pair(&scratch, &ours(), &ours()).await;
+    replica.kill().unwrap();
+    shows(&master, "replication", "connected_slaves", "0").await;
+    let _sentinel = ask_to_leave(&master).await;
+    logged(&master, "for a successor before shutting down: no replica is online").await;
+    let () = master.ask(&["SET", "meanwhile", "1"]).await.unwrap();
+    replica.restart().await.unwrap();
+    logged(&master, "Asking for a failover").await;
+}
+
+/// A master and a replica with one write in their files, after so many handovers without another. The master comes first.
+async fn idle_after_handovers(scratch: &Scratch, files: &str, handovers: usize) -> (Server, Server) {
+    let start = async |name| {
+        let spec = ServerSpec::with_file(name, &ours(), &LINES).line("repl-ping-replica-period 3600");
+        spec.line(files).start(scratch).await.unwrap()
+    };
+    let (mut master, mut replica) = (start("a").await, start("b").await);
+    let () = replica.ask(&["REPLICAOF", "127.0.0.1", &master.port().to_string()]).await.unwrap();
+    replica.follows(&master, LIMIT).await.unwrap();
+    shows(&replica, "persistence", "aof_rewrite_in_progress", "0").await;
+    let () = master.ask(&["SET", "k", "1"]).await.unwrap();
+    replica.catches_up(&master, LIMIT).await.unwrap();
+    for node in [&master, &replica] {
+        let () = node.ask(&["SAVE"]).await.unwrap();
+    }
+    for _ in 0..handovers {
+        let () = master.ask(&failover(&replica, &mut String::new())).await.unwrap();
+        master.follows(&replica, LIMIT).await.unwrap();
+        (master, replica) = (replica, master);
+    }
+    for node in [&master, &replica] {
+        let () = node.ask(&["CONFIG", "REWRITE"]).await.unwrap();
+    }
+    let () = master.ask(&["CONFIG", "RESETSTAT"]).await.unwrap();
+    (master, replica)
+}
+
+#[tokio::test]
+async fn idle_nodes_that_end_after_handovers_continue_from_their_files() {
+    for (files, handovers) in [("appendonly yes", 2), ("appendonly yes", 3), ("save 3600 1", 3)] {
+        let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let (mut master, mut replica) = idle_after_handovers(&scratch, files, handovers).await;
+        for node in [&mut master, &mut replica] {
+            node.terminate().await.unwrap();
+        }
+        for node in [&mut master, &mut replica] {
+            node.restart().await.unwrap();
+        }
+        replica.follows(&master, LIMIT).await.unwrap();
+        assert_eq!(field(&master, "stats", "sync_full").await, "0", "{files}, {handovers} handovers");
+    }
 }

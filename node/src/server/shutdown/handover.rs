@@ -1,15 +1,20 @@
 //! The option `failover` of a shutdown: a master first has a replica take over.
 //!
 //! The node only asks, and serves its clients meanwhile. The Sentinels then run a coordinated failover, or in a cluster a replica runs
-//! a manual one. So whoever tells clients where the master is knows of the move.
+//! a manual one. So whoever tells clients where the master is knows of the move. From the first pause of such a failover on, the node
+//! takes no write (`engine/pause.rs`).
+//!
+//! In a rolling restart the only successor has just been started. So the node first waits for a replica that may be on its way.
 
 use std::time::{Duration, Instant};
 
 use redoubt_wire::{notice, warning};
 
 use super::{Aborted, Attempt, POLL};
-use crate::engine::Role;
-use crate::engine::insync::HANDOVER_MS;
+use crate::engine::insync::{HANDOVER_MS, HELLO_CHANNEL};
+use crate::engine::pause::Reason;
+use crate::engine::request::Shutdown;
+use crate::engine::{Engine, Role};
 use crate::server::clock;
 use crate::server::tasks::blocking;
 
@@ -23,14 +28,27 @@ const LINGER: (Duration, Duration) = (Duration::from_millis(100), Duration::from
 
 impl Attempt<'_> {
     /// Returns when the node is a replica, or has said why it stays the master.
-    pub(super) async fn hand_over(&mut self) -> Result<(), Aborted> {
-        if !self.shared.lock().engine.is_master() {
-            return Ok(());
+    pub(super) async fn hand_over(&mut self, options: Shutdown) -> Result<(), Aborted> {
+        {
+            let mut core = self.shared.lock();
+            if !core.engine.is_master() {
+                return Ok(());
+            }
+            core.engine.now_ms = clock::unix_ms();
+            core.engine.begin_leaving();
+        }
+        if !options.now {
+            self.wait_for_candidate().await?;
         }
         let outcome = self.find_successor().await;
         self.shared.lock().engine.ask_for_successor(None);
         if let Err(why) = outcome? {
             warning!("Shutting down as the master, without a failover: {why}");
+            if self.shared.lock().engine.pauses.get(Reason::Leaving).is_some() {
+                warning!(
+                    "A handover had begun, and a replica may be the master by now. This node takes no more writes."
+                );
+            }
             return Ok(());
         }
         notice!("A replica has taken over: shutting down as a replica.");
@@ -51,6 +69,27 @@ impl Attempt<'_> {
         Ok(())
     }
 
+    /// Serves clients until somebody could take over, or nobody is expected any more.
+    async fn wait_for_candidate(&mut self) -> Result<(), Aborted> {
+        let (since, mut has_told) = (Instant::now(), false);
+        loop {
+            {
+                let core = self.shared.lock();
+                let (Some(why), limit) = (core.engine.lacks_successor(), candidate_timeout(&core.engine))
+                else {
+                    return Ok(());
+                };
+                if since.elapsed() >= limit {
+                    return Ok(());
+                }
+                if !std::mem::replace(&mut has_told, true) {
+                    notice!("Waiting up to {limit:?} for a successor before shutting down: {why}.");
+                }
+            }
+            self.sleep(POLL).await?;
+        }
+    }
+
     async fn find_successor(&mut self) -> Result<Result<(), String>, Aborted> {
         let (since, limit) = (Instant::now(), Duration::from_millis(HANDOVER_MS));
         let (mut asked, mut possible_at) = (0, since);
@@ -61,7 +100,7 @@ impl Attempt<'_> {
                 if !engine.is_master() {
                     return Ok(Ok(()));
                 }
-                let is_under_way = engine.pauses.holds(clock::unix_ms()).is_some();
+                let is_under_way = engine.pauses.is_for_handover(clock::unix_ms());
                 // In a pause a replica may be missing only because it is being promoted.
                 match engine.lacks_successor().filter(|_| asked == 0 || !is_under_way) {
                     Some(why) if asked == 0 || possible_at.elapsed() >= NOBODY_LEFT => {
@@ -84,7 +123,6 @@ impl Attempt<'_> {
                     if asked == 0 {
                         notice!("Asking for a failover before shutting down.");
                     }
-                    engine.hands_over = true;
                     if engine
                         .with_cluster(|cluster, now| cluster.offer_mastership(now, asked as usize))
                         .is_err()
@@ -97,5 +135,22 @@ impl Attempt<'_> {
             }
             self.sleep(POLL).await?;
         }
+    }
+}
+
+/// How long a master that lacks a successor waits for one, counted from the start of its shutdown.
+fn candidate_timeout(engine: &Engine) -> Duration {
+    let feed = &engine.replication.feed;
+    let is_supervised = engine.cluster.is_some() || !engine.pubsub.subscribers(HELLO_CHANNEL).is_empty();
+    // Only a node that has had replicas, or has been one, has a backlog.
+    let expects_replica = engine.is_master() && is_supervised && feed.backlog().is_some();
+    let timeout = Duration::from_secs(engine.config.shutdown_timeout_secs.into());
+    if !expects_replica || engine.pauses.get(Reason::Leaving).is_some() {
+        Duration::ZERO
+    } else if feed.replica_count() > feed.count_acks(0) {
+        // A replica is in a full synchronisation.
+        timeout
+    } else {
+        timeout.min(Duration::from_millis(HANDOVER_MS))
     }
 }
