@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use redoubt_wire::resp::value::Value;
-use support::{Client, Deployment, OURS, ask, field, info, redis_is_missing, text, texts, wait_for};
+use support::{Client, Deployment, OURS, ask, field, info, text, texts, wait_for};
 
-const REAL: &str = "/usr/bin/redis-sentinel";
+const REAL: &str = "redis-sentinel";
 /// How long after down-after a write must be taken again, on a machine that is busy with other tests.
 const SLACK: Duration = Duration::from_millis(1500);
 const DOWN_AFTER: Duration = Duration::from_millis(1000);
@@ -27,10 +27,7 @@ fn followers_follow(deployment: &Deployment, new: usize, dead: usize) {
 }
 
 #[test]
-fn three_sentinels_replace_a_killed_master_and_tell_everybody() {
-    if redis_is_missing() {
-        return;
-    }
+fn with_redis_server_three_sentinels_replace_a_killed_master_and_tell_everybody() {
     let scripts = tempfile::tempdir().unwrap();
     let (script, out) = (scripts.path().join("reconfig"), scripts.path().join("out"));
     fs::write(&script, format!("#!/bin/sh\necho \"$SENTINEL_CONFIG_EPOCH $*\" >> {}\n", out.display()))
@@ -73,10 +70,7 @@ fn three_sentinels_replace_a_killed_master_and_tell_everybody() {
 }
 
 #[test]
-fn three_sentinels_replace_a_stopped_master() {
-    if redis_is_missing() {
-        return;
-    }
+fn with_redis_server_three_sentinels_replace_a_stopped_master() {
     let d = Deployment::start(&[OURS; 3], "");
     let since = Instant::now();
     d.nodes[0].signal(Signal::SIGSTOP);
@@ -88,10 +82,7 @@ fn three_sentinels_replace_a_stopped_master() {
 }
 
 #[test]
-fn an_operator_can_move_the_master() {
-    if redis_is_missing() {
-        return;
-    }
+fn with_redis_server_an_operator_can_move_the_master() {
     let d = Deployment::start(&[OURS, OURS, REAL], "");
     let since = Instant::now();
     assert_eq!(text(&ask(d.sentinels[0].port, "SENTINEL FAILOVER m").unwrap()), "OK");
@@ -102,10 +93,7 @@ fn an_operator_can_move_the_master() {
 }
 
 #[test]
-fn a_sentinel_that_is_killed_comes_back_as_the_same() {
-    if redis_is_missing() {
-        return;
-    }
+fn with_redis_server_a_sentinel_that_is_killed_comes_back_as_the_same() {
     let mut d = Deployment::start(&[OURS; 3], "# a comment of the operator's\n");
     let port = d.sentinels[0].port;
     let id = text(&ask(port, "SENTINEL MYID").unwrap());

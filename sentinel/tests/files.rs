@@ -232,18 +232,8 @@ fn what_is_no_regular_file_is_refused_and_stays() {
 }
 
 /// Runs a shell script in a machine of its own, as far as mounts and the network go; its output. `$0` is the
-/// Sentinel, `$1` an empty folder. None where there is no right to make one.
-fn in_namespace(script: &str) -> Option<String> {
-    let has = |words: &[&str]| {
-        let mut command = Command::new(words[0]);
-        command.args(&words[1..]).stdout(Stdio::null()).stderr(Stdio::null());
-        command.status().is_ok_and(|status| status.success())
-    };
-    if !has(&["unshare", "-rnm", "mount", "-t", "tmpfs", "none", "/mnt"]) || !has(&["redis-cli", "--version"])
-    {
-        eprintln!("skipped: no right to mount, or no redis-cli");
-        return None;
-    }
+/// Sentinel, `$1` an empty folder.
+fn in_namespace(script: &str) -> String {
     let folder = tempfile::tempdir().unwrap();
     let prepared = format!(
         r#"ip link set lo up || exit 1
@@ -253,17 +243,17 @@ fn in_namespace(script: &str) -> Option<String> {
     );
     let mut command = Command::new("unshare");
     command.args(["-rnm", "sh", "-c", &prepared, OURS]).arg(folder.path());
-    Some(String::from_utf8(command.output().unwrap().stdout).unwrap())
+    String::from_utf8(command.output().unwrap().stdout).unwrap()
 }
 
 #[test]
-fn a_file_whose_folder_is_read_only_is_written_in_place() {
+fn with_netns_and_redis_cli_a_file_whose_folder_is_read_only_is_written_in_place() {
     let script = r##"mount -t tmpfs none "$1"; cd "$1"; echo "# mine" >s.conf
         mount --bind s.conf s.conf; mount -o remount,ro,bind "$1"; cd /
         run "$1/s.conf"
         redis-cli -p 26379 SENTINEL MONITOR m 127.0.0.1 1 1
         cat "$1/s.conf"; ls -A "$1""##;
-    let Some(output) = in_namespace(script) else { return };
+    let output = in_namespace(script);
     assert!(output.contains("\nOK\n") && output.contains("# mine\n"), "{output}");
     assert!(output.contains("\nsentinel monitor m 127.0.0.1 1 1\n"), "{output}");
     assert!(output.contains("It is written in place instead. A crash"), "{output}");
@@ -271,7 +261,7 @@ fn a_file_whose_folder_is_read_only_is_written_in_place() {
 }
 
 #[test]
-fn state_is_saved_on_a_full_disk_into_the_room_kept_for_it() {
+fn with_netns_and_redis_cli_state_is_saved_on_a_full_disk_into_the_room_kept_for_it() {
     let script = r##"mount -t tmpfs -o size=64k none "$1"; echo "# mine" >"$1/s.conf"
         run "$1/s.conf"
         until [ -s "$1/.s.conf.reserve" ]; do sleep 0.01; done
@@ -280,7 +270,7 @@ fn state_is_saved_on_a_full_disk_into_the_room_kept_for_it() {
         redis-cli -p 26379 INFO server | grep save_status
         cat "$1/s.conf"; rm "$1/fill"
         redis-cli -p 26379 SENTINEL FLUSHCONFIG; redis-cli -p 26379 INFO server | grep save_status"##;
-    let Some(output) = in_namespace(script) else { return };
+    let output = in_namespace(script);
     assert!(output.contains("sentinel_state_save_status:full"), "{output}");
     for n in 1..=3 {
         assert!(output.contains(&format!("\nsentinel monitor m{n} 127.0.0.1 1 1\n")), "{output}");

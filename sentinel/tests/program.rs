@@ -179,15 +179,7 @@ fn a_pause_holds_commands_back_until_it_ends() {
 
 /// In a network of its own, whose loopback interface has an address from outside 127/8.
 #[test]
-fn protected_mode_turns_away_who_comes_from_elsewhere() {
-    let has = |words: &[&str]| {
-        let status =
-            Command::new(words[0]).args(&words[1..]).stdout(Stdio::null()).stderr(Stdio::null()).status();
-        status.is_ok_and(|status| status.success())
-    };
-    if !has(&["unshare", "-rn", "ip", "link"]) || !has(&["redis-cli", "--version"]) {
-        return eprintln!("skipped: no right to make a network, or no redis-cli");
-    }
+fn with_netns_and_redis_cli_protected_mode_turns_away_who_comes_from_elsewhere() {
     let dir = tempfile::tempdir().unwrap();
     let script = r#"ip link set lo up && ip addr add 10.0.0.1/32 dev lo || exit 1
         printf "port 26379\nprotected-mode yes\nlogfile $1/log\n$2" >"$1/sentinel.conf"

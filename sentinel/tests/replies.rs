@@ -9,9 +9,9 @@ mod support;
 use std::fs;
 
 use redoubt_wire::resp::value::Value;
-use support::{Client, OURS, Process, ask, free_port, redis_is_missing, wait_for};
+use support::{Client, OURS, Process, ask, free_port, wait_for};
 
-const REAL: &str = "/usr/bin/redis-sentinel";
+const REAL: &str = "redis-sentinel";
 
 /// One command a line; words are split at blanks, `""` is an empty one.
 const COMMANDS: &str = r#"
@@ -269,10 +269,7 @@ fn start(program: &str, dir: &tempfile::TempDir) -> Process {
 }
 
 #[test]
-fn the_replies_are_those_of_redis_sentinel() {
-    if redis_is_missing() {
-        return;
-    }
+fn with_redis_server_the_replies_are_those_of_redis_sentinel() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let sentinels = [start(REAL, &dirs[0]), start(OURS, &dirs[1])];
     for protocol in ["2", "3"] {

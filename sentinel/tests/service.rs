@@ -68,11 +68,7 @@ fn yaml_that_cannot_be_rewritten_is_refused_at_the_start() {
 
 /// As when a single file is given into a container. Needs the right to mount.
 #[test]
-fn a_file_that_is_a_mount_point_is_written_in_place() {
-    let can_mount = Command::new("unshare").args(["-m", "true"]).stderr(Stdio::null()).status();
-    if !can_mount.is_ok_and(|status| status.success()) {
-        return eprintln!("skipped: this user may not mount");
-    }
+fn as_root_a_file_that_is_a_mount_point_is_written_in_place() {
     let dir = tempfile::tempdir().unwrap();
     let port = free_port();
     let (file, log) = (dir.path().join("sentinel.conf"), dir.path().join("log"));

@@ -1,6 +1,6 @@
 //! Who may use the agent's socket, by the kernel's word: real users, of the group that `socket-group` names and not.
 //!
-//! Needs root, and setpriv and unshare (util-linux); without them the test says so and is skipped.
+//! Needs root, and setpriv and unshare (util-linux).
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -23,20 +23,11 @@ struct Setup {
 }
 
 impl Setup {
-    /// `Err` says what the machine does not allow.
-    fn new() -> Result<Setup, String> {
-        if !geteuid().is_root() {
-            return Err("only root can be other users".into());
-        }
-        let allowed = Command::new("unshare").args(["--net", "setpriv", "--clear-groups", "true"]).output();
-        match allowed {
-            Ok(output) if output.status.success() => {}
-            Ok(output) => return Err(String::from_utf8_lossy(&output.stderr).into_owned()),
-            Err(e) => return Err(format!("unshare: {e}")),
-        }
+    fn new() -> Setup {
+        assert!(geteuid().is_root(), "only root can be other users");
         // The first that is not root's; every system has some.
         let groups = (1..1000).filter_map(|gid| Group::from_gid(Gid::from_raw(gid)).ok().flatten());
-        let group = groups.into_iter().next().ok_or("no group has an id from 1 to 999")?;
+        let group = groups.into_iter().next().expect("a group has an id from 1 to 999");
         let setup = Setup { dir: tempfile::tempdir().unwrap(), group };
         // Everybody can get at the program and the configuration, so that the socket alone decides.
         open_to_all(setup.dir.path());
@@ -44,7 +35,7 @@ impl Setup {
         open_to_all(&setup.program());
         setup.configure("");
         fs::create_dir(setup.dir.path().join("state")).unwrap();
-        Ok(setup)
+        setup
     }
 
     fn program(&self) -> PathBuf {
@@ -113,11 +104,8 @@ impl Drop for Agent {
 const SEVEN: [&str; 7] = ["mymaster", "leader", "start", "10.0.0.1", "6379", "10.0.0.2", "6379"];
 
 #[test]
-fn members_of_the_group_use_the_socket_and_others_are_told_of_it() {
-    let setup = match Setup::new() {
-        Ok(setup) => setup,
-        Err(why) => return eprintln!("skipped: {why}"),
-    };
+fn as_root_members_of_the_group_use_the_socket_and_others_are_told_of_it() {
+    let setup = Setup::new();
     let member = Some(setup.group.gid);
     assert!(setup.verb(member, &["status"]).1.starts_with("no agent at "), "there is none yet");
 
@@ -155,11 +143,8 @@ fn members_of_the_group_use_the_socket_and_others_are_told_of_it() {
 }
 
 #[test]
-fn an_agent_outside_of_the_group_says_so_and_leaves_no_socket() {
-    let setup = match Setup::new() {
-        Ok(setup) => setup,
-        Err(why) => return eprintln!("skipped: {why}"),
-    };
+fn as_root_an_agent_outside_of_the_group_says_so_and_leaves_no_socket() {
+    let setup = Setup::new();
     for path in ["state", "run", "run/vip"] {
         let path = setup.dir.path().join(path);
         let _ = fs::create_dir(&path);

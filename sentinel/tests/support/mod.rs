@@ -12,19 +12,9 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use redoubt_wire::resp::value::{Decoder, Value, ValueLimits, encode_command};
 
-const SERVER: &str = "/usr/bin/redis-server";
-const REAL_SENTINEL: &str = "/usr/bin/redis-sentinel";
+const SERVER: &str = "redis-server";
 pub const OURS: &str = env!("CARGO_BIN_EXE_redoubt-sentinel");
 const PATIENCE: Duration = Duration::from_secs(30);
-
-/// Whether Redis is here to test against; says so if not.
-pub fn redis_is_missing() -> bool {
-    let missing = !Path::new(SERVER).exists() || !Path::new(REAL_SENTINEL).exists();
-    if missing {
-        eprintln!("skipped: {SERVER} or {REAL_SENTINEL} is not installed");
-    }
-    missing
-}
 
 /// A port that nobody listens on, outside the range from which outgoing connections take theirs.
 pub fn free_port() -> u16 {

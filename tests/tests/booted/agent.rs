@@ -55,8 +55,8 @@ fn longest_gap(prober: &Prober, since: Instant) -> Duration {
 }
 
 #[test]
-fn with_systemd_analyze_and_netns_it_holds_the_address_within_its_bounds() {
-    as_root("agent::with_systemd_analyze_and_netns_it_holds_the_address_within_its_bounds", bounds);
+fn with_booted_systemd_it_holds_the_address_within_its_bounds() {
+    as_root("agent::with_booted_systemd_it_holds_the_address_within_its_bounds", bounds);
 }
 
 async fn bounds() {
@@ -72,10 +72,9 @@ async fn bounds() {
     fs::write(etc.join("sentinel.conf"), sentinel).unwrap();
     fs::write(etc.join("vip-hook.yaml"), configuration(&[VIP])).unwrap();
     let net = Net::new(2).unwrap();
-    let machine = match Booted::boot(net.host(0), &root, &[], &scratch.path().join("boot.log")).await {
-        Ok(machine) => machine,
-        Err(why) => return eprintln!("skipped: no systemd can be booted here: {why}"),
-    };
+    let machine = Booted::boot(net.host(0), &root, &[], &scratch.path().join("boot.log"))
+        .await
+        .expect("a systemd boots");
     let prober = net.host(1).prober(VIP, PROBE_PERIOD);
     let second = net.host(1).prober(SECOND_VIP, PROBE_PERIOD);
 

@@ -14,12 +14,9 @@ use redoubt_lab::wait;
 
 pub const LIMIT: Duration = Duration::from_secs(60);
 
-/// Runs a test's body where it may make a [`Net`](redoubt_lab::netns::Net) and boot machines into it. For anyone but
-/// root it says that the test is skipped.
+/// Runs a test's body where it may make a [`Net`](redoubt_lab::netns::Net) and boot machines into it.
 pub fn as_root(test: &str, body: impl AsyncFnOnce()) {
-    if !geteuid().is_root() {
-        return eprintln!("skipped: only root can boot a systemd");
-    }
+    assert!(geteuid().is_root(), "only root can boot a systemd");
     isolated_as_root(test, || {
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(body());
     });

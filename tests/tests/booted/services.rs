@@ -49,8 +49,8 @@ fn install(root: &Path) {
 }
 
 #[test]
-fn with_systemd_analyze_they_do_their_work_within_their_bounds() {
-    as_root("services::with_systemd_analyze_they_do_their_work_within_their_bounds", bounds);
+fn with_booted_systemd_they_do_their_work_within_their_bounds() {
+    as_root("services::with_booted_systemd_they_do_their_work_within_their_bounds", bounds);
 }
 
 async fn bounds() {
@@ -58,10 +58,9 @@ async fn bounds() {
     let root = scratch.path().join("root");
     install(&root);
     let net = Net::new(1).unwrap();
-    let machine = match Booted::boot(net.host(0), &root, &[], &scratch.path().join("boot.log")).await {
-        Ok(machine) => machine,
-        Err(why) => return eprintln!("skipped: no systemd can be booted here: {why}"),
-    };
+    let machine = Booted::boot(net.host(0), &root, &[], &scratch.path().join("boot.log"))
+        .await
+        .expect("a systemd boots");
     machine.run(&["systemctl", "start", NODE, SENTINEL]);
     assert_eq!(machine.show(NODE, "StatusText"), "Ready to accept connections: master, 0 replicas");
     machine.shows(SENTINEL, "StatusText", "Ready to accept connections: watches 1 master").await;

@@ -229,10 +229,7 @@ fn a_snapshot_of_a_version_from_the_future() {
 }
 
 #[test]
-fn a_virtual_ip_that_is_to_be_monitored() {
-    if !is_ours(&sentinel()) {
-        return eprintln!("skipped: it knows of no virtual IPs");
-    }
+fn with_our_sentinel_a_virtual_ip_that_is_to_be_monitored() {
     let lines = "sentinel monitor m 10.0.0.100 6379 2\nsentinel vip m 10.0.0.100\n";
     let output = refuses_line(&sentinel(), 4, lines);
     says(&output, &["10.0.0.100 is a virtual IP", "sentinel monitor m <address of the node>"]);

@@ -277,10 +277,7 @@ fn with_systemd_analyze_the_services_are_confined() {
 
 /// The users come from the one snippet, what belongs to them from the other.
 #[test]
-fn with_systemd_analyze_users_and_folders_are_made() {
-    if !nix::unistd::geteuid().is_root() {
-        return eprintln!("skipped: only root can give files away");
-    }
+fn with_systemd_analyze_as_root_users_and_folders_are_made() {
     let scratch = scratch();
     let root = scratch.path().join("root");
     makes("install", &root, &["PREFIX=/usr"]);
