@@ -16,7 +16,6 @@ pub const SENTINEL_ENV: &str = "REDOUBT_SENTINEL_BIN";
 const NODE: &str = "redoubt-node";
 const SENTINEL: &str = "redoubt-sentinel";
 const VIP_HOOK: &str = "redoubt-vip-hook";
-const BARE_LOOP: &str = "bare-loop";
 
 /// The programs of a deployment.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,20 +76,6 @@ pub fn vip_hook_built(asked: Option<PathBuf>) -> Result<PathBuf> {
             vip_hook()
         }
     }
-}
-
-/// The program of the lab's own that answers with constants, brought up to date as by [`Binaries::locate_and_build`].
-pub fn bare_loop() -> Result<PathBuf> {
-    let dir = own_dir()?;
-    build(&[BARE_LOOP], &dir)?;
-    let path = dir.join(BARE_LOOP);
-    if !path.is_file() {
-        return Err(LabError::Other(format!(
-            "there is no {}: it is for measurements alone and not installed. Run the lab with cargo, in the sources",
-            path.display()
-        )));
-    }
-    Ok(path)
 }
 
 /// Whether `program` is of this project; others are held to Redis's texts only.

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use redoubt_lab::bench::bare_loop;
 use redoubt_lab::bench::clients::redis_rs;
 use redoubt_lab::launcher::Launch;
 use redoubt_lab::{LabError, Result, pages, report, standing};
@@ -71,6 +72,12 @@ enum Verb {
     /// Be the application that `bench clients` runs with the Rust crate.
     #[command(name = redis_rs::VERB, hide = true)]
     RunClient { args: Vec<String> },
+    /// Be the loop that `bench speed --floor` measures.
+    #[command(name = bare_loop::VERB, hide = true)]
+    RunBareLoop {
+        #[arg(allow_hyphen_values = true)]
+        args: Vec<String>,
+    },
     /// Write the manual pages and the shells' completion of all programs, for `make install`.
     #[command(hide = true)]
     WritePages {
@@ -94,7 +101,8 @@ enum BenchVerb {
     Loss(cli::bench_loss::LossArgs),
     /// What clients notice of planned restarts of their master.
     ///
-    /// Exit status 3: Redoubt lost a write, or a client saw more than a reconnect.
+    /// Exit status 3: Redoubt lost a write, or a client saw more than a reconnect; with --rolling also a full
+    /// synchronisation, an outage, or a master that ended without a successor.
     Restarts(cli::bench_restarts::RestartsArgs),
     /// What waiting for the in-sync set costs in throughput and latency.
     Insync(cli::bench_insync::InsyncArgs),
@@ -137,6 +145,11 @@ fn main() -> ExitCode {
     }
     if let Verb::RunChild(launch) = cli.verb {
         eprintln!("redoubt-lab: {}", launch.run());
+        return ExitCode::FAILURE;
+    }
+    // It never yields, so handlers of signals in the runtime would keep it from ending.
+    if let Verb::RunBareLoop { args } = &cli.verb {
+        bare_loop::run(args).unwrap_or_else(|error| eprintln!("redoubt-lab: {error}"));
         return ExitCode::FAILURE;
     }
     // One thread: servers die with the thread that started them, so it has to be the main one.
@@ -204,6 +217,7 @@ async fn dispatch(verb: Verb) -> Result<()> {
         Verb::Compare(args) => cli::compare::run(args).await,
         Verb::RunRound => redoubt_lab::compare::round::run().await,
         Verb::History(verb) => cli::history::run(verb),
+        Verb::RunBareLoop { args } => bare_loop::run(&args).map_err(LabError::io("the bare loop has failed")),
         Verb::RunChild(launch) => Err(launch.run()),
         Verb::WritePages { share } => pages::write(command(), &share),
         Verb::Sim(args) => {

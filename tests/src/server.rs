@@ -27,6 +27,7 @@ const TAIL_LINES: usize = 12;
 pub struct ServerSpec {
     name: String,
     program: PathBuf,
+    verb: Option<&'static str>,
     settings: Settings,
     core: Option<usize>,
     place: Place,
@@ -87,6 +88,7 @@ impl ServerSpec {
         ServerSpec {
             name: name.into(),
             program: program.into(),
+            verb: None,
             settings,
             core: None,
             place: Place::default(),
@@ -112,6 +114,11 @@ impl ServerSpec {
         self
     }
 
+    /// Puts a word before all arguments, for a program that is a server only by that verb.
+    pub fn verb(self, verb: Option<&'static str>) -> ServerSpec {
+        ServerSpec { verb, ..self }
+    }
+
     /// Restricts the server to one core.
     pub fn on_core(mut self, core: Option<usize>) -> ServerSpec {
         self.core = core;
@@ -131,7 +138,8 @@ impl ServerSpec {
                     (lease.addr(), Some(lease))
                 }
             };
-            let args = self.arguments(&dir, addr.port())?;
+            let args =
+                self.verb.map(String::from).into_iter().chain(self.arguments(&dir, addr.port())?).collect();
             let log = dir.join("log");
             let mut server = Server {
                 spec: self.clone(),

@@ -1,6 +1,7 @@
 //! Measurements that repeat: failover, resharding, a virtual address, watching many masters, speed, memory, pauses, saves;
 //! each against peers in the same run.
 
+pub mod bare_loop;
 pub mod clients;
 pub mod cluster_failover;
 pub mod failover;

@@ -1,4 +1,6 @@
 //! What clients notice of planned restarts of their master: one deployment for each kind of client, restarted many times.
+//!
+//! In a rolling restart all hosts take their turns, once under load and once while the clients are idle.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +10,7 @@ use super::table::{Table, figure};
 use super::{median, write_json};
 use crate::compare::Runner;
 use crate::compare::results::{Mode, Op, Outcome};
-use crate::compare::round::Measured;
+use crate::compare::round::{Measured, Order};
 use crate::compare::runner::Outcomes;
 use crate::compare::scenario::{Clients, Load, Scenario, spelled};
 use crate::compare::schedule::{Action, Fault, Target};
@@ -17,6 +19,8 @@ use crate::traffic::Kind;
 
 /// A master serves for longer than down-after before its restart, so that nobody takes it for one that flaps.
 const SERVICE_MS: u64 = 1_200;
+
+const ROLLING: &str = include_str!("../../../configs/lab/rolling-restart.yaml");
 
 /// What to measure.
 #[derive(Debug)]
@@ -27,11 +31,14 @@ pub struct Options {
     pub restarts: u64,
     /// `target-sync-replicas` under Sentinels.
     pub target: usize,
+    /// Restart all hosts in turn, instead of the master alone.
+    pub rolling: bool,
 }
 
 #[derive(Serialize)]
 struct Row {
     name: String,
+    restarts: usize,
     acknowledged: usize,
     /// `None` if the keys could not be read.
     lost: Option<usize>,
@@ -41,6 +48,9 @@ struct Row {
     writes_in_doubt: usize,
     /// Error replies and timeouts.
     errors: BTreeMap<String, usize>,
+    full_syncs: usize,
+    down_reports: usize,
+    failed_handovers: usize,
     pauses_ms: Vec<f64>,
     not_recovered: Option<String>,
 }
@@ -50,14 +60,11 @@ pub async fn run(runner: &Runner, options: &Options) -> Result<()> {
     let mut orders = Vec::new();
     for system in &runner.systems {
         for kind in options.clients.iter().copied() {
-            let scenario = scenario(options, kind);
-            orders.push(runner.series(
-                &scenario,
-                system,
-                scenario.modes[0],
-                1,
-                &format!("{}-{}", system.name, spelled(kind)),
-            ));
+            for idle in [false].into_iter().chain(options.rolling.then_some(true)) {
+                let scenario = scenario(options, kind, idle)?;
+                let folder = format!("{}-{}{}", system.name, spelled(kind), if idle { "-idle" } else { "" });
+                orders.push(runner.series(&scenario, system, scenario.modes[0], 1, &folder));
+            }
         }
     }
     let (folder, outcomes) = runner.run("restarts", &orders).await?;
@@ -65,12 +72,21 @@ pub async fn run(runner: &Runner, options: &Options) -> Result<()> {
     let (mut verdict, mut rows) = (Outcomes::all_measured(&outcomes), Vec::new());
     for (order, outcomes) in orders.iter().flatten().zip(outcomes) {
         outcomes.lab_failures.iter().for_each(|why| println!("Not measured, so not in the table: {why}"));
-        for row in outcomes.measured.into_iter().map(|measured| Row::new(&order.system.name, measured)) {
+        for row in outcomes.measured.into_iter().map(|measured| Row::new(order, measured)) {
             if order.system.is_ours()
                 && (row.lost != Some(0) || !row.errors.is_empty() || row.not_recovered.is_some())
             {
                 verdict = Err(LabError::Finding(format!(
                     "clients noticed more than a reconnect: see {}",
+                    order.folder
+                )));
+            }
+            if order.system.is_ours()
+                && options.rolling
+                && row.full_syncs + row.down_reports + row.failed_handovers > 0
+            {
+                verdict = Err(LabError::Finding(format!(
+                    "a restart caused a full synchronisation or an outage, or found no successor: see {}",
                     order.folder
                 )));
             }
@@ -80,6 +96,9 @@ pub async fn run(runner: &Runner, options: &Options) -> Result<()> {
     let path = folder.join("results.json");
     write_json(&path, &rows)?;
     println!("\n{}", table(&rows));
+    if options.rolling {
+        println!("{}", servers_table(&rows));
+    }
     for row in &rows {
         row.errors.iter().for_each(|(error, count)| println!("{}: {count} times {error}", row.name));
         row.not_recovered.iter().for_each(|why| println!("{}: not recovered: {why}", row.name));
@@ -89,16 +108,22 @@ pub async fn run(runner: &Runner, options: &Options) -> Result<()> {
     verdict
 }
 
-fn scenario(options: &Options, kind: Kind) -> Scenario {
+fn scenario(options: &Options, kind: Kind, idle: bool) -> Result<Scenario> {
     let mut scenario = Scenario {
-        modes: vec![if kind == Kind::Cluster { Mode::Cluster } else { Mode::Sentinel }],
-        idle_ms: 0,
         duration_ms: SERVICE_MS + 200,
         repeat: options.restarts,
         load: Load { rate: 1_000, timeout_ms: 2_000, ..Load::default() },
         faults: vec![Fault::new(Action::Restart, vec![Target::Master], SERVICE_MS, 0)],
         ..Scenario::default()
     };
+    if options.rolling {
+        scenario = Scenario::parse(ROLLING).map_err(LabError::Other)?;
+        for fault in &mut scenario.faults {
+            (fault.times, fault.idle) = (Some(options.restarts), Some(idle));
+        }
+    }
+    scenario.modes = vec![if kind == Kind::Cluster { Mode::Cluster } else { Mode::Sentinel }];
+    scenario.idle_ms = 0;
     if kind != Kind::Cluster {
         scenario.sentinel.clients = Clients::usual(kind);
         scenario
@@ -106,18 +131,24 @@ fn scenario(options: &Options, kind: Kind) -> Scenario {
             .redoubt_config
             .extend((options.target > 0).then(|| format!("target-sync-replicas {}", options.target)));
     }
-    scenario
+    Ok(scenario)
 }
 
 impl Row {
-    fn new(system: &str, Measured { round, errors, pauses_ms }: Measured) -> Row {
+    fn new(order: &Order, Measured { round, errors, pauses_ms }: Measured) -> Row {
         // The history has an error reply by its code, and anything else in the words of the client library.
         let is_error =
             |text: &str| text.bytes().all(|byte| byte.is_ascii_uppercase()) || text.contains("timed out");
         let (errors, reconnects): (BTreeMap<_, _>, _) =
             errors.into_iter().partition(|(text, _)| is_error(text));
+        let fault = &order.scenario.faults[0];
+        let idle = if fault.idle == Some(true) { ", idle" } else { "" };
         Row {
-            name: format!("{system}, {}", round.clients[0].kind),
+            name: format!("{}, {}{idle}", order.system.name, round.clients[0].kind),
+            restarts: pauses_ms.len() * fault.times() as usize,
+            full_syncs: round.full_syncs(),
+            down_reports: round.down_reports(),
+            failed_handovers: round.failed_handovers(),
             acknowledged: round.findings.acknowledged,
             lost: (!round.unchecked).then_some(round.findings.lost),
             while_reconnecting: reconnects.values().sum(),
@@ -148,7 +179,7 @@ fn table(rows: &[Row]) -> Table {
     for row in rows {
         table.row(vec![
             row.name.clone(),
-            row.pauses_ms.len().to_string(),
+            row.restarts.to_string(),
             row.acknowledged.to_string(),
             row.lost.map_or("?".into(), |lost| lost.to_string()),
             row.errors.values().sum::<usize>().to_string(),
@@ -157,6 +188,15 @@ fn table(rows: &[Row]) -> Table {
             figure(median(row.pauses_ms.iter().copied()), 1),
             figure(row.pauses_ms.iter().copied().reduce(f64::max), 1),
         ]);
+    }
+    table
+}
+
+fn servers_table(rows: &[Row]) -> Table {
+    let mut table = Table::new(&["servers", "full synchronisations", "seen down", "without a successor"]);
+    for row in rows {
+        let counts = [row.full_syncs, row.down_reports, row.failed_handovers].map(|count| count.to_string());
+        table.row([row.name.clone()].into_iter().chain(counts).collect());
     }
     table
 }

@@ -80,7 +80,8 @@ pub async fn run(options: &Options) -> Result<Vec<Sample>> {
     let scratch = Scratch::new(options.keep)?;
     let mut servers = Vec::new();
     for (contestant, variant) in options.servers() {
-        let spec = ServerSpec::with_options(&contestant.name, &contestant.program, &PLAIN_OPTIONS);
+        let spec = ServerSpec::with_options(&contestant.name, &contestant.program, &PLAIN_OPTIONS)
+            .verb((contestant.name == FLOOR).then_some(super::bare_loop::VERB));
         let lines = options.directives.iter().map(String::as_str).chain(variant.split_terminator(','));
         let server =
             lines.clone().fold(spec, ServerSpec::line).on_core(Some(server_core)).start(&scratch).await?;

@@ -25,6 +25,9 @@ pub struct RestartsArgs {
     /// That setting of the nodes under Sentinels
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = count(0..=2))]
     target_sync_replicas: usize,
+    /// Restart three hosts in turn, each as soon as the last one is ready: under load, and idle
+    #[arg(long)]
+    rolling: bool,
     #[command(flatten)]
     run: RunArgs,
 }
@@ -34,6 +37,7 @@ pub async fn run(args: RestartsArgs) -> Result<()> {
         clients: distinct(args.clients),
         restarts: args.restarts,
         target: args.target_sync_replicas,
+        rolling: args.rolling,
     };
     restarts::run(&args.run.runner()?, &options).await
 }

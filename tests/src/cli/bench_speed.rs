@@ -6,7 +6,7 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 use redoubt_lab::bench::requests::KINDS;
 use redoubt_lab::bench::{self, Contestant};
-use redoubt_lab::{Result, binaries};
+use redoubt_lab::{LabError, Result};
 
 use super::common::{ServersArgs, save};
 
@@ -49,7 +49,9 @@ pub struct SpeedArgs {
 pub async fn run(args: SpeedArgs) -> Result<()> {
     let mut contestants = args.servers.contestants()?;
     if args.floor {
-        contestants.push(Contestant { name: bench::speed::FLOOR.into(), program: binaries::bare_loop()? });
+        let program =
+            std::env::current_exe().map_err(LabError::io("cannot find the lab's own executable"))?;
+        contestants.push(Contestant { name: bench::speed::FLOOR.into(), program });
     }
     let is_asked = |name| args.requests.iter().any(|asked| asked.eq_ignore_ascii_case(name));
     let options = bench::speed::Options {

@@ -14,7 +14,7 @@ const DAY_MS: f64 = 86_400_000.0;
 /// A log's times are whole milliseconds, and a planned failover has its vote just before its pause.
 const SLACK_MS: f64 = 50.0;
 /// Parts of the nodes' lines that tell of a change, in lower case. A Sentinel's events begin with + or -.
-const TELLING: [&str; 17] = [
+const TELLING: [&str; 18] = [
     "as failing",
     "fail message",
     "clear fail",
@@ -28,6 +28,7 @@ const TELLING: [&str; 17] = [
     "finished with success",
     "ready to accept",
     "ready to exit",
+    "shutting down as the master",
     "no space left",
     "looks solved",
     "address updated",

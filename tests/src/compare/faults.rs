@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use nix::sys::signal::Signal;
 use nix::sys::socket::{setsockopt, sockopt};
 use rand::Rng;
@@ -16,8 +17,8 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use super::events::Logs;
-use super::hosts::{fill_disk, free_disk, set_clock};
-use super::results::FaultRegion;
+use super::hosts::{empty_volume, fill_disk, free_disk, set_clock};
+use super::results::{FaultRegion, Mode};
 use super::round::Order;
 use super::schedule::{self, Action, Fault, Target};
 use super::stage::{ASK_LIMIT, Stage};
@@ -26,6 +27,7 @@ use crate::history::ms;
 use crate::process::describe;
 use crate::server::Server;
 use crate::traffic::Traffic;
+use crate::wait;
 
 /// How often each client of a storm connects.
 const STORM_PERIOD: Duration = Duration::from_millis(100);
@@ -36,6 +38,8 @@ pub(super) struct Injector<'a> {
     traffic: &'a Traffic,
     logs: &'a mut Logs,
     active: Vec<Active>,
+    /// Nodes of a cluster that have lost their files, with the ids that they had.
+    strangers: Vec<(usize, String)>,
     done: Done,
 }
 
@@ -46,6 +50,19 @@ pub(super) struct Done {
     pub troubles: Vec<String>,
     /// The longest delay of a fault or its mending, without the waits for servers.
     pub late_us: u64,
+    /// When the load went on after each time in which it was idle.
+    pub resumed_us: Vec<u64>,
+}
+
+impl Done {
+    /// A server that does not start again is a finding; any other error is the lab's.
+    fn note_start(&mut self, outcome: Result<()>) -> Result<()> {
+        match outcome {
+            Err(error @ LabError::Start { .. }) => self.troubles.push(error.to_string()),
+            outcome => outcome?,
+        }
+        Ok(())
+    }
 }
 
 /// A fault that is not mended yet.
@@ -64,7 +81,15 @@ impl<'a> Injector<'a> {
         traffic: &'a Traffic,
         logs: &'a mut Logs,
     ) -> Injector<'a> {
-        Injector { order, stage, traffic, logs, active: Vec::new(), done: Done::default() }
+        Injector {
+            order,
+            stage,
+            traffic,
+            logs,
+            active: Vec::new(),
+            strangers: Vec::new(),
+            done: Done::default(),
+        }
     }
 
     /// Returns when the scenario's time is over and all is mended.
@@ -90,6 +115,11 @@ impl<'a> Injector<'a> {
             }
             self.mend_until(u64::MAX).await?;
             self.sleep_until(start_us + scenario.duration_ms * 1_000).await;
+            for (host, old_id) in std::mem::take(&mut self.strangers) {
+                let rejoined =
+                    self.stage.rejoin(host, &old_id, Duration::from_millis(scenario.recovery_ms)).await;
+                self.done.troubles.extend(rejoined.err().map(|error| error.to_string()));
+            }
         }
         self.note_crashes();
         self.done.regions.sort_by(|a, b| a.from_ms.total_cmp(&b.from_ms));
@@ -190,13 +220,15 @@ impl<'a> Injector<'a> {
         match action {
             Action::Kill | Action::KillHost | Action::PowerCut => {
                 // `kill` waits for the end of one process, which would give the next that much longer to live.
-                victims_of(self.stage, &region)
+                named(self.stage, &region.victims)
                     .try_for_each(|server| server.running()?.signal(Signal::SIGKILL))?;
                 self.stage.agents.retain(|host, _| action == Action::Kill || !hosts.contains(host));
-                victims_of(self.stage, &region).try_for_each(Server::kill)?;
+                named(self.stage, &region.victims).try_for_each(Server::kill)?;
             }
-            Action::Hang => victims_of(self.stage, &region).try_for_each(|server| server.freeze())?,
-            Action::Stop | Action::Restart => self.stop(&hosts, action == Action::Restart).await?,
+            Action::Hang => named(self.stage, &region.victims).try_for_each(|server| server.freeze())?,
+            Action::Stop | Action::Restart => self.stop(&hosts, action == Action::Restart).await,
+            Action::RollingRestart => self.roll(&fault).await?,
+            Action::LoseVolume => self.lose_volumes(&region).await?,
             Action::Partition | Action::CutOutgoing | Action::CutIncoming => {}
             Action::SlowLink => hosts
                 .iter()
@@ -212,7 +244,8 @@ impl<'a> Injector<'a> {
         if self.rewire(action, &hosts)? {
             region.from_ms = ms(self.traffic.now_us());
         }
-        let until_us = self.traffic.now_us() + fault.for_ms * 1_000;
+        let left_ms = if action == Action::RollingRestart { 0 } else { fault.for_ms };
+        let until_us = self.traffic.now_us() + left_ms * 1_000;
         self.active.push(Active { fault, hosts, region, until_us, storm });
         Ok(())
     }
@@ -220,7 +253,10 @@ impl<'a> Injector<'a> {
     async fn mend(&mut self, active: Active) -> Result<()> {
         let Active { fault, hosts, mut region, storm, .. } = active;
         match fault.action {
-            Action::Kill | Action::Hang | Action::Stop | Action::Restart => self.revive(&region).await?,
+            Action::Kill | Action::Hang | Action::Stop | Action::Restart | Action::LoseVolume => {
+                self.revive(&region).await?
+            }
+            Action::RollingRestart => {}
             Action::KillHost => {
                 self.revive(&region).await?;
                 hosts.iter().try_for_each(|host| self.stage.start_agent(*host))?;
@@ -277,41 +313,96 @@ impl<'a> Injector<'a> {
         Ok(true)
     }
 
-    /// Ends nodes with SIGTERM, one after the other. A node that takes too long is killed, as systemd would do.
-    async fn stop(&mut self, hosts: &[usize], hand_over: bool) -> Result<()> {
-        let cut_off = self.groups(Action::Partition).concat();
+    /// Ends nodes with SIGTERM, one after the other.
+    async fn stop(&mut self, hosts: &[usize], hand_over: bool) {
         for host in hosts.iter().copied() {
             let node = &self.stage.nodes()[host];
-            if !node.is_up() {
-                continue;
+            if node.is_up() {
+                let name = node.name().to_string();
+                self.prepare_stop(host, hand_over).await;
+                self.terminate(&[name]).await;
             }
-            let reachable = !cut_off.contains(&host);
-            if reachable && self.order.system.is_ours() && self.order.scenario.has(Action::Restart) {
-                let how = if hand_over { "failover" } else { "default" };
-                if let Err(error) = node.ask::<()>(&["CONFIG", "SET", "shutdown-on-sigterm", how]).await {
-                    self.done.troubles.push(format!("{} before its stop: {error}", node.name()));
+        }
+    }
+
+    /// Restarts the machines in turn, each as soon as the servers of the last one answer.
+    async fn roll(&mut self, fault: &Fault) -> Result<()> {
+        let is_idle = fault.idle == Some(true);
+        self.traffic.set_idle(is_idle);
+        for machine in std::iter::repeat_n(self.stage.machines(), fault.times() as usize).flatten() {
+            self.note_crashes();
+            if !self.order.system.is_ours() {
+                self.stage.look(&self.groups(Action::Partition).concat()).await;
+            }
+            let running =
+                self.stage.servers().filter(|(host, server)| machine.contains(host) && server.is_up());
+            let names = Vec::from_iter(running.map(|(_, server)| server.name().to_string()));
+            println!("restarting {}", names.join(", "));
+            for host in machine {
+                if self.stage.nodes().get(host).is_some_and(Server::is_up) {
+                    self.prepare_stop(host, true).await;
                 }
-            } else if reachable
-                && hand_over
-                && self.stage.masters.contains(&host)
-                && let Err(error) = self.stage.fail_over(host).await
-            {
-                self.logs.note(self.traffic, format!("no handover: {error}"));
             }
-            let Some((_, node)) = self.stage.servers_mut().nth(host) else { continue };
-            match node.terminate_with_status().await {
-                // A node that has only just started does not catch the signal yet.
+            self.terminate(&names).await;
+            tokio::time::sleep(Duration::from_millis(fault.for_ms)).await;
+            let starts = join_all(named(self.stage, &names).map(Server::revive)).await;
+            starts.into_iter().try_for_each(|outcome| self.done.note_start(outcome))?;
+        }
+        self.done.resumed_us.extend(is_idle.then(|| self.traffic.now_us()));
+        self.traffic.set_idle(false);
+        Ok(())
+    }
+
+    /// Sees to it that a node hands over before its end, or that it does not.
+    async fn prepare_stop(&mut self, host: usize, hand_over: bool) {
+        if self.groups(Action::Partition).concat().contains(&host) {
+            return;
+        }
+        let (node, scenario) = (&self.stage.nodes()[host], &self.order.scenario);
+        if self.order.system.is_ours()
+            && (scenario.has(Action::Restart) || scenario.has(Action::RollingRestart))
+        {
+            let how = if hand_over { "failover" } else { "default" };
+            // A Sentinel closes all connections when it changes a node's role.
+            let set = async || node.ask::<()>(&["CONFIG", "SET", "shutdown-on-sigterm", how]).await;
+            if let Err(error) = wait::calmly_until("it takes CONFIG SET", ASK_LIMIT, set).await {
+                self.done.troubles.push(format!("{} before its stop: {error}", node.name()));
+            }
+        } else if hand_over
+            && self.stage.masters.contains(&host)
+            && let Err(error) = self.stage.fail_over(host).await
+        {
+            self.logs.note(self.traffic, format!("no handover: {error}"));
+        }
+    }
+
+    /// Sends SIGTERM to these servers at once, and waits for their ends. One that takes too long is killed, as systemd would do.
+    async fn terminate(&mut self, names: &[String]) {
+        let ends = named(self.stage, names)
+            .map(async |server| (server.name().to_string(), server.terminate_with_status().await));
+        for (name, end) in join_all(ends).await {
+            match end {
+                // A server that has only just started does not catch the signal yet.
                 Ok(status) if status.success() || status.signal() == Some(libc::SIGTERM) => {}
-                Ok(status) => {
-                    self.done.troubles.push(format!("{} stopped with {}", node.name(), describe(status)))
-                }
+                Ok(status) => self.done.troubles.push(format!("{name} stopped with {}", describe(status))),
                 Err(error) => {
-                    let text = format!("{} is killed: {error}", node.name());
+                    let text = format!("{name} is killed: {error}");
                     // Another fault, such as a full disk, may be a good reason to stay.
                     self.done.troubles.extend(self.active.is_empty().then(|| text.clone()));
                     self.logs.note(self.traffic, text);
                 }
             }
+        }
+    }
+
+    /// Kills nodes and removes their files.
+    async fn lose_volumes(&mut self, region: &FaultRegion) -> Result<()> {
+        for (host, node) in self.stage.servers_mut().filter(|(_, node)| is_victim(node, region)) {
+            if self.order.mode == Mode::Cluster {
+                self.strangers.push((host, node.ask(&["CLUSTER", "MYID"]).await?));
+            }
+            node.kill()?;
+            empty_volume(node)?;
         }
         Ok(())
     }
@@ -321,10 +412,7 @@ impl<'a> Injector<'a> {
         for (host, server) in self.stage.servers_mut().filter(|(_, server)| is_victim(server, region)) {
             // The lab cannot ask a server behind a partition whether it has started.
             let unseen = cut_off.contains(&host) && server.running().is_err();
-            match if unseen { server.spawn() } else { server.revive().await } {
-                Err(error @ LabError::Start { .. }) => self.done.troubles.push(error.to_string()),
-                outcome => outcome?,
-            }
+            self.done.note_start(if unseen { server.spawn() } else { server.revive().await })?;
         }
         Ok(())
     }
@@ -360,8 +448,11 @@ fn is_victim(server: &Server, region: &FaultRegion) -> bool {
     region.victims.iter().any(|victim| victim == server.name())
 }
 
-fn victims_of<'a>(stage: &'a mut Stage, region: &FaultRegion) -> impl Iterator<Item = &'a mut Server> {
-    stage.servers_mut().map(|(_, server)| server).filter(|server| is_victim(server, region))
+fn named<'a>(stage: &'a mut Stage, names: &[String]) -> impl Iterator<Item = &'a mut Server> {
+    stage
+        .servers_mut()
+        .map(|(_, server)| server)
+        .filter(|server| names.iter().any(|name| name == server.name()))
 }
 
 /// One client of a storm. All of them connect at the same moments.

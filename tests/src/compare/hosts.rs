@@ -15,7 +15,7 @@ use super::round::Order;
 use super::schedule::Action;
 use crate::error::{LabError, Result};
 use crate::netns::{Host, Net};
-use crate::server::Place;
+use crate::server::{Place, Server};
 use crate::tool::output_of;
 
 /// The round's folder as its programs see it: short and without blanks, as a Unix socket and LD_PRELOAD need it.
@@ -118,6 +118,21 @@ pub(super) fn set_clock(host: usize, ahead_ms: i64) -> Result<()> {
     // The servers have the file mapped, so it must never be empty.
     let file = File::options().create(true).truncate(false).write(true).open(&path);
     file.and_then(|mut file| file.write_all(&ahead_ms.to_ne_bytes())).map_err(LabError::file("write", &path))
+}
+
+/// Removes all that a node has written. Its configuration and its log are not on its volume.
+pub(super) fn empty_volume(node: &Server) -> Result<()> {
+    let disk = node.dir().join(DISK);
+    let volume = if disk.is_dir() { &disk } else { node.dir() };
+    for entry in volume.read_dir().map_err(LabError::file("list", volume))? {
+        let path = entry.map_err(LabError::file("list", volume))?.path();
+        if !path.ends_with("log") && !path.ends_with("server.conf") {
+            let removed =
+                if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
+            removed.map_err(LabError::file("remove", &path))?;
+        }
+    }
+    Ok(())
 }
 
 /// Leaves no room on a node's disk.

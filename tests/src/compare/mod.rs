@@ -12,6 +12,7 @@ pub mod round;
 pub(crate) mod runner;
 pub(crate) mod scenario;
 pub(crate) mod schedule;
+mod spelling;
 mod stage;
 mod system;
 #[cfg(test)]

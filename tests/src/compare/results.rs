@@ -142,6 +142,25 @@ impl Round {
     pub fn lab_ran_late(&self) -> bool {
         self.lab_late_ms > 1_000.0
     }
+
+    /// How often a replica copied its master's whole dataset.
+    pub fn full_syncs(&self) -> usize {
+        self.count_events(&["sync: Finished with success"])
+    }
+
+    /// How often a node found its cluster down, or a Sentinel a quorum for its master being down.
+    pub fn down_reports(&self) -> usize {
+        self.count_events(&["Cluster state changed: fail", "+odown"])
+    }
+
+    /// How often a master that was to hand over ended without a successor.
+    pub fn failed_handovers(&self) -> usize {
+        self.count_events(&["Shutting down as the master"])
+    }
+
+    fn count_events(&self, parts: &[&str]) -> usize {
+        self.events.iter().filter(|event| parts.iter().any(|part| event.text.contains(part))).count()
+    }
 }
 
 /// What a reader must know if the lab ran late in some of these rounds.

@@ -18,7 +18,9 @@ use super::stage::Stage;
 use super::{System, cost};
 use crate::binaries::find_in_path;
 use crate::error::{LabError, Result};
-use crate::history::{Anomaly, Findings, Gap, History, Outcome, Period, check, covered_ms, gaps, ms};
+use crate::history::{
+    Anomaly, Findings, Gap, History, Outcome, Period, Request, check, covered_ms, gaps, ms,
+};
 use crate::scratch::Scratch;
 
 /// The hidden verb of the command line.
@@ -76,7 +78,7 @@ async fn measure(order: &Order, folder: &Path) -> Result<Measured> {
     }
     println!("load");
     let traffic = stage.start_load(order)?;
-    let Done { regions, mut troubles, late_us } =
+    let Done { regions, mut troubles, late_us, resumed_us } =
         Injector::new(order, &mut stage, &traffic, &mut logs).run().await?;
 
     println!("waiting until the deployment is whole");
@@ -103,13 +105,20 @@ async fn measure(order: &Order, folder: &Path) -> Result<Measured> {
     round.lab_late_ms = ms(delays.fold(late_us, u64::max));
     round.not_recovered = troubles.into_iter().next();
     (round.faults, round.events) = (regions, logs.events(&stage, &traffic));
-    Ok(reckon(round, &history, &groups, &stage))
+    Ok(reckon(round, &history, &resumed_us, &groups, &stage))
 }
 
 /// Fills in what follows from the history.
-fn reckon(mut round: Round, history: &History, groups: &[Clients], stage: &Stage) -> Measured {
+fn reckon(
+    mut round: Round,
+    history: &History,
+    resumed_us: &[u64],
+    groups: &[Clients],
+    stage: &Stage,
+) -> Measured {
     // A master behind a partition may acknowledge writes; that ends no outage of the others.
-    let waits = gaps(history.requests.iter().filter(|request| !groups[request.client].cut_off));
+    let waits =
+        waits_of(history.requests.iter().filter(|request| !groups[request.client].cut_off), resumed_us);
     round.ranges = stage.masters.len();
     round.findings = counts(&check(history), round.unchecked);
     round.outages = waits.iter().filter(|gap| gap.is_outage()).map(outage).collect();
@@ -122,7 +131,7 @@ fn reckon(mut round: Round, history: &History, groups: &[Clients], stage: &Stage
             &Vec::from_iter(stage.shard(shard).map(|node| stage.nodes()[node].name())),
         )
     });
-    round.clients = by_kind(history, groups);
+    round.clients = by_kind(history, resumed_us, groups);
     let mut errors = BTreeMap::new();
     for request in &history.requests {
         round.requests.push(Point {
@@ -137,6 +146,16 @@ fn reckon(mut round: Round, history: &History, groups: &[Clients], stage: &Stage
         }
     }
     Measured { pauses_ms: pauses(&round.faults, &waits), round, errors }
+}
+
+/// The gaps between acknowledgements. One that spans an idle time begins where the load resumed.
+fn waits_of<'a>(requests: impl Iterator<Item = &'a Request>, resumed_us: &[u64]) -> Vec<Gap> {
+    let mut waits = gaps(requests);
+    for Gap { period, .. } in &mut waits {
+        period.from_us =
+            resumed_us.iter().copied().filter(|at| *at <= period.to_us).fold(period.from_us, u64::max);
+    }
+    waits
 }
 
 fn counts(findings: &Findings, unchecked: bool) -> Counts {
@@ -161,7 +180,7 @@ fn counts(findings: &Findings, unchecked: bool) -> Counts {
     }
 }
 
-fn by_kind(history: &History, groups: &[Clients]) -> Vec<ClientFigures> {
+fn by_kind(history: &History, resumed_us: &[u64], groups: &[Clients]) -> Vec<ClientFigures> {
     let alike = |one: &Clients, other: &Clients| (one.kind, one.cut_off) == (other.kind, other.cut_off);
     let firsts =
         groups.iter().enumerate().filter(|(at, one)| !groups[..*at].iter().any(|other| alike(one, other)));
@@ -171,7 +190,7 @@ fn by_kind(history: &History, groups: &[Clients]) -> Vec<ClientFigures> {
             kind: spelled(clients.kind) + if clients.cut_off { ", cut off" } else { "" },
             requests: own().count(),
             errors: own().filter(|request| request.outcome != Outcome::Ok).count(),
-            outage_ms: longest(gaps(own()).iter()).length_ms(),
+            outage_ms: longest(waits_of(own(), resumed_us).iter()).length_ms(),
         }
     }))
 }

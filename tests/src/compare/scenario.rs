@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use redoubt_vip_hook::config::{decode, from_yaml};
+use redoubt_vip_hook::config::decode;
 use serde::{Deserialize, Serialize};
 
 use super::results::{Mode, ScenarioText};
@@ -218,7 +218,7 @@ impl Scenario {
     }
 
     pub fn parse(yaml: &str) -> Result<Scenario, String> {
-        let scenario: Option<Scenario> = from_yaml(yaml)?;
+        let scenario: Option<Scenario> = super::spelling::read(yaml)?;
         let mut scenario =
             scenario.ok_or("the file is empty; write `faults: []` for a run without faults")?;
         scenario.modes.sort();

@@ -16,6 +16,8 @@ pub(crate) enum Action {
     Hang,
     Stop,
     Restart,
+    RollingRestart,
+    LoseVolume,
     KillHost,
     PowerCut,
     Partition,
@@ -42,7 +44,13 @@ impl Action {
     pub fn hits_whole_host(self) -> bool {
         !matches!(
             self,
-            Action::Kill | Action::Hang | Action::Stop | Action::Restart | Action::DiskFull | Action::Storm
+            Action::Kill
+                | Action::Hang
+                | Action::Stop
+                | Action::Restart
+                | Action::LoseVolume
+                | Action::DiskFull
+                | Action::Storm
         )
     }
 }
@@ -75,6 +83,8 @@ pub(crate) struct Fault {
     kbit: Option<u64>,
     by_ms: Option<i64>,
     connections: Option<u64>,
+    pub times: Option<u64>,
+    pub idle: Option<bool>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -92,7 +102,17 @@ pub(crate) struct Random {
 
 impl Fault {
     pub fn new(action: Action, target: Vec<Target>, at_ms: u64, for_ms: u64) -> Fault {
-        Fault { action, target, at_ms, for_ms, kbit: None, by_ms: None, connections: None }
+        Fault {
+            action,
+            target,
+            at_ms,
+            for_ms,
+            kbit: None,
+            by_ms: None,
+            connections: None,
+            times: None,
+            idle: None,
+        }
     }
 
     pub fn kbit(&self) -> u64 {
@@ -107,6 +127,10 @@ impl Fault {
         self.connections.unwrap_or(200)
     }
 
+    pub fn times(&self) -> u64 {
+        self.times.unwrap_or(1)
+    }
+
     /// As `partition master and replica`.
     pub fn name(&self) -> String {
         let targets = Vec::from_iter(self.target.iter().map(spelled));
@@ -118,10 +142,15 @@ impl Fault {
             ("kbit", self.kbit.is_some(), Action::SlowLink),
             ("by-ms", self.by_ms.is_some(), Action::ClockJump),
             ("connections", self.connections.is_some(), Action::Storm),
+            ("times", self.times.is_some(), Action::RollingRestart),
+            ("idle", self.idle.is_some(), Action::RollingRestart),
         ] {
             if given && action != self.action {
                 return Err(format!("{key}: only `do: {}` takes it", spelled(action)));
             }
+        }
+        if self.action == Action::RollingRestart && self.target != [Target::All] {
+            return Err("target: a rolling-restart takes `all`; for one node use `do: restart`".into());
         }
         let end_ms = self.at_ms.saturating_add(self.for_ms);
         if end_ms > duration_ms {
@@ -129,6 +158,7 @@ impl Fault {
                 "for-ms: the fault ends at {end_ms} ms, the load at {duration_ms} ms; raise duration-ms"
             ));
         }
+        within("times", self.times(), 1, 500)?;
         within("kbit", self.kbit(), 8, 1_000_000)?;
         within("by-ms, forwards or back", self.by_ms().unsigned_abs(), 1, 365 * 24 * HOUR_MS)?;
         within("connections", self.connections(), 1, 800)
@@ -137,6 +167,13 @@ impl Fault {
 
 impl Random {
     pub fn check(&self, duration_ms: u64) -> Result<(), String> {
+        let is_alone = |action: &&Action| matches!(action, Action::RollingRestart | Action::LoseVolume);
+        if let Some(action) = self.actions.iter().find(is_alone) {
+            return Err(format!(
+                "random.do: `{}` cannot be drawn at random; list it under `faults`",
+                spelled(action)
+            ));
+        }
         self.every_ms.check("random.every-ms", 50, duration_ms - 1)?;
         self.for_ms.check("random.for-ms", 0, duration_ms)
     }

@@ -139,6 +139,16 @@ impl Stage {
         (shard..self.nodes().len()).step_by(self.masters.len())
     }
 
+    /// The hosts that a rolling restart takes together, turn by turn. The nodes of a cluster share as few machines as keep
+    /// each shard's nodes apart.
+    pub fn machines(&self) -> Vec<Vec<usize>> {
+        let shards = self.masters.len();
+        let count = shards.max(self.nodes().len() / shards).max(self.sentinels().len());
+        let mut machines = vec![Vec::new(); count];
+        (0..self.hosts.count).for_each(|host| machines[(host % shards + host / shards) % count].push(host));
+        machines
+    }
+
     pub fn master_addrs(&self) -> Vec<SocketAddr> {
         self.masters.iter().map(|master| self.nodes()[*master].addr()).collect()
     }
@@ -185,6 +195,39 @@ impl Stage {
         wait::calmly_until("the virtual address leads to the master", limit, async || {
             let info: String = client::ask(VIRTUAL, ASK_LIMIT, &["INFO", "replication"]).await?;
             if info.contains("role:master") { Ok(()) } else { Err(LabError::Other("a replica".into())) }
+        })
+        .await
+    }
+
+    /// Does what an operator does for a node of a cluster that has lost its files: once the shard has a master, the others
+    /// forget the node's `old_id`, and it joins as a replica.
+    pub async fn rejoin(&self, host: usize, old_id: &str, limit: Duration) -> Result<()> {
+        let (nodes, node) = (self.nodes(), &self.nodes()[host]);
+        let what = format!("another node serves the slots of {}", node.name());
+        let master = wait::calmly_until(&what, limit, async || {
+            for other in self.shard(host % self.masters.len()).filter(|other| *other != host) {
+                if let Ok(Role::Master { .. }) = nodes[other].role().await {
+                    return Ok(&nodes[other]);
+                }
+            }
+            Err("none does")
+        })
+        .await?;
+        let id: String = master.ask(&["CLUSTER", "MYID"]).await?;
+        let (ip, port) = (master.addr().ip().to_string(), master.port().to_string());
+        wait::calmly_until(&format!("{} has joined again", node.name()), limit, async || {
+            for other in nodes {
+                if other
+                    .ask::<String>(&["CLUSTER", "NODES"])
+                    .await?
+                    .lines()
+                    .any(|line| line.starts_with(old_id))
+                {
+                    let () = other.ask(&["CLUSTER", "FORGET", old_id]).await?;
+                }
+            }
+            let () = node.ask(&["CLUSTER", "MEET", &ip, &port]).await?;
+            node.ask::<()>(&["CLUSTER", "REPLICATE", &id]).await
         })
         .await
     }

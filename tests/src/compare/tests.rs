@@ -38,10 +38,25 @@ fn a_mistake_is_named_with_its_place() {
         (&fault("target: boss, for-ms: 1"), "expected one of `master`"),
         (&fault("target: master, for-ms: 9000"), "raise duration-ms"),
         (&fault("target: master, for-ms: 1, kbit: 9"), "faults[0].kbit: only `do: slow-link`"),
+        (&fault("target: master, for-ms: 1, times: 2"), "only `do: rolling-restart`"),
+        ("random: {do: lose-volume, every-ms: 100, for-ms: 100}", "cannot be drawn at random"),
+        ("{Repeat: '2', load: {rate: fast}}", "load.rate: invalid type"),
+        ("{Repeat: 2, repeat: 3}", "`repeat` stands twice"),
     ] {
         let error = Scenario::parse(yaml).unwrap_err();
         assert!(error.contains(complaint), "{error}");
     }
+}
+
+#[test]
+fn quotes_capitals_and_a_single_value_for_a_list_mean_the_same() {
+    let plain = "{description: ZIPF 10, modes: [cluster], duration-ms: 2000, idle-ms: 1000, host-names: true,
+        node-config: [requirepass A_b], load: {distribution: zipf, value-bytes: [16, 20]},
+        faults: [{do: clock-jump, target: [master], at-ms: 0, for-ms: 1000, by-ms: -5}]}";
+    let other = "{description: ZIPF 10, modes: Cluster, duration_ms: '2000', Idle-MS: 1e3, host-names: 'Yes',
+        node-config: requirepass A_b, load: {distribution: ZIPF, value-bytes: ['16', 20]},
+        faults: {do: CLOCK_JUMP, target: Master, at-ms: 0, for-ms: 1_000, by-ms: '-5'}}";
+    assert_eq!(Scenario::parse(other).unwrap(), Scenario::parse(plain).unwrap());
 }
 
 #[test]

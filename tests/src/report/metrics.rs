@@ -71,6 +71,12 @@ pub const EXTENT: [Metric; 1] =
         Some(total_ms / round.ranges.max(1) as f64)
     })];
 
+/// What the servers' logs tell of a round.
+pub const RECOVERY: [Metric; 2] = [
+    metric("full_syncs", "Full synchronisations", "", |round| Some(round.full_syncs() as f64)),
+    metric("down_reports", "Cluster or master seen down", "", |round| Some(round.down_reports() as f64)),
+];
+
 pub const HISTORY: [Metric; 6] = [
     metric("writes_acknowledged", "Writes acknowledged", "", |round| {
         Some(round.findings.acknowledged as f64)
@@ -93,7 +99,7 @@ pub const COST: [Metric; 5] = [
 ];
 
 pub fn all() -> impl Iterator<Item = Metric> {
-    HEADLINE.into_iter().chain(PHASES).chain(EXTENT).chain(HISTORY).chain(COST)
+    HEADLINE.into_iter().chain(PHASES).chain(EXTENT).chain(RECOVERY).chain(HISTORY).chain(COST)
 }
 
 fn percent(part: usize, whole: usize) -> Option<f64> {

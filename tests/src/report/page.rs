@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::figures::{Column, Line, Report, Spread, clipped, counted, has_peers, number};
-use super::metrics::{COST, EXTENT, HEADLINE, HISTORY, Metric, OUTAGE, PHASES};
+use super::metrics::{COST, EXTENT, HEADLINE, HISTORY, Metric, OUTAGE, PHASES, RECOVERY};
 use super::{percentiles, timeline};
 
 /// The events of one deployment that are shown without a click, and printed.
@@ -58,7 +58,7 @@ pub fn render(report: &Report<'_>) -> String {
 }
 
 fn measurements(series: &[Column<'_>]) -> Markup {
-    let outage = table(series, PHASES.iter().chain(&EXTENT), client_rows(series));
+    let outage = table(series, PHASES.iter().chain(&EXTENT).chain(&RECOVERY), client_rows(series));
     html! {
         (section(
             "What clients saw",

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::figures::{Column, Report, clipped, number};
-use super::metrics::{COST, HEADLINE, Metric};
+use super::metrics::{COST, HEADLINE, Metric, RECOVERY};
 use crate::bench::table::{Table, markdown_text};
 
 const WIDTH: usize = 80;
@@ -19,7 +19,7 @@ pub fn summary(report: &Report<'_>) -> String {
     for columns in report.series.chunk_by(|a, b| a.system == b.system) {
         let corner = format!("{}: median (range)", columns[0].system);
         let mut table = table(&corner, columns.iter().map(|column| column.mode_name().into()));
-        for metric in &HEADLINE {
+        for metric in HEADLINE.iter().chain(&RECOVERY) {
             table.row(row(&title(metric), columns.iter().map(|column| cell(column, metric))));
         }
         table.row(row("Rounds", columns.iter().map(|column| column.rounds.to_string())));

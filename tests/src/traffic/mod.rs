@@ -61,6 +61,8 @@ struct Shared {
     clients: Vec<(Client, Handle)>,
     start: Instant,
     stopped: AtomicBool,
+    /// Requests that fall due are left out.
+    idle: AtomicBool,
     /// Requests under way, and one for the thread that keeps the pace.
     busy: AtomicUsize,
     acknowledged: AtomicU64,
@@ -121,6 +123,7 @@ impl Traffic {
             clients,
             start: Instant::now(),
             stopped: false.into(),
+            idle: false.into(),
             busy: 1.into(),
             acknowledged: 0.into(),
             ended: Mutex::default(),
@@ -133,6 +136,11 @@ impl Traffic {
     /// Tells the clients the new addresses of their guides, as a name server would.
     pub fn set_guides(&self, guides: &[SocketAddr]) {
         self.directories.iter().for_each(|directory| directory.set_guides(guides));
+    }
+
+    /// Has the clients send nothing, or go on.
+    pub fn set_idle(&self, idle: bool) {
+        self.shared.idle.store(idle, Ordering::SeqCst);
     }
 
     /// The present on the history's clock.
@@ -267,6 +275,9 @@ impl Shared {
             let batch = number / pipeline;
             let due_us = batch * pipeline * 1_000_000 / rate;
             std::thread::sleep(Duration::from_micros(due_us.saturating_sub(self.now_us())));
+            if self.idle.load(Ordering::SeqCst) {
+                continue;
+            }
             while self.busy.load(Ordering::SeqCst) > self.profile.window
                 && !self.stopped.load(Ordering::SeqCst)
             {

@@ -204,3 +204,15 @@ fn the_cost_of_the_in_sync_set_is_measured_beside_asynchronous_replication() {
         );
     }
 }
+
+#[test]
+fn hosts_that_restart_in_turn_cause_no_full_synchronisation_no_outage_and_no_loss() {
+    let line = "bench restarts --rolling --restarts 1 --clients sentinel,cluster --jobs 2 --out run";
+    let rows: [Value; 4] = results(&crate::scratch(), line);
+    for row in rows {
+        assert!(row["restarts"] == 1 && row["acknowledged"].as_u64() > Some(0), "{row}");
+        for figure in ["lost", "full_syncs", "down_reports", "failed_handovers"] {
+            assert_eq!(row[figure], 0, "{row}");
+        }
+    }
+}

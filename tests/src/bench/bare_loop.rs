@@ -7,22 +7,25 @@
 //! Requests are counted by their `*` and its number, which neither the keys nor the values of the workload contain, and a packet is taken to hold
 //! whole requests of one kind, as it does on loopback for a client that waits for its answers.
 
-use std::error::Error;
-use std::io::{ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::fd::AsFd;
 use std::sync::LazyLock;
 
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 
+/// The hidden verb of the command line.
+pub const VERB: &str = "run-bare-loop";
+
 const READ_SIZE: usize = 64 * 1024;
 const EVENTS: usize = 1024;
 /// The listener's place among the events; connections are numbered from 0.
 const LISTENER: u64 = u64::MAX;
 
-fn main() -> Result<(), Box<dyn Error>> {
-    let mut args = std::env::args().skip_while(|arg| arg != "--port").skip(1);
-    let port: u16 = args.next().ok_or("bare-loop: --port is missing")?.parse()?;
+/// Serves until the process is ended. `args` are the options of a server.
+pub fn run(args: &[String]) -> io::Result<()> {
+    let port = args.iter().skip_while(|arg| *arg != "--port").nth(1).and_then(|port| port.parse().ok());
+    let port: u16 = port.ok_or_else(|| io::Error::other("--port and its number are missing"))?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
     listener.set_nonblocking(true)?;
     let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
