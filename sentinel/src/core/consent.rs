@@ -23,8 +23,8 @@ use redoubt_wire::resp::value::Value;
 use super::Core;
 use super::info::Info;
 use super::link::{LinkKey, Pending};
-use super::model::{Epochs, Guard, MasterId, OwnHello, Peer, Replica, Role, Target};
-use super::overtaken::Objection;
+use super::model::{Epochs, MasterId, OwnHello, Peer, Replica, Role, Target};
+use super::overtaken::{Guard, Objection};
 use super::timers::{Due, LEADER_PATIENCE_MS, Ms};
 
 /// The channel on which a guarded master is confirmed:
@@ -160,11 +160,22 @@ impl Core {
             master.me.place = place;
         } else if let Some(guard) = &mut master.guard {
             guard.place = place.unwrap_or_default();
+            if guard.was_loading {
+                guard.loaded_at = now;
+            }
             guard.was_loading = was_loading;
+            guard.forgot = info.forgot;
         } else {
-            let (place, held) = (place.unwrap_or_default(), master.me.place.clone());
-            master.guard =
-                Some(Guard { since: now, confirmed_at: None, place, was_loading, held, explained: None });
+            master.guard = Some(Guard {
+                since: now,
+                loaded_at: now,
+                confirmed_at: None,
+                place: place.unwrap_or_default(),
+                was_loading,
+                forgot: info.forgot,
+                held: master.comeback.held.clone().or_else(|| master.me.place.clone()),
+                explained: None,
+            });
             // The others learn our view of it at once, and we theirs, since they do the same.
             self.publish_to_all(m, now);
             self.refresh_replicas(m, now);

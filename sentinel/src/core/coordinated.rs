@@ -72,6 +72,15 @@ impl Core {
         let (Some(target), Some(replica)) = (self.promoted_target(m), self.masters[m].promoted()) else {
             return false;
         };
+        if replica.may_differ {
+            let text = format!(
+                "The data of {} may differ from the master's; the master goes on",
+                replica.me.addr.name(false)
+            );
+            self.log(Level::Warning, text);
+            self.abort_failover(m, "-failover-abort-no-good-slave", now);
+            return false;
+        }
         if replica.offset >= offset && replica.me.info_at.is_some_and(|at| at >= since) {
             return true;
         }

@@ -49,6 +49,10 @@ impl Core {
             let id = self.masters[m].id;
             if candidate != self.id {
                 self.withdraw(m);
+                if !self.masters[m].me.s_down() {
+                    // If a replica holds back, we have to see that before it is promoted: its leader may fail just then.
+                    self.refresh_replicas(m, now);
+                }
                 let pause = self.limited_pause(m, self.masters[m].candidacy.failures);
                 let candidacy = &mut self.masters[m].candidacy;
                 candidacy.not_before = candidacy.not_before.max(now + pause);
@@ -154,7 +158,7 @@ impl Core {
             }
             (Cause::Down, self.masters[m].candidacy.turns_from)
         } else if self.is_overtaken(m, now) {
-            (Cause::Overtaken, master.guard.as_ref().map_or(now, |guard| guard.since))
+            (Cause::Overtaken, master.in_doubt_since(now).unwrap_or(now))
         } else {
             return;
         };
@@ -181,7 +185,7 @@ impl Core {
     /// event that tells of it (`-failover-abort-no-good-slave`), and none while a replica loads its dataset. The next
     /// turns begin when there is somebody to promote.
     fn somebody_to_promote(&mut self, m: usize, now: Ms, due: &mut Due) -> bool {
-        let anybody = self.best_replica(m, now).is_some();
+        let anybody = self.best_replica(m, Cause::Down, now).is_some();
         let nobody_since = self.masters[m].candidacy.nobody_since;
         let down_since = self.masters[m].me.s_down_since.unwrap_or(now);
         match (nobody_since, self.replica_that_loads(m)) {
@@ -222,11 +226,11 @@ impl Core {
     }
 
     /// Gives a failover up for want of a replica. If there is none, the next attempt waits for one, and not longer.
-    pub(super) fn abort_without_replica(&mut self, m: usize, now: Ms) {
+    pub(super) fn abort_without_replica(&mut self, m: usize, cause: Cause, now: Ms) {
         let candidacy = &self.masters[m].candidacy;
         let (failures, not_before) = (candidacy.failures, candidacy.not_before);
         self.abort_failover(m, "-failover-abort-no-good-slave", now);
-        if self.best_replica(m, now).is_none() {
+        if self.best_replica(m, cause, now).is_none() {
             let candidacy = &mut self.masters[m].candidacy;
             candidacy.failures = failures;
             candidacy.not_before = not_before;
@@ -314,7 +318,7 @@ impl Core {
         let master = &self.masters[m];
         let Some(f) = master.failover.as_ref() else { return false };
         let (epoch, forced, started_at, ends_at) = (f.epoch, f.forced(), f.started_at, f.election_ends_at);
-        let overtaken = f.cause == Cause::Overtaken && master.guard.is_some();
+        let overtaken = f.cause == Cause::Overtaken && master.in_doubt_since(now).is_some();
         let is_asked_for = f.cause == Cause::Handover && self.is_leaving(m);
         if !forced && !overtaken && !is_asked_for && master.o_down_since.is_none() {
             self.withdraw(m);

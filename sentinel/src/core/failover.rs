@@ -79,7 +79,9 @@ impl Core {
 
     /// Chooses the replica once those in reach have said how far they are.
     fn select_step(&mut self, m: usize, now: Ms, due: &mut Due) -> bool {
-        let Some(since) = self.masters[m].failover.as_ref().map(|f| f.state_at) else { return false };
+        let Some((since, cause)) = self.masters[m].failover.as_ref().map(|f| (f.state_at, f.cause)) else {
+            return false;
+        };
         if self.awaits_replica_info(m, since) && !due.passed(now, since + FRESH_INFO_MS) {
             return false;
         }
@@ -93,12 +95,17 @@ impl Core {
                 Some(true) => {}
             }
         }
-        let Some(name) = self.best_replica(m, now) else {
-            self.abort_without_replica(m, now);
+        let Some(name) = self.best_replica(m, cause, now) else {
+            self.abort_without_replica(m, cause, now);
             return false;
         };
         let target = Target::Replica(name.clone());
         self.event(Level::Warning, "+selected-slave", m, &target, "");
+        if self.masters[m].replicas[&name].may_differ {
+            let text =
+                format!("The data of {name} may differ from its master's, but no better replica is in reach");
+            self.log(Level::Warning, text);
+        }
         for (n, replica) in &mut self.masters[m].replicas {
             replica.promoted = *n == name;
         }
@@ -130,7 +137,7 @@ impl Core {
             }
             return true;
         }
-        if !sent && self.best_replica(m, now).is_some() {
+        if !sent && self.best_replica(m, cause, now).is_some() {
             self.select_replica(m, now);
             return true;
         }

@@ -49,11 +49,15 @@ pub struct Info {
     pub second_offset: Option<u64>,
     /// `master_rejoin_guard:waiting`, a redoubt-node's: it refuses writes until a majority confirms it.
     pub guarded: bool,
+    /// `master_forgot:1`, a redoubt-node's: it is guarded because a replica has told it that it holds more.
+    pub forgot: bool,
+    /// `master_sync_in_progress:1`: this replica is receiving a snapshot.
+    pub syncing: bool,
     /// `master_restored:1`, a redoubt-node's: a person has chosen this master's data.
     pub restored: bool,
     /// `master_sync_held:master-forgot`, a redoubt-node's: this replica keeps its data and does not copy its master,
     /// which was restarted with less.
-    pub master_forgot: bool,
+    pub holds_back: bool,
     /// `replica_may_differ:1`, or `master_failed_commands` above 0, a redoubt-node's: this replica's data may not be
     /// what its offset says.
     pub may_differ: bool,
@@ -103,7 +107,9 @@ impl Info {
             "second_repl_offset" => self.second_offset = value.parse().ok(),
             "master_rejoin_guard" => self.guarded = value == "waiting",
             "master_restored" => self.restored = value == "1",
-            "master_sync_held" => self.master_forgot = value == "master-forgot",
+            "master_sync_held" => self.holds_back = value == "master-forgot",
+            "master_forgot" => self.forgot = value == "1",
+            "master_sync_in_progress" => self.syncing = value == "1",
             "replica_may_differ" | "master_failed_commands" => self.may_differ |= value != "0",
             "replica_announced" => self.announced = Some(value != "0"),
             "master_link_down_since_seconds" => {
@@ -171,8 +177,8 @@ mod tests {
     #[test]
     fn a_node_tells_what_is_known_about_its_data() {
         assert!(Info::parse("master_restored:1\r\n").restored);
-        assert!(Info::parse("master_sync_held:master-forgot\r\n").master_forgot);
-        assert!(!Info::parse("master_sync_held:stranger\r\n").master_forgot);
+        assert!(Info::parse("master_sync_held:master-forgot\r\n").holds_back);
+        assert!(!Info::parse("master_sync_held:stranger\r\n").holds_back);
         assert!(Info::parse("replica_may_differ:1\r\nmaster_failed_commands:0\r\n").may_differ);
         assert!(Info::parse("master_failed_commands:3\r\n").may_differ);
         assert_eq!(Info::parse("master_failed_commands:0\r\n"), Info::default());

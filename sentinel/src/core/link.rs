@@ -73,6 +73,8 @@ pub enum Pending {
     Ignored(&'static str),
     /// PING.
     Ping,
+    /// The message that tells a node that it is supervised.
+    Watch,
     /// INFO; `full` when without a section.
     Info {
         /// The whole INFO, worth caching.
@@ -142,6 +144,8 @@ pub struct Link {
     pub loading: bool,
     /// It is a Sentinel that does not know SENTINEL EPOCHS: one of Redis's, which seeks no votes for an operator's failover.
     pub promotes_alone: bool,
+    /// The node was told on this connection that it is supervised.
+    pub knows_of_us: bool,
     /// What the node was told of its role.
     pub orders: Orders,
     /// What the process refuses us.
@@ -173,6 +177,7 @@ impl Link {
             local_ip: None,
             loading: false,
             promotes_alone: false,
+            knows_of_us: false,
             orders: Orders::default(),
             refusals: Refusals::default(),
             greeting: VecDeque::new(),

@@ -152,6 +152,7 @@ impl Core {
             Channel::Commands => {
                 link.refused_since = None;
                 link.local_ip = local_ip;
+                link.knows_of_us = false;
                 self.greet(key, "cmd");
                 self.ping(key, now);
                 // What a process knows of itself may have changed while it was out of reach.

@@ -44,6 +44,7 @@ mod registry;
 mod scripts;
 mod selection;
 mod status;
+mod supervision;
 mod switch;
 mod tilt;
 mod twin;

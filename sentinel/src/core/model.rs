@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use super::config::MasterConfig;
 use super::insync::{InSync, Report};
 use super::link::LinkKey;
+use super::overtaken::{Comeback, Guard, Hold};
 use super::planned::Leaving;
 use super::timers::Ms;
 use super::vouch::Vouched;
@@ -195,6 +196,12 @@ pub struct Replica {
     pub master_port: u16,
     /// `master_link_status:up`
     pub link_up: bool,
+    /// It is receiving a snapshot.
+    pub syncing: bool,
+    /// Its data may not be what its offset says.
+    pub may_differ: bool,
+    /// It keeps its data from a master that forgot them.
+    pub hold: Option<Hold>,
     /// How long it says to be without its master, in milliseconds.
     pub link_down_ms: Ms,
     /// `replica_announced`; false hides it from SENTINEL REPLICAS.
@@ -219,6 +226,9 @@ impl Replica {
             master_host: None,
             master_port: 0,
             link_up: false,
+            syncing: false,
+            may_differ: false,
+            hold: None,
             link_down_ms: 0,
             announced: true,
             conf_changed_at: now,
@@ -460,23 +470,6 @@ pub struct Candidacy {
     pub leaving: Option<Leaving>,
 }
 
-/// A former master that waits to hear that it still is one.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Guard {
-    /// Since when we know.
-    pub since: Ms,
-    /// When we last confirmed it.
-    pub confirmed_at: Option<Ms>,
-    /// What it holds now.
-    pub place: Place,
-    /// It was loading its dataset when it said so.
-    pub was_loading: bool,
-    /// What it held before it was started again, if we know.
-    pub held: Option<Place>,
-    /// The log tells of a replica that holds more: that we wait for it, or no longer.
-    pub explained: Option<bool>,
-}
-
 /// A monitored master.
 #[derive(Debug)]
 pub struct Master {
@@ -514,6 +507,8 @@ pub struct Master {
     pub serves_since: Option<Ms>,
     /// It refuses writes until a majority confirms it.
     pub guard: Option<Guard>,
+    /// What is known of its last start.
+    pub comeback: Comeback,
     /// For which address we vouched.
     pub vouched: Vouched,
     /// Its in-sync set.

@@ -4,6 +4,7 @@ use super::info::Info;
 use super::link::{Channel, ConnId, LinkKey, Pending};
 use super::model::{FailoverState, Instance, MasterId, Reconf, Replica, Role, Target};
 use super::names::{Unresolved, Waiting};
+use super::overtaken::RETURN_POLL_MS;
 use super::timers::{Due, INFO_PERIOD_FAST_MS, MAX_PENDING_COMMANDS, Ms, ROLE_POLL_MS};
 use super::value::Value;
 use super::{Core, Level};
@@ -75,6 +76,7 @@ impl Core {
     fn info_due_at(&self, m: usize, target: &Target, asked: Ms) -> Ms {
         let master = &self.masters[m];
         let period = self.timers.info_period;
+        let period = if self.has_just_returned(m, asked) { period.min(RETURN_POLL_MS) } else { period };
         // The master names its replicas: one that has just joined must be known when the master dies.
         let Target::Replica(name) = target else { return asked + INFO_PERIOD_FAST_MS.min(period) };
         let Some(replica) = master.replicas.get(name) else { return asked + period };
@@ -85,7 +87,9 @@ impl Core {
         };
         let fast = master.o_down_since.is_some()
             || master.failover.is_some()
+            || master.guard.is_some()
             || replica.link_down_ms != 0
+            || (replica.me.role_reported == Role::Slave && !replica.link_up)
             || master.insync.in_force().is_some();
         let interval = match changing_since {
             // A role change takes milliseconds, a full synchronisation may take hours.
@@ -140,6 +144,7 @@ impl Core {
             // What most replies are: everything is as it was.
             Pending::Ping if !self.pong(key, &value, now) => return,
             Pending::Ping => return self.evaluate_users_alone(key, now),
+            Pending::Watch => return self.supervision_answered(key, &value, now),
             Pending::Order(name) => return self.order_answered(key, name, &value),
             Pending::Ignored(name) => {
                 self.note_answer(key, name, &value, now);
@@ -252,18 +257,25 @@ impl Core {
         }
         if rebooted {
             self.event(Level::Notice, "+reboot", m, target, "");
-            if *target == Target::Master && timers_reboot != 0 {
+            if *target == Target::Master && timers_reboot != 0 && !info.restored {
                 self.masters[m].rebooted_at = Some(now);
             }
         }
         self.note_copy(m, target, &info, now);
+        if full {
+            self.announce_supervision(m, target, &info);
+        }
         match target {
             Target::Master => {
                 self.discover_replicas(m, &info, full, now);
+                self.note_comeback(m, &info, rebooted, now);
                 self.note_guard(m, &info, now);
                 self.note_master_offset(m, &info, now);
             }
-            Target::Replica(name) => self.note_replica_state(m, name, &info, changed_role, now),
+            Target::Replica(name) => {
+                self.note_replica_state(m, name, &info, changed_role, now);
+                self.note_holdings(m, name, &info, rebooted, now);
+            }
             Target::Peer(_) => {}
         }
         if let Some(role) = changed_role {
@@ -339,11 +351,8 @@ impl Core {
         replica.priority = info.priority.unwrap_or(replica.priority);
         replica.offset = info.offset.unwrap_or(replica.offset);
         replica.announced = info.announced.unwrap_or(replica.announced);
-        // A node that loads its dataset does not say yet how far that goes.
-        let loads = self.links.get(&replica.me.link).is_some_and(|link| link.loading);
-        if !loads {
-            replica.me.place = info.place();
-        }
+        replica.syncing = info.syncing;
+        replica.may_differ = info.may_differ;
     }
 
     /// What a replica's role means: a promotion is proven, a stray is corrected, a reconfiguration proceeds.
@@ -378,7 +387,7 @@ impl Core {
         let idle = state.is_none() && self.masters[m].coming.is_none();
         let is_safe = || match has_set {
             true => self.record_allows_correction(m, &self.masters[m].replicas[name], now),
-            false => self.looks_sane(m, now),
+            false => self.looks_sane(m, now) && !self.may_have_forgotten(m, now),
         };
         if (confirmed || overdue) && idle && is_safe() {
             let target = Target::Replica(name.to_string());

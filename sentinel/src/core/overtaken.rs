@@ -1,10 +1,16 @@
 //! A master that came back with less than one of its replicas holds.
 //!
-//! A master that is killed and started again within down-after returns to its last snapshot. To confirm it
-//! (`consent.rs`) would cost all writes since then: its replicas would copy the old snapshot. While such a master waits to
-//! be confirmed it takes no writes and feeds nobody that holds more. So there is time to look: if a replica holds
-//! more of the same history, the Sentinels fail over to that replica, by an election like any other, and the old master
-//! follows it.
+//! A master that is killed and started again within down-after returns to its last snapshot, or to nothing. If its
+//! replicas copied that, all writes since then would be lost. So the Sentinels fail over to a replica that holds more, by an
+//! election like any other, and the old master follows it. They learn of such a replica in two ways:
+//!
+//! - The replica says so. A supervised redoubt-node *holds back*: it keeps its data, does not synchronise, and shows
+//!   `master_sync_held:master-forgot`. That is reason enough, whatever the master is and whatever we knew of it.
+//! - The master is *guarded*: it takes no writes and feeds nobody that holds more until it is confirmed (`consent.rs`). Then
+//!   there is time to compare what each node holds.
+//!
+//! A confirmation, and an order to follow that master, end a hold. Neither is given while a replica may still take over. A
+//! master whose data a person has chosen (`master_restored:1`) is never overtaken.
 //!
 //! Which data a node holds, its INFO says: the id of a history, and how far it goes (`master_replid`). Offsets are compared
 //! only within one history. A replica's offset of before counts while it cannot be asked, and so does what the master
@@ -14,10 +20,65 @@
 //! `master_rejoin_guard:waiting`, `master_replid2:<old id>` and `second_repl_offset:501`. A replica says
 //! `master_replid:<old id>` and `slave_repl_offset:900`. It holds 400 bytes more, so it becomes the master.
 
+use std::cmp::Ordering;
+
 use super::info::{Info, ReplicaLine};
-use super::model::{Guard, Place, Role, Target};
+use super::model::{Master, Place, Replica, Role, Target};
 use super::timers::{Due, FRESH_INFO_MS, INFO_PERIOD_FAST_MS, Ms};
 use super::{Core, Level};
+
+/// How often a master that was just restarted and its replicas are asked for INFO, and for how long after it has loaded. A
+/// replica finds out what the master holds only at its next attempt to connect.
+pub(super) const RETURN_POLL_MS: Ms = 100;
+const RETURN_WATCH_MS: Ms = 5000;
+/// A replica tries to connect once a second. Within this many PING periods it has heard what its master holds, or that the
+/// master was confirmed.
+const RECONNECT_PERIODS: Ms = 3;
+/// A hold that we no longer see counts for failover-timeout, and at least for as long as a replica holds back by default.
+const HOLD_MS: Ms = 60_000;
+
+/// A former master that waits to hear that it still is one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Guard {
+    /// Since when we know.
+    pub since: Ms,
+    /// Since when it has its dataset loaded, as far as we know.
+    pub loaded_at: Ms,
+    /// When we last confirmed it.
+    pub confirmed_at: Option<Ms>,
+    /// What it holds now.
+    pub place: Place,
+    /// It was loading its dataset when it said so.
+    pub was_loading: bool,
+    /// A replica has told it that it forgot writes. We may not know that replica.
+    pub forgot: bool,
+    /// What it held before it was started again, if we know.
+    pub held: Option<Place>,
+    /// The log tells of a replica that holds more: that we wait for it, or no longer.
+    pub explained: Option<bool>,
+}
+
+/// What is known of a master's last start.
+#[derive(Debug, Default)]
+pub struct Comeback {
+    /// When we saw that it was restarted, or saw it load after that.
+    seen_at: Option<Ms>,
+    /// What it held before that restart.
+    pub(super) held: Option<Place>,
+    /// A person has chosen its data.
+    restored: bool,
+    /// Holds that were last seen before this time do not count: the master was confirmed, and replicas hear of that late.
+    holds_count_from: Ms,
+}
+
+/// A replica's refusal to copy a master that forgot.
+#[derive(Clone, Copy, Debug)]
+pub struct Hold {
+    /// When we saw it first.
+    since: Ms,
+    /// When we saw it last.
+    seen_at: Ms,
+}
 
 /// What stands against the confirmation of a master that came back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,8 +100,11 @@ impl Place {
 
     /// Whether a node at this place holds all that a master has which came back, and more.
     fn is_beyond(&self, guard: &Guard) -> bool {
-        // Its last INFO before named the history that this node holds: it has lost that.
-        let lost = guard.held.as_ref().is_some_and(|held| held.replid.eq_ignore_ascii_case(&self.replid));
+        if self.end_of(&guard.place.replid).is_some() {
+            // It has copied the master since.
+            return false;
+        }
+        let lost = self.is_of_lost_history(guard);
         match &guard.place.before {
             Some((id, end)) => match self.end_of(id) {
                 Some(reached) => reached >= *end && self.offset > *end,
@@ -50,9 +114,117 @@ impl Place {
             None => lost || self.offset > guard.place.offset,
         }
     }
+
+    /// Whether this is the history that the master named in its last INFO before the restart.
+    fn is_of_lost_history(&self, guard: &Guard) -> bool {
+        guard.held.as_ref().is_some_and(|held| held.replid.eq_ignore_ascii_case(&self.replid))
+    }
+
+    /// Where a promoted node was at its promotion.
+    fn at_promotion(&self) -> Option<Place> {
+        self.before.clone().map(|(replid, offset)| Place { replid, offset, before: None })
+    }
+}
+
+impl Master {
+    /// The hold of a replica against this master, if it counts.
+    ///
+    /// The hold of a replica that was promoted meanwhile counts too. Its leader may have failed before it told anybody, and
+    /// the node must then be elected again, not demoted.
+    fn hold_of(&self, replica: &Replica, now: Ms) -> Option<Hold> {
+        let hold = replica.hold?;
+        let counts = !self.comeback.restored
+            && replica.priority != 0
+            && hold.seen_at >= self.comeback.holds_count_from
+            && now - hold.seen_at <= HOLD_MS.max(self.cfg.failover_timeout_ms);
+        counts.then_some(hold)
+    }
+
+    /// The replicas whose holds count.
+    fn holders(&self, now: Ms) -> impl Iterator<Item = &Replica> {
+        self.replicas.values().filter(move |replica| self.hold_of(replica, now).is_some())
+    }
+
+    /// Whether a replica holds back against this master.
+    pub(super) fn is_held_back(&self, now: Ms) -> bool {
+        self.holders(now).next().is_some()
+    }
+
+    /// Whether a replica holds back, or has the same history as one that does.
+    pub(super) fn is_remembered_by(&self, replica: &Replica, now: Ms) -> bool {
+        self.hold_of(replica, now).is_some()
+            || self.holders(now).any(|holder| replica.lead_over(holder).is_some())
+    }
+
+    /// Since when this master waits to be confirmed or replaced, if it does.
+    pub(super) fn in_doubt_since(&self, now: Ms) -> Option<Ms> {
+        let held_since = self.holders(now).filter_map(|replica| replica.hold).map(|hold| hold.since).min();
+        held_since.or(self.guard.as_ref().filter(|_| !self.comeback.restored).map(|guard| guard.since))
+    }
+}
+
+impl Replica {
+    /// How its offset compares with another replica's, if both have the same history.
+    fn lead_over(&self, other: &Replica) -> Option<Ordering> {
+        let (own, other) = (self.me.place.as_ref()?, other.me.place.as_ref()?);
+        own.replid.eq_ignore_ascii_case(&other.replid).then(|| own.offset.cmp(&other.offset))
+    }
 }
 
 impl Core {
+    /// Takes in what the master says of its start. `rebooted` tells that its run id is new.
+    pub(super) fn note_comeback(&mut self, m: usize, info: &Info, rebooted: bool, now: Ms) {
+        let is_still_loading = self.is_loading(m, &Target::Master) && self.has_just_returned(m, now);
+        let reconnect_ms = RECONNECT_PERIODS * self.timers.ping_period;
+        let Master { comeback, guard, me, .. } = &mut self.masters[m];
+        comeback.restored = info.restored;
+        if rebooted || is_still_loading {
+            comeback.seen_at = Some(now);
+        }
+        if rebooted && guard.take().is_none() {
+            comeback.held = me.place.clone();
+        }
+        if rebooted || info.guarded {
+            comeback.holds_count_from = comeback.holds_count_from.min(now);
+        } else if guard.is_some() {
+            comeback.holds_count_from = now + reconnect_ms;
+        }
+    }
+
+    /// Whether the master was restarted so shortly before `now` that its replicas may not have judged it yet.
+    pub(super) fn has_just_returned(&self, m: usize, now: Ms) -> bool {
+        self.masters[m].comeback.seen_at.is_some_and(|at| now < at + RETURN_WATCH_MS) && !self.has_set(m)
+    }
+
+    /// Takes in what a replica says of its data. `rebooted` tells that its run id is new.
+    pub(super) fn note_holdings(&mut self, m: usize, name: &str, info: &Info, rebooted: bool, now: Ms) {
+        let is_loading = self.is_loading(m, &Target::Replica(name.to_string()));
+        let Master { replicas, me, .. } = &mut self.masters[m];
+        let Some(replica) = replicas.get_mut(name) else { return };
+        let is_master = info.role == Some(Role::Master);
+        if rebooted && is_master {
+            // What it held as a replica says nothing about this process.
+            (replica.hold, replica.offset) = (None, 0);
+        }
+        if is_loading {
+            // It does not say yet how far its dataset goes.
+            return;
+        }
+        replica.me.place = info.place();
+        let known = replica.hold;
+        if info.holds_back && replica.follows(&me.addr) {
+            replica.hold = Some(Hold { since: known.map_or(now, |hold| hold.since), seen_at: now });
+            if known.is_none() {
+                let who = self.describe(m, &Target::Master);
+                let text =
+                    format!("The {who} was restarted with less than {name} holds, which keeps its data");
+                self.log(Level::Warning, text);
+            }
+        } else if !is_master {
+            replica.hold = None;
+        }
+    }
+
     /// The master named a replica, and how far that has acknowledged its stream.
     pub(super) fn note_acknowledged(&mut self, m: usize, line: &ReplicaLine, info: &Info) {
         let Some(Place { replid, before, .. }) = info.place().filter(|_| !info.guarded) else { return };
@@ -74,24 +246,47 @@ impl Core {
     }
 
     /// Whether a replica is known to hold more than the master that came back.
-    pub(super) fn holds_more(&self, m: usize, name: &str) -> bool {
+    pub(super) fn holds_more(&self, m: usize, name: &str, now: Ms) -> bool {
         let master = &self.masters[m];
-        let (Some(guard), Some(replica)) = (&master.guard, master.replicas.get(name)) else { return false };
+        let Some(replica) = master.replicas.get(name).filter(|_| !master.comeback.restored) else {
+            return false;
+        };
+        if master.hold_of(replica, now).is_some() {
+            return true;
+        }
+        let guard = master.guard.as_ref().filter(|_| !self.is_place_unknown(m));
         let place = replica.me.place.as_ref();
-        replica.me.role_reported == Role::Slave
-            && !self.is_place_unknown(m)
-            && place.is_some_and(|place| place.is_beyond(guard))
+        if replica.me.role_reported == Role::Master {
+            // Only what it had of the master's own history counts: it may be a stranger.
+            let promoted = place.and_then(Place::at_promotion).zip(guard);
+            return promoted
+                .is_some_and(|(place, guard)| place.is_of_lost_history(guard) && place.is_beyond(guard));
+        }
+        // It may not have tried to connect yet. One that is receiving a snapshot is about to lose what it holds.
+        let is_as_far = |holder| replica.lead_over(holder).is_some_and(Ordering::is_ge);
+        !replica.syncing
+            && (place.zip(guard).is_some_and(|(place, guard)| place.is_beyond(guard))
+                || (!replica.link_up && master.holders(now).any(is_as_far)))
+    }
+
+    /// Whether a node that is told to follow the master might give up writes which the master has lost.
+    pub(super) fn may_have_forgotten(&self, m: usize, now: Ms) -> bool {
+        let master = &self.masters[m];
+        master.guard.as_ref().is_some_and(|guard| guard.forgot)
+            || master.replicas.keys().any(|name| self.holds_more(m, name, now))
     }
 
     /// Whether a replica in reach should replace the master that came back.
     pub(super) fn is_overtaken(&self, m: usize, now: Ms) -> bool {
-        let names = self.masters[m].replicas.keys();
+        let master = &self.masters[m];
+        let can_take_over =
+            |name: &String| self.holds_more(m, name, now) && self.can_be_promoted(m, name, now);
         // Another Sentinel may have confirmed it since it was heard of last.
-        let heard = self.masters[m].me.info_at.is_some_and(|at| now - at < 2 * INFO_PERIOD_FAST_MS);
-        self.masters[m].guard.is_some()
+        let heard = master.me.info_at.is_some_and(|at| now - at < 2 * INFO_PERIOD_FAST_MS);
+        master.in_doubt_since(now).is_some()
             && heard
             && self.looks_sane(m, now)
-            && names.into_iter().any(|name| self.holds_more(m, name) && self.can_be_promoted(m, name, now))
+            && master.replicas.keys().any(can_take_over)
     }
 
     /// An elected leader looks again whether the master still waits, before it promotes a replica: one that was confirmed
@@ -99,48 +294,77 @@ impl Core {
     pub(super) fn still_waits(&self, m: usize, since: Ms, now: Ms, due: &mut Due) -> Option<bool> {
         let master = &self.masters[m];
         let answered = master.me.info_at.is_some_and(|at| at >= since);
-        (answered || due.passed(now, since + FRESH_INFO_MS)).then(|| answered && master.guard.is_some())
+        (answered || due.passed(now, since + FRESH_INFO_MS))
+            .then(|| answered && master.in_doubt_since(now).is_some())
+    }
+
+    /// Whether a replica may yet begin to hold back: it has not shown that it can continue with the guarded master.
+    fn may_hold_back(&self, m: usize, name: &str, guard: &Guard) -> bool {
+        let replica = &self.masters[m].replicas[name];
+        let has_answered = replica.me.info_at.is_some_and(|at| at >= guard.since)
+            && !self.is_loading(m, &Target::Replica(name.to_string()));
+        let can_continue = match &replica.me.place {
+            Some(place) => guard.place.end_of(&place.replid).is_some_and(|end| end >= place.offset),
+            None => replica.link_up,
+        };
+        replica.priority != 0 && !(has_answered && can_continue)
     }
 
     /// What stands against the confirmation of the master that came back.
     pub(super) fn objection(&mut self, m: usize, now: Ms, due: &mut Due) -> Objection {
-        let Some(since) = self.masters[m].guard.as_ref().map(|guard| guard.since) else {
+        let master = &self.masters[m];
+        let Some(guard) = master.guard.as_ref().filter(|_| !master.comeback.restored) else {
             return Objection::None;
         };
         if self.is_place_unknown(m) {
             return Objection::Wait;
         }
         // What replicas said before may be 10 s old.
-        if self.awaits_replica_info(m, since) && !due.passed(now, since + FRESH_INFO_MS) {
+        if self.awaits_replica_info(m, guard.since) && !due.passed(now, guard.since + FRESH_INFO_MS) {
             return Objection::Wait;
         }
         if self.is_overtaken(m, now) {
             return Objection::Promote;
         }
-        let master = &self.masters[m];
-        let unknown = master.replicas.values().any(|r| r.me.info_at.is_none() && !r.me.s_down());
-        let ahead: Vec<&String> = master.replicas.keys().filter(|name| self.holds_more(m, name)).collect();
+        let judged_at = guard.loaded_at + RECONNECT_PERIODS * self.timers.ping_period;
+        let is_unjudged = guard.was_loading || !due.passed(now, judged_at);
+        if is_unjudged && master.replicas.keys().any(|name| self.may_hold_back(m, name, guard)) {
+            return Objection::Wait;
+        }
+        let has_time = !due.passed(now, guard.since + master.cfg.failover_timeout_ms);
+        let ahead: Vec<&String> =
+            master.replicas.keys().filter(|name| self.holds_more(m, name, now)).collect();
         let awaited = ahead.iter().find(|name| master.replicas[**name].priority != 0);
-        let Some(name) = awaited.or(ahead.first()).map(|name| name.to_string()) else {
-            // A Sentinel that has just started has not heard of its replicas yet. One that refuses INFO never tells.
-            let waits = unknown && !due.passed(now, since + master.cfg.failover_timeout_ms);
-            return if waits { Objection::Wait } else { Objection::None };
+        let (name, is_eligible) = match (awaited, ahead.first()) {
+            (Some(name), _) => (name.to_string(), true),
+            // Other Sentinels may know and reach the replica that told the master.
+            _ if guard.forgot => ("a replica".to_string(), true),
+            (None, Some(name)) => (name.to_string(), false),
+            (None, None) => {
+                // A Sentinel that has just started has not heard of its replicas yet. One that refuses INFO never tells.
+                let is_unknown = |(name, r): (&String, &Replica)| {
+                    let loads = r.me.place.is_none() && self.is_loading(m, &Target::Replica(name.clone()));
+                    (r.me.info_at.is_none() || loads) && !r.me.s_down()
+                };
+                let waits = has_time && master.replicas.iter().any(is_unknown);
+                return if waits { Objection::Wait } else { Objection::None };
+            }
         };
-        let waits = awaited.is_some() && !due.passed(now, since + master.cfg.failover_timeout_ms);
-        self.explain_objection(m, &name, waits);
+        let waits = is_eligible && has_time;
+        self.explain_objection(m, &name, waits, is_eligible);
         if waits { Objection::Wait } else { Objection::None }
     }
 
     /// Says once why a returned master is not confirmed yet, and once that it is although writes are lost so.
-    fn explain_objection(&mut self, m: usize, name: &str, waits: bool) {
-        let text = match (waits, self.masters[m].replicas[name].priority) {
+    fn explain_objection(&mut self, m: usize, name: &str, waits: bool, is_eligible: bool) {
+        let text = match (waits, is_eligible) {
             (true, _) => format!(
                 "waits for {name}, which holds newer writes and cannot be promoted now: for failover-timeout at most, or until REPLICAOF NO ONE is sent to the master"
             ),
-            (false, 0) => format!(
+            (false, false) => format!(
                 "goes on from its older data: {name} holds newer writes, but its replica-priority is 0"
             ),
-            (false, _) => format!(
+            (false, true) => format!(
                 "goes on from its older data: {name} holds newer writes, but did not come back in time"
             ),
         };

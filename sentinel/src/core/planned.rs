@@ -50,7 +50,7 @@ impl Core {
                 .as_ref()
                 .is_none_or(|(_, at)| due.passed(now, at + CANDIDACY_PAUSE_MS))
             && !self.has_set(m)
-            && self.best_replica(m, now).is_some();
+            && self.best_replica(m, Cause::Handover, now).is_some();
         let stands = is_free && due.passed(now, *leaving.turns_from.get_or_insert(now) + self.turn_delay(m));
         self.masters[m].candidacy.leaving = Some(leaving);
         if stands {

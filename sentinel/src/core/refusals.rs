@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use super::link::LinkKey;
 use super::model::{Master, Target};
+use super::supervision::WATCH_COMMAND;
 use super::timers::Ms;
 use super::value::Value;
 use super::{Core, Level};
@@ -69,7 +70,7 @@ impl Refusal {
 fn rights_for(command: &str) -> Option<&'static str> {
     Some(match command {
         "SENTINEL" => "+sentinel|is-master-down-by-addr",
-        "PUBLISH" | "SUBSCRIBE" => "+publish +subscribe &__sentinel__:*",
+        "PUBLISH" | "SUBSCRIBE" | WATCH_COMMAND => "+publish +subscribe &__sentinel__:*",
         "SLAVEOF" => "+multi +exec +slaveof +config|rewrite +client|kill",
         "PAUSE" => "+client|pause +client|unpause",
         "INSYNC" => "+sentinel|insync",

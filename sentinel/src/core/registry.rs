@@ -60,6 +60,7 @@ impl Core {
             rebooted_at: None,
             serves_since: None,
             guard: None,
+            comeback: Default::default(),
             vouched: Vouched::new(now),
             insync: InSync::default(),
             due: now,

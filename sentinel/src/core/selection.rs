@@ -7,24 +7,35 @@ use super::model::{Cause, Master, Replica, Role, Target};
 use super::timers::Ms;
 
 impl Core {
-    /// The best replica for promotion: up, with its dataset loaded, heard of lately, not too long without its master, and none that
-    /// refused in this failover; then the lowest priority, the highest offset, the smallest run id. In the place of a
-    /// master that came back with too little comes only a replica that holds more.
-    pub(super) fn best_replica(&self, m: usize, now: Ms) -> Option<String> {
+    /// The best replica for a failover with that cause.
+    ///
+    /// It must be up, have its dataset loaded, have been heard of lately, and not have refused in this failover. In the place of a
+    /// master that came back with too little comes only a replica that holds more, else one that has not been without
+    /// its master for too long. A failover that promises to lose nothing needs a replica whose data are the master's.
+    ///
+    /// Data rank before settings: an empty replica comes last, and before it one whose data may differ. Then the lowest
+    /// priority wins, the highest offset, and the smallest run id.
+    pub(super) fn best_replica(&self, m: usize, cause: Cause, now: Ms) -> Option<String> {
         let master = &self.masters[m];
+        let has_forgotten = cause == Cause::Overtaken || master.is_held_back(now);
         let rank = |r: &Replica| {
             let run_id = r.me.run_id.as_ref().map(|id| id.to_ascii_lowercase());
-            (r.priority, Reverse(r.offset), run_id.is_none(), run_id)
+            let data = (!master.is_remembered_by(r, now), r.offset <= 1, r.may_differ);
+            (data, r.priority, Reverse(r.offset), run_id.is_none(), run_id)
         };
         let refused = |name: &String| master.failover.as_ref().is_some_and(|f| f.refused.contains(name));
-        let overtaken = master.failover.as_ref().is_some_and(|f| f.cause == Cause::Overtaken);
         // A master that is leaving has no time for a replica that cannot catch up.
-        let is_leaving = self.is_leaving(m);
+        let can_catch_up = |r: &Replica| !self.is_leaving(m) || (r.link_up && r.follows(&master.me.addr));
         let eligible = master.replicas.iter().filter(|(name, r)| {
-            !refused(name)
-                && (!is_leaving || (r.link_up && r.follows(&master.me.addr)))
+            let has_data = match has_forgotten {
+                true => self.holds_more(m, name, now),
+                false => is_current(master, r, now) && can_catch_up(r),
+            };
+            let may_lose = has_forgotten || r.may_differ;
+            has_data
+                && !refused(name)
                 && self.can_be_promoted(m, name, now)
-                && if overtaken { self.holds_more(m, name) } else { is_current(master, r, now) }
+                && !(cause.is_coordinated() && may_lose)
         });
         eligible.min_by_key(|(_, r)| rank(r)).map(|(name, _)| name.clone())
     }

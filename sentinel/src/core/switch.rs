@@ -94,6 +94,7 @@ impl Core {
         master.rebooted_at = None;
         master.serves_since = Some(now);
         master.guard = None;
+        master.comeback = Default::default();
         master.due = now;
         for peer in master.peers.values_mut() {
             peer.says_down = false;

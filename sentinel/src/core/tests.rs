@@ -3,7 +3,9 @@
 //! themselves there are tested with them.
 
 mod configuration;
+mod differing;
 mod election;
+mod forgot;
 mod lone;
 mod names;
 mod orders;

@@ -93,8 +93,13 @@ impl Core {
             }
         } else if self.masters[m].failover.is_some() {
             call.reply.error("INPROG Failover already in progress");
-        } else if self.best_replica(m, call.now).is_none() {
+        } else if self.best_replica(m, Cause::Operator, call.now).is_none() {
             call.reply.error("NOGOODSLAVE No suitable replica to promote");
+        } else if self.best_replica(m, cause, call.now).is_none() {
+            call.reply.error(&format!(
+                "NOGOODSLAVE No replica of '{name}' is known to have the master's data (see replica_may_differ and \
+                 master_sync_held in their INFO): let one synchronise in full, or use SENTINEL FAILOVER {name} without COORDINATED"
+            ));
         } else if cause == Cause::Coordinated && !self.can_hand_over(m) {
             let text = format!(
                 "the master of '{name}' is out of reach, so its writes cannot be handed over: \

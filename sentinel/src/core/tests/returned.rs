@@ -6,7 +6,7 @@ use super::safety::{confirmations, done};
 use super::solo::{Solo, master_info, node, replica_info};
 
 /// What a node adds to its INFO: the history that it holds, and the one before with the offset where they part.
-fn history(replid: char, before: Option<(char, u64)>) -> String {
+pub(super) fn history(replid: char, before: Option<(char, u64)>) -> String {
     let (before, next) = before.map_or(('0', -1), |(id, end)| (id, end as i64 + 1));
     let [replid, before] = [replid, before].map(|id| id.to_string().repeat(40));
     format!("master_replid:{replid}\r\nmaster_replid2:{before}\r\nsecond_repl_offset:{next}\r\n")
@@ -81,12 +81,13 @@ fn a_returned_master_that_another_confirmed_meanwhile_is_left_alone() {
 
 #[test]
 fn a_returned_master_is_confirmed_if_no_replica_holds_more_or_what_it_holds_has_parted() {
-    for (offset, history_now, replicas) in [
-        (900, history('b', Some(('a', 900))), history('a', None)),
+    // A replica that cannot continue with the master first gets the time to say that it holds back.
+    for (offset, history_now, replicas, wait) in [
+        (900, history('b', Some(('a', 900))), history('a', None), 0),
         // Another history, be its offset higher.
-        (500, history('b', Some(('d', 500))), history('e', None)),
+        (500, history('b', Some(('d', 500))), history('e', None), 3_000),
         // They parted before the master's snapshot.
-        (500, history('b', Some(('d', 500))), history('e', Some(('d', 400)))),
+        (500, history('b', Some(('d', 500))), history('e', Some(('d', 400))), 3_000),
     ] {
         let mut solo = Solo::new(2, 2, &[]);
         solo.infos.insert(node(1), replica_info(1, 0, 900) + &replicas);
@@ -98,7 +99,9 @@ fn a_returned_master_is_confirmed_if_no_replica_holds_more_or_what_it_holds_has_
         solo.up.insert(node(0));
         solo.run(100);
         solo.hello(1, 0, 0, 0);
-        assert_eq!(confirmations(&solo), [solo.now], "{history_now} {replicas}");
+        assert_eq!(confirmations(&solo).is_empty(), wait > 0, "{history_now} {replicas}");
+        solo.run(wait);
+        assert_eq!(confirmations(&solo).len(), 1, "{history_now} {replicas}");
         assert_eq!(solo.count("+try-failover"), 0);
     }
 }

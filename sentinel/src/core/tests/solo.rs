@@ -18,6 +18,9 @@ use crate::core::{ClientId, Core, Input, Level, Output};
 /// The id of the Sentinel under test; `peer_id(0)` is smaller, the others are greater.
 pub(super) const OWN_ID: &str = "1111111111111111111111111111111111111111";
 
+/// The lines of INFO by which a redoubt-node is known.
+pub(super) const REDOUBT_NODE: &str = "insync_state:off\r\ninsync_copy:0000000000000001\r\n";
+
 pub(super) fn peer_id(n: usize) -> String {
     ["0", "2", "3", "4", "5", "6"][n].repeat(40)
 }
