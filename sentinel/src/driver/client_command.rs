@@ -1,7 +1,5 @@
 //! CLIENT: what a connection is, and what becomes of it.
 
-use std::collections::BTreeSet;
-
 use redoubt_wire::commands::client_help::client_help;
 use redoubt_wire::commands::spec::CommandSpec;
 use redoubt_wire::resp::number::parse_integer;
@@ -81,7 +79,6 @@ impl Driver {
         now: Ms,
     ) -> Then {
         let words: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
-        let ids: BTreeSet<u64> = self.clients.all.keys().map(|id| id.0).collect();
         let Some(client) = self.clients.all.get_mut(&id) else { return Then::Silence };
         let mut reply = Reply::new(client.protocol);
         let done = match (spec.name, &words[2..]) {
@@ -102,7 +99,7 @@ impl Driver {
                 client.tracking.describe(&mut reply);
                 Ok(())
             }
-            ("tracking", options) => ok(client.tracking.set(options, |id| ids.contains(&id)), &mut reply),
+            ("tracking", options) => ok(self.clients.set_tracking(id, options), &mut reply),
             ("caching", [word]) => ok(client.tracking.set_caching(word), &mut reply),
             ("setname", [name]) => ok(set_name(client, name), &mut reply),
             ("setinfo", [attribute, value]) => ok(set_info(client, attribute, value), &mut reply),

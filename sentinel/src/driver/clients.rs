@@ -1,6 +1,6 @@
 //! The clients: who they are, what they subscribed to, and how replies and events reach them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use redoubt_wire::acl::User;
@@ -8,6 +8,7 @@ use redoubt_wire::commands::spec::CommandSpec;
 use redoubt_wire::glob::glob_match;
 use redoubt_wire::resp::reply::{Protocol, Reply};
 
+use super::roster::{Listeners, Roster};
 use super::server::{Connection, NewClient, Remote};
 use super::settings::{OutputLimit, Settings};
 use super::tracking::Tracking;
@@ -62,12 +63,6 @@ impl Client {
         self.channels.len() + self.patterns.len()
     }
 
-    /// Queues bytes; a client that lets too many pile up is dropped.
-    fn send(&mut self, bytes: &[u8], limit: OutputLimit, now: Ms) {
-        self.connection.send(bytes);
-        self.enforce(limit, now);
-    }
-
     /// Drops the client if too much waits for it, or more than its soft limit for too long.
     fn enforce(&mut self, limit: OutputLimit, now: Ms) {
         let waiting = self.connection.unsent();
@@ -87,7 +82,15 @@ impl Client {
 /// All clients, by id.
 #[derive(Debug)]
 pub(crate) struct Clients {
-    pub(crate) all: BTreeMap<ClientId, Client>,
+    pub(crate) all: Roster,
+    pub(super) channels: Listeners,
+    pub(super) patterns: Listeners,
+    /// The prefixes of CLIENT TRACKING BCAST.
+    pub(super) prefixes: Listeners,
+    /// The clients that have tracking on.
+    pub(super) tracking: BTreeSet<ClientId>,
+    /// The clients for which more waits than their soft limit allows.
+    over_limit: BTreeSet<ClientId>,
     most: usize,
     normal_limit: OutputLimit,
     pubsub_limit: OutputLimit,
@@ -104,7 +107,12 @@ pub(crate) struct Clients {
 impl Clients {
     pub(crate) fn new(settings: &Settings, now: Ms) -> Self {
         Clients {
-            all: BTreeMap::new(),
+            all: Roster::default(),
+            channels: Listeners::default(),
+            patterns: Listeners::default(),
+            prefixes: Listeners::default(),
+            tracking: BTreeSet::new(),
+            over_limit: BTreeSet::new(),
             most: settings.maxclients,
             normal_limit: settings.normal_limit,
             pubsub_limit: settings.pubsub_limit,
@@ -120,7 +128,7 @@ impl Clients {
 
     /// When to call [`Clients::check`].
     pub(crate) fn due(&self) -> Ms {
-        let has_work = self.timeout_ms != 0 || self.all.values().any(|c| c.over_limit_since.is_some());
+        let has_work = self.timeout_ms != 0 || !self.over_limit.is_empty();
         if has_work { self.checked_at + CHECK_MS } else { Ms::MAX }
     }
 
@@ -128,13 +136,14 @@ impl Clients {
     /// soft limit has waited for too long, whether or not more is sent to them.
     pub(crate) fn check(&mut self, now: Ms) {
         self.checked_at = now;
-        for client in self.all.values_mut() {
-            if client.over_limit_since.is_some() {
-                let limit = if client.subscriptions() > 0 { self.pubsub_limit } else { self.normal_limit };
-                client.enforce(limit, now);
-            }
-            let silent = self.timeout_ms != 0 && now - client.active_at > self.timeout_ms;
-            if silent && client.subscriptions() == 0 {
+        for id in self.over_limit.clone() {
+            self.send(id, &[], false, now);
+        }
+        if self.timeout_ms == 0 {
+            return;
+        }
+        for client in self.all.values() {
+            if now - client.active_at > self.timeout_ms && client.subscriptions() == 0 {
                 redoubt_wire::log::verbose!("Closing idle client {}", client.remote.addr);
                 client.connection.abort();
             }
@@ -178,37 +187,77 @@ impl Clients {
             connection: new.connection,
             over_limit_since: None,
         };
-        self.all.insert(new.id, client);
+        self.all.insert(client);
     }
 
     pub(crate) fn remove(&mut self, id: ClientId) {
-        self.all.remove(&id);
+        let Some(client) = self.all.remove(id) else { return };
+        client.channels.iter().for_each(|channel| self.channels.remove(channel, id));
+        client.patterns.iter().for_each(|pattern| self.patterns.remove(pattern, id));
+        client.tracking.prefixes().iter().for_each(|prefix| self.prefixes.remove(prefix, id));
+        self.tracking.remove(&id);
+        self.over_limit.remove(&id);
+    }
+
+    /// Carries out CLIENT TRACKING.
+    ///
+    /// # Errors
+    /// The error that is the reply.
+    pub(super) fn set_tracking(&mut self, id: ClientId, words: &[&[u8]]) -> Result<(), String> {
+        let Some(client) = self.all.get_mut(&id) else { return Ok(()) };
+        let mut tracking = std::mem::take(&mut client.tracking);
+        tracking.prefixes().iter().for_each(|prefix| self.prefixes.remove(prefix, id));
+        let outcome = tracking.set(words, |other| self.all.get(&ClientId(other)).is_some());
+        tracking.prefixes().iter().for_each(|prefix| self.prefixes.add(prefix, id));
+        if tracking.is_on() {
+            self.tracking.insert(id);
+        } else {
+            self.tracking.remove(&id);
+        }
+        if let Some(client) = self.all.get_mut(&id) {
+            client.tracking = tracking;
+        }
+        outcome
+    }
+
+    /// Queues bytes; a client that lets too many pile up is dropped. A push counts against the limit of subscribers.
+    fn send(&mut self, id: ClientId, bytes: &[u8], is_push: bool, now: Ms) {
+        let Some(client) = self.all.get_mut(&id) else { return };
+        client.connection.send(bytes);
+        let is_subscriber = is_push || client.subscriptions() > 0;
+        client.enforce(if is_subscriber { self.pubsub_limit } else { self.normal_limit }, now);
+        if client.over_limit_since.is_some() {
+            self.over_limit.insert(id);
+        } else {
+            self.over_limit.remove(&id);
+        }
     }
 
     /// Sends the reply to the request under way and lets the next one in.
     pub(crate) fn finish_request(&mut self, id: ClientId, bytes: &[u8], now: Ms) {
         let Some(client) = self.all.get_mut(&id) else { return };
         self.error_replies += u64::from(bytes.first() == Some(&b'-'));
-        if client.reply_mode == ReplyMode::On {
-            let subscriber = client.subscriptions() > 0;
-            client.send(bytes, if subscriber { self.pubsub_limit } else { self.normal_limit }, now);
-        }
+        let is_wanted = client.reply_mode == ReplyMode::On;
         if client.reply_mode == ReplyMode::SkipNext {
             client.reply_mode = ReplyMode::On;
         }
         client.connection.next_request();
+        if is_wanted {
+            self.send(id, bytes, false, now);
+        }
     }
 
     /// As [`Clients::finish_request`], whatever replies the client wants.
     pub(crate) fn finish_push(&mut self, id: ClientId, bytes: &[u8], now: Ms) {
-        let Some(client) = self.all.get_mut(&id) else { return };
-        client.send(bytes, self.pubsub_limit, now);
+        let Some(client) = self.all.get(&id) else { return };
         client.connection.next_request();
+        self.send(id, bytes, true, now);
     }
 
     /// Answers with an error and closes the connection.
     pub(crate) fn refuse(&mut self, id: ClientId, text: &str) {
         if let Some(client) = self.all.get(&id) {
+            self.error_replies += 1;
             let mut reply = Reply::new(client.protocol);
             reply.error(text);
             client.connection.send(&reply.buf);
@@ -218,20 +267,23 @@ impl Clients {
 
     /// Hands an event to everybody who listens to its channel or to a pattern that matches it.
     pub(crate) fn publish(&mut self, channel: &str, message: &str, now: Ms) {
-        for client in self.all.values_mut() {
+        let (channel, message) = (channel.as_bytes(), message.as_bytes());
+        let mut hearers: Vec<(ClientId, Option<Vec<u8>>)> =
+            self.channels.of(channel).map(|id| (id, None)).collect();
+        for (pattern, ids) in self.patterns.iter().filter(|(pattern, _)| glob_match(pattern, channel, false))
+        {
+            hearers.extend(ids.iter().map(|id| (*id, Some(pattern.clone()))));
+        }
+        for (id, pattern) in hearers {
+            let Some(client) = self.all.get(&id) else { continue };
+            let parts: &[&[u8]] = match &pattern {
+                None => &[b"message", channel, message],
+                Some(pattern) => &[b"pmessage", pattern, channel, message],
+            };
             let mut reply = Reply::new(client.protocol);
-            if client.channels.contains(channel.as_bytes()) {
-                reply.push(3);
-                [&b"message"[..], channel.as_bytes(), message.as_bytes()].iter().for_each(|p| reply.bulk(p));
-            }
-            for pattern in client.patterns.iter().filter(|p| glob_match(p, channel.as_bytes(), false)) {
-                reply.push(4);
-                let parts = [&b"pmessage"[..], pattern.as_slice(), channel.as_bytes(), message.as_bytes()];
-                parts.iter().for_each(|p| reply.bulk(p));
-            }
-            if !reply.buf.is_empty() {
-                client.send(&reply.buf, self.pubsub_limit, now);
-            }
+            reply.push(parts.len());
+            parts.iter().for_each(|part| reply.bulk(part));
+            self.send(id, &reply.buf, true, now);
         }
     }
 }

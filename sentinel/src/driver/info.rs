@@ -18,6 +18,8 @@ use crate::core::timers::Ms;
 const SECTIONS: [&str; 5] = ["server", "clients", "stats", "cpu", "sentinel"];
 /// How often the totals behind rates are looked at.
 const SAMPLE_MS: Ms = 100;
+/// The largest buffers are those of the last one to two such periods.
+const PEAK_PERIOD_MS: Ms = 4000;
 
 /// What INFO tells of the process and its traffic.
 #[derive(Debug)]
@@ -39,6 +41,10 @@ impl Facts {
     /// Looks at the totals if that is due.
     pub(super) fn sample(&mut self, commands: u64, now: Ms) {
         if now >= self.sampled_at + SAMPLE_MS {
+            if now / PEAK_PERIOD_MS != self.sampled_at / PEAK_PERIOD_MS {
+                self.traffic.input_peak.begin_period();
+                self.traffic.output_peak.begin_period();
+            }
             self.sampled_at = now;
             let load = |n: &std::sync::atomic::AtomicU64| n.load(Ordering::Relaxed);
             self.rates.sample([commands, load(&self.traffic.input), load(&self.traffic.output)], now);
@@ -113,19 +119,17 @@ fn server(driver: &Driver) -> String {
 }
 
 fn clients(driver: &Driver) -> String {
-    let all = &driver.clients.all;
-    let largest = all.values().map(|client| client.connection.unsent()).max().unwrap_or(0);
-    let tracking = all.values().filter(|client| client.tracking.is_on()).count();
+    let (clients, traffic) = (&driver.clients, &driver.facts.traffic);
     section(
         "Clients",
         &[
-            ("connected_clients", &all.len()),
+            ("connected_clients", &clients.all.len()),
             ("cluster_connections", &0),
             ("maxclients", &driver.settings.maxclients),
-            ("client_recent_max_input_buffer", &0),
-            ("client_recent_max_output_buffer", &largest),
+            ("client_recent_max_input_buffer", &traffic.input_peak.recent()),
+            ("client_recent_max_output_buffer", &traffic.output_peak.recent()),
             ("blocked_clients", &driver.pause.waiting()),
-            ("tracking_clients", &tracking),
+            ("tracking_clients", &clients.tracking.len()),
             ("clients_in_timeout_table", &0),
             ("total_blocking_keys", &0),
             ("total_blocking_keys_on_nokey", &0),
@@ -135,8 +139,6 @@ fn clients(driver: &Driver) -> String {
 
 fn stats(driver: &Driver) -> String {
     let (clients, facts) = (&driver.clients, &driver.facts);
-    let channels: std::collections::BTreeSet<_> = clients.all.values().flat_map(|c| &c.channels).collect();
-    let patterns: std::collections::BTreeSet<_> = clients.all.values().flat_map(|c| &c.patterns).collect();
     let traffic = |n: &std::sync::atomic::AtomicU64| n.load(Ordering::Relaxed);
     let kib = |i: usize| format!("{:.2}", facts.rates.mean(i) / 1024.0);
     let text = section(
@@ -167,8 +169,8 @@ fn stats(driver: &Driver) -> String {
             ("current_eviction_exceeded_time", &0),
             ("keyspace_hits", &0),
             ("keyspace_misses", &0),
-            ("pubsub_channels", &channels.len()),
-            ("pubsub_patterns", &patterns.len()),
+            ("pubsub_channels", &clients.channels.names()),
+            ("pubsub_patterns", &clients.patterns.names()),
             ("pubsubshard_channels", &0),
             ("latest_fork_usec", &0),
             ("total_forks", &0),
@@ -182,7 +184,7 @@ fn stats(driver: &Driver) -> String {
             ("current_active_defrag_time", &0),
             ("tracking_total_keys", &0),
             ("tracking_total_items", &0),
-            ("tracking_total_prefixes", &0),
+            ("tracking_total_prefixes", &clients.prefixes.names()),
             ("unexpected_error_replies", &0),
             ("total_error_replies", &clients.error_replies),
             ("dump_payload_sanitizations", &0),

@@ -18,12 +18,16 @@ mod pause;
 mod process;
 mod pulse;
 pub(crate) mod resolver;
+mod roster;
 mod script_output;
 pub(crate) mod server;
 mod session;
 pub mod settings;
 pub(crate) mod state_file;
 mod tracking;
+
+#[cfg(test)]
+mod tests;
 
 use std::time::Instant;
 

@@ -40,6 +40,7 @@ pub(crate) struct Connection {
     may_command: Arc<AtomicBool>,
     closing: Arc<Notify>,
     task: AbortHandle,
+    traffic: Arc<Traffic>,
 }
 
 /// The bytes that wait to be sent to a client.
@@ -74,12 +75,38 @@ pub(crate) struct Traffic {
     pub(super) reads: AtomicU64,
     /// System calls that sent something.
     pub(super) writes: AtomicU64,
+    /// The most bytes of one client that waited to become requests.
+    pub(super) input_peak: Peak,
+    /// The most bytes that waited to be sent to one client.
+    pub(super) output_peak: Peak,
+}
+
+/// The largest of the sizes noted in this period and the one before.
+#[derive(Debug, Default)]
+pub(super) struct Peak {
+    current: AtomicUsize,
+    previous: AtomicUsize,
+}
+
+impl Peak {
+    fn note(&self, bytes: usize) {
+        self.current.fetch_max(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn recent(&self) -> usize {
+        self.current.load(Ordering::Relaxed).max(self.previous.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn begin_period(&self) {
+        self.previous.store(self.current.swap(0, Ordering::Relaxed), Ordering::Relaxed);
+    }
 }
 
 impl Connection {
     /// Queues bytes.
     pub(crate) fn send(&self, bytes: &[u8]) {
-        self.unsent.bytes.fetch_add(bytes.len(), Ordering::Relaxed);
+        let before = self.unsent.bytes.fetch_add(bytes.len(), Ordering::Relaxed);
+        self.traffic.output_peak.note(before + bytes.len());
         if !bytes.is_empty() {
             drop(self.outgoing.send(Some(bytes.to_vec())));
         }
@@ -183,8 +210,15 @@ where
         // Closing a socket that holds unread input resets the connection, and the last reply would be lost.
         drop(timeout(LINGER, async { writer.shutdown().await.is_ok() && discard(&mut reader).await }).await);
     });
-    let connection =
-        Connection { outgoing, unsent, answered, may_command, closing, task: task.abort_handle() };
+    let connection = Connection {
+        outgoing,
+        unsent,
+        answered,
+        may_command,
+        closing,
+        task: task.abort_handle(),
+        traffic: terms.traffic.clone(),
+    };
     drop(terms.events.send(Event::NewClient(NewClient { id, remote, connection })));
 }
 
@@ -253,6 +287,7 @@ impl Requests {
                     }
                     self.terms.traffic.input.fetch_add(len as u64, Ordering::Relaxed);
                     self.terms.traffic.reads.fetch_add(1, Ordering::Relaxed);
+                    self.terms.traffic.input_peak.note(buf.len());
                 }
                 Err(error) => {
                     drop(self.terms.events.send(Event::BadRequest(self.id, error.reply_text())));

@@ -10,6 +10,7 @@ use redoubt_wire::session::hello::{self, Hello};
 use super::acl::Acl;
 use super::clients::Client;
 use super::command_table::{self, Renames};
+use super::roster::Listeners;
 use super::{Driver, info};
 use crate::core::timers::Ms;
 use crate::core::{ClientId, Input};
@@ -132,11 +133,18 @@ impl Driver {
             "hello" => hello(client, &mut self.acl, argv, now, &mut reply),
             "command" => command_table::answer(spec, &words, &mut reply),
             "subscribe" | "psubscribe" => {
-                subscribe(client, name, &argv[1..], &mut reply);
+                let listeners =
+                    if name == "subscribe" { &mut self.clients.channels } else { &mut self.clients.patterns };
+                subscribe(client, listeners, name, &argv[1..], &mut reply);
                 return Then::Push(reply);
             }
             "unsubscribe" | "punsubscribe" => {
-                unsubscribe(client, name, &argv[1..], &mut reply);
+                let listeners = if name == "unsubscribe" {
+                    &mut self.clients.channels
+                } else {
+                    &mut self.clients.patterns
+                };
+                unsubscribe(client, listeners, name, &argv[1..], &mut reply);
                 return Then::Push(reply);
             }
             "info" => reply.bulk(info::text(self, &words[1..], now).as_bytes()),
@@ -298,15 +306,28 @@ fn confirm(client: &Client, kind: &str, channel: Option<&[u8]>, reply: &mut Repl
     reply.integer(client.subscriptions() as i64);
 }
 
-fn subscribe(client: &mut Client, kind: &str, channels: &[Vec<u8>], reply: &mut Reply) {
+fn subscribe(
+    client: &mut Client,
+    listeners: &mut Listeners,
+    kind: &str,
+    channels: &[Vec<u8>],
+    reply: &mut Reply,
+) {
     for channel in channels {
         let set = if kind == "subscribe" { &mut client.channels } else { &mut client.patterns };
         set.insert(channel.clone());
+        listeners.add(channel, client.id);
         confirm(client, kind, Some(channel), reply);
     }
 }
 
-fn unsubscribe(client: &mut Client, kind: &str, channels: &[Vec<u8>], reply: &mut Reply) {
+fn unsubscribe(
+    client: &mut Client,
+    listeners: &mut Listeners,
+    kind: &str,
+    channels: &[Vec<u8>],
+    reply: &mut Reply,
+) {
     let set = if kind == "unsubscribe" { &client.channels } else { &client.patterns };
     let leaving: Vec<Vec<u8>> =
         if channels.is_empty() { set.iter().cloned().collect() } else { channels.to_vec() };
@@ -316,6 +337,7 @@ fn unsubscribe(client: &mut Client, kind: &str, channels: &[Vec<u8>], reply: &mu
     for channel in leaving {
         let set = if kind == "unsubscribe" { &mut client.channels } else { &mut client.patterns };
         set.remove(&channel);
+        listeners.remove(&channel, client.id);
         confirm(client, kind, Some(&channel), reply);
     }
 }
