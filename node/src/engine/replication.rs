@@ -220,7 +220,13 @@ impl Engine {
         if !self.replication.wants_standing() {
             return;
         }
-        let (may_be_promoted, master_answered) = (self.config.replica_priority > 0, true);
+        let since_ms = self.replication.bus_answer_wanted_since(self.monotonic_ms());
+        let (may_be_promoted, master_answered) = match &self.cluster {
+            Some(member) => member.visit(|cluster, now| {
+                (cluster.can_replace_master(), cluster.master_answered_since(now, since_ms))
+            }),
+            None => (self.config.replica_priority > 0, false),
+        };
         self.replication.set_standing(Standing {
             has_data: self.has_data(),
             may_be_promoted,

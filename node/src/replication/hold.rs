@@ -97,6 +97,11 @@ impl Replication {
         self.forget_other_master();
     }
 
+    /// The id of the master, in a cluster.
+    pub fn master_node(&self) -> Option<&str> {
+        self.custody.node.as_deref()
+    }
+
     /// The master whose data this replica holds.
     pub fn followed(&self) -> Option<&Followed> {
         self.custody.followed.as_ref()

@@ -89,7 +89,10 @@ pub(super) fn replicate(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> H
         cx,
         Command::Replicate { master: node(args[2])?, holds_keys: !cx.engine.keyspace.is_empty() },
         reply,
-    )
+    )?;
+    let now_ms = cx.engine.monotonic_ms();
+    cx.engine.replication.end_hold(now_ms, "CLUSTER REPLICATE has named it");
+    Ok(())
 }
 
 /// RESET [HARD | SOFT].
