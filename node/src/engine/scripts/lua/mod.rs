@@ -13,14 +13,18 @@
 //! 3. **A call's arguments stay on its stack** once their bytes are borrowed, so that borrow may last for the whole call.
 //! 4. **The host is lent for one protected call.** Natives and the hook run only within such a call, one at a time.
 //! 5. **Only source text is compiled.** Lua does not verify byte code.
+//! 6. **The heap refuses nothing that Lua asks for outside of a protected call.** Lua does so in two cases: for the stack of a coroutine
+//!    that does not run yet (`coroutines.rs`), and for the texts of [`UNPROTECTED_ERRORS`], which are therefore made in advance.
 
 #![allow(unsafe_code)]
 
+mod coroutines;
 mod heap;
 mod stack;
+mod strings;
 
 use std::cell::Cell;
-use std::ffi::{c_int, c_void};
+use std::ffi::{CStr, c_int, c_void};
 use std::ptr::{NonNull, null_mut};
 
 use mlua_sys::{self as ffi, lua_State};
@@ -39,6 +43,9 @@ const GARBAGE_BYTES: usize = 192 * 1024;
 const PAUSE_PERCENT: c_int = 200;
 /// Lua's own pace within a cycle, against that of allocation.
 const STEP_PERCENT: c_int = 200;
+/// Lua makes these errors before a protected call begins or after it has ended.
+const UNPROTECTED_ERRORS: [&CStr; 3] =
+    [c"error in error handling", c"C stack overflow", c"cannot resume non-suspended coroutine"];
 
 /// A function in Rust that scripts call. It returns how many values on top of the stack are its results.
 pub type Native = fn(&mut Stack<'_>, &mut Host<'_>) -> Result<usize, Raise>;
@@ -87,10 +94,17 @@ impl Lua {
         // SAFETY: the side outlives the state. The heap refuses nothing yet, so none of these calls raises.
         let state = unsafe {
             let state = ffi::lua_newstate(allocate, side.as_ptr().cast());
+            strings::check_layout(state, side.as_ptr().cast());
+            ffi::lua_atpanic(state, unprotected_error);
+            for text in UNPROTECTED_ERRORS {
+                ffi::lua_pushstring(state, text.as_ptr());
+                ffi::luaL_ref(state, ffi::LUA_REGISTRYINDEX);
+            }
             for open in [ffi::luaopen_base, ffi::luaopen_table, ffi::luaopen_string, ffi::luaopen_math] {
                 ffi::lua_pushcfunction(state, open);
                 ffi::lua_call(state, 0, 0);
             }
+            coroutines::protect(state);
             // These make userdata, take byte code, or reach files.
             for name in [c"newproxy", c"load", c"loadstring", c"loadfile", c"dofile", c"print"] {
                 ffi::lua_pushnil(state);
@@ -170,6 +184,11 @@ impl Drop for Lua {
 unsafe extern "C" fn allocate(side: *mut c_void, block: *mut c_void, old: usize, new: usize) -> *mut c_void {
     // SAFETY: `side` is what `Lua::new` gave, and Lua names each block with the size that it asked for.
     unsafe { (*side.cast::<Side>()).heap.resize(block.cast(), old, new).cast() }
+}
+
+/// Lua would end the process without a word here. A panic at least reaches the log.
+unsafe extern "C-unwind" fn unprotected_error(_: *mut lua_State) -> c_int {
+    panic!("Lua raised an error outside of a protected call")
 }
 
 /// Runs `native` for Lua. `None` says that an error lies on top of the stack and has to be raised.

@@ -6,6 +6,7 @@ use proptest::prelude::*;
 
 use super::{Heap, Lua};
 use crate::engine::scripts::tests::eval;
+use crate::engine::steps::{assert_proportional, steps_of};
 use crate::engine::testing::Harness;
 
 proptest! {
@@ -91,4 +92,62 @@ fn full_stacks_and_deep_values_are_errors() {
         .unwrap()
         .join()
         .unwrap();
+}
+
+#[test]
+fn the_limit_of_memory_may_strike_at_the_arguments_of_a_coroutine() {
+    let resumes = [
+        "all[i] = coroutine.wrap(wait) all[i](unpack(batch))",
+        "all[i] = coroutine.create(wait) assert(coroutine.resume(all[i], unpack(batch)))",
+        "all[i] = coroutine.wrap(wait) all[i]() all[i](unpack(batch))",
+        "all[i] = coroutine.wrap(wait) assert(pcall(all[i], unpack(batch)))",
+    ];
+    let mut h = Harness::new();
+    for (resume, limit) in resumes.iter().flat_map(|resume| (0..8).map(move |n| (resume, 200_000 + 997 * n)))
+    {
+        h.engine.config.lua_memory_limit = limit;
+        let script = format!(
+            "local batch, all = {{}}, {{}} for i = 1, 200 do batch[i] = i end
+            local function wait() coroutine.yield() coroutine.yield() end
+            for i = 1, 1e9 do {resume} end"
+        );
+        let reply = eval(&mut h, &script);
+        assert!(reply.contains("not enough memory"), "{resume}: {reply}");
+    }
+    let passes = "local co = coroutine.wrap(function(a, b) return coroutine.yield(a + b) end)
+        return {co(1, 2), co(4), select(2, coroutine.resume(coroutine.create(function(a) return a end), 5))}";
+    assert_eq!(eval(&mut h, passes), "*3 :3 :4 :5");
+    assert!(eval(&mut h, "coroutine.resume()").contains("coroutine expected"));
+    assert!(eval(&mut h, "coroutine.wrap(1)").contains("Lua function expected"));
+}
+
+#[test]
+fn similar_strings_cost_in_proportion_to_their_number() {
+    assert_proportional(1000, |count| {
+        let mut h = Harness::new();
+        // Lua's own hash would look at none of the counter's digits.
+        let jobs: Vec<String> = (0..count).map(|n| format!("{n:06}{}", "x".repeat(400))).collect();
+        let words = ["RPUSH", "jobs"].into_iter().chain(jobs.iter().map(String::as_str));
+        h.run_args(h.client, &words.map(str::as_bytes).collect::<Vec<_>>());
+        eval(&mut h, "return 1");
+        let script = "return #redis.call('lrange', 'jobs', 0, -1)";
+        steps_of(|| assert_eq!(eval(&mut h, script), format!(":{count}")))
+    });
+}
+
+#[test]
+fn a_string_is_there_once_while_the_collector_runs() {
+    let script = "local kept, tail = {}, ('x'):rep(100)
+        for i = 1, 20000 do
+            local text = (i % 3000) .. tail
+            if i % 7 == 0 then kept[text] = i % 3000 end
+            if i % 50 == 0 then collectgarbage('step') end
+        end
+        local count = 0
+        for text, n in pairs(kept) do
+            assert(text == n .. tail and kept[('%d%s'):format(n, tail)] == n)
+            count = count + 1
+        end
+        return count";
+    assert_eq!(eval(&mut Harness::new(), script), ":2857");
 }
