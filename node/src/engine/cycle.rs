@@ -13,8 +13,8 @@ impl Engine {
         self.loading == Loading::No && self.keyspace.rehash_step(buckets)
     }
 
-    /// One step of the active expiry cycle on database `db`: looks at the keys that have an
-    /// expiry in some buckets and deletes those past it, and some expired fields. Returns how many it looked at and
+    /// One step of the active expiry cycle on database `db`: looks at the keys with an
+    /// expiry in some buckets that have any, and deletes those past it, and some expired fields. Returns how many it looked at and
     /// how many it deleted. On a replica it looks at those alone that it expires itself.
     pub fn expire_step(&mut self, db: usize, buckets: usize) -> (usize, usize) {
         if !self.own_expiring.is_empty() && !self.writes_paused() {
@@ -40,5 +40,53 @@ impl Engine {
     /// Has the driver close a client at once.
     pub fn close_client(&mut self, client: ClientId) {
         self.output(Output::Close { client, after_reply: false });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::MaxmemoryPolicy;
+    use crate::engine::keyspace::Keyspace;
+    use crate::engine::keyspace::database::Layout;
+    use crate::engine::keyspace::object::Object;
+    use crate::engine::steps::steps_of;
+    use crate::engine::testing::Harness;
+
+    /// 100 keys that expire in a second, among others that stay.
+    fn few_among(others: usize, layout: Layout) -> Harness {
+        let mut h = Harness::new();
+        h.engine.keyspace = Keyspace::with_layout(layout, 1, [1, 2, 3, 4]);
+        for n in 0..100 + others {
+            let expiry_ms = (n < 100).then_some(h.now_ms + 1000);
+            h.engine.keyspace.put(0, Object::new_int(format!("key:{n}").as_bytes(), 1, expiry_ms));
+        }
+        h
+    }
+
+    #[test]
+    fn few_keys_that_expire_are_found_in_few_steps_however_many_others_there_are() {
+        for layout in [Layout::Together, Layout::BySlot] {
+            let mut h = few_among(30_000, layout);
+            h.engine.now_ms = h.now_ms + 2000;
+            let steps = steps_of(|| while h.engine.expire_step(0, 64).1 > 0 {});
+            assert_eq!(h.engine.keyspace.len(), 30_000, "{layout:?}");
+            assert!(steps < 1000, "{layout:?}: {steps}");
+        }
+    }
+
+    #[test]
+    fn few_keys_that_may_be_evicted_are_found_in_few_steps_however_many_others_there_are() {
+        for layout in [Layout::Together, Layout::BySlot] {
+            let [small, large] = [3000, 30_000].map(|others| {
+                let mut h = few_among(others, layout);
+                (h.engine.config.maxmemory, h.engine.config.maxmemory_policy) =
+                    (1, MaxmemoryPolicy::VolatileLru);
+                h.engine.memory_used = || 1 << 30;
+                let steps = steps_of(|| _ = h.engine.evict());
+                assert_eq!(h.engine.keyspace.len(), others);
+                steps
+            });
+            assert!(large < 2 * small, "{layout:?}: {small} and {large} steps");
+        }
     }
 }

@@ -26,6 +26,7 @@ use ahash::RandomState;
 use rand::{Rng, RngCore};
 use redoubt_wire::slots::{SLOT_COUNT, key_slot};
 
+use super::bit_tree::BitTree;
 use super::expiring_hashes::ExpiringHashes;
 use super::object::Object;
 use super::slot_counts::SlotCounts;
@@ -79,7 +80,27 @@ struct Slots {
     tables: SlotTables,
     counts: SlotCounts,
     hidden: Option<Box<Hidden>>,
-    expiring: usize,
+    expiring: ExpiringSlots,
+}
+
+/// The keys with an expiry in all slots, hidden ones included.
+#[derive(Debug, Default)]
+pub(super) struct ExpiringSlots {
+    keys: usize,
+    /// The slots that have any.
+    slots: BitTree,
+}
+
+impl ExpiringSlots {
+    /// The `table` of `slot` has just got one key with an expiry more, or one less.
+    pub(super) fn count(&mut self, slot: usize, table: &Table, is_more: bool) {
+        self.keys = if is_more { self.keys + 1 } else { self.keys - 1 };
+        match (table.expiring(), is_more) {
+            (0, _) => self.slots.remove(slot),
+            (1, true) => self.slots.insert(slot),
+            _ => {}
+        }
+    }
 }
 
 /// The hidden slots, and their keys, which `Slots::counts` leaves out.
@@ -98,7 +119,7 @@ impl Database {
                 tables: SlotTables::new(),
                 counts: SlotCounts::new(),
                 hidden: None,
-                expiring: 0,
+                expiring: ExpiringSlots::default(),
             }),
         };
         Database { tables, expiring_hashes: ExpiringHashes::new(&hasher), hasher }
@@ -212,7 +233,7 @@ impl Database {
     pub fn expiring(&self) -> usize {
         match &self.tables {
             Tables::One(table) => table.expiring(),
-            Tables::BySlot(slots) => slots.expiring,
+            Tables::BySlot(slots) => slots.expiring.keys,
         }
     }
 
@@ -232,7 +253,7 @@ impl Database {
             Tables::One(table) => table.find_mut(hash, key),
             Tables::BySlot(Slots { tables, expiring, .. }) => {
                 let object = tables.get_mut(slot_of(hash))?.find_mut(hash, key)?;
-                Some(object.counted_in(expiring))
+                Some(object.counted_in(expiring, slot_of(hash)))
             }
         }
     }
@@ -274,8 +295,11 @@ impl Database {
             Tables::BySlot(slots) => {
                 let slot = slot_of(hash);
                 slots.counts_of(slot).increment(slot);
-                slots.expiring += usize::from(object.expires());
-                slots.tables.get_or_make(slot, &self.hasher).insert(hash, object);
+                let (table, expires) = (slots.tables.get_or_make(slot, &self.hasher), object.expires());
+                table.insert(hash, object);
+                if expires {
+                    slots.expiring.count(slot, table, true);
+                }
             }
         }
     }
@@ -287,9 +311,12 @@ impl Database {
             Tables::One(table) => table.remove(hash, key)?,
             Tables::BySlot(slots) => {
                 let slot = slot_of(hash);
-                let object = slots.tables.get_mut(slot)?.remove(hash, key)?;
+                let table = slots.tables.get_mut(slot)?;
+                let object = table.remove(hash, key)?;
+                if object.expires() {
+                    slots.expiring.count(slot, table, false);
+                }
                 slots.counts_of(slot).decrement(slot);
-                slots.expiring -= usize::from(object.expires());
                 object
             }
         };
@@ -348,8 +375,8 @@ impl Database {
         Some(start_of(slot_at(from)) | next >> 14)
     }
 
-    /// Hands the objects with an expiry among the next ones to `f`, and gives the next cursor, as [`Database::scan`] does;
-    /// `steps` bounds how far it looks. From a random cursor, it is a random sample.
+    /// Hands the objects with an expiry in the next `steps` buckets that have any to `f`, and gives the next cursor; 0 starts, and 0
+    /// is the end. From a random cursor, it is a random sample. The cursor is the slot, and below it the cursor of the slot's table.
     pub fn sample_expiring(&self, cursor: u64, steps: usize, mut f: impl FnMut(&Object)) -> u64 {
         let slots = match &self.tables {
             Tables::One(table) => return table.sample_expiring(cursor, steps, f),
@@ -357,13 +384,13 @@ impl Database {
         };
         let mut cursor = cursor;
         for _ in 0..steps {
-            let Some((slot, table, from)) = slots.at(cursor.reverse_bits()) else { return 0 };
-            let next = match table.expiring() {
-                0 => 0,
-                _ => table.sample_expiring(from.reverse_bits(), 1, &mut f),
+            let Some((slot, table)) = slots.next_expiring(slot_of(cursor)) else { return 0 };
+            let from = if slot == slot_of(cursor) { cursor << 14 >> 14 } else { 0 };
+            cursor = match table.sample_expiring(from, 1, &mut f) {
+                // Behind the last slot this is 0.
+                0 => (slot as u64 + 1) << SLOT_SHIFT,
+                next => start_of(slot as u16) | next,
             };
-            let next = slots.next(slot, (next != 0).then(|| next.reverse_bits()));
-            cursor = next.map_or(0, u64::reverse_bits);
             if cursor == 0 {
                 break;
             }
@@ -449,6 +476,17 @@ impl Slots {
         self.tables.get(slot_of(hash))
     }
 
+    /// The first slot from `from` on that is not hidden and has keys with an expiry, and its table.
+    fn next_expiring(&self, mut from: usize) -> Option<(usize, &Table)> {
+        loop {
+            let slot = self.expiring.slots.next(from)?;
+            if !self.hidden.as_ref().is_some_and(|hidden| hidden.slots.contains(slot as u16)) {
+                return Some((slot, self.tables.get(slot)?));
+            }
+            from = self.counts.next_occupied(slot)?;
+        }
+    }
+
     /// The slot in which a walk goes on that has come to `position`, its table, and the position within that table.
     fn at(&self, position: u64) -> Option<(usize, &Table, u64)> {
         let slot = slot_of(position);
@@ -525,6 +563,9 @@ mod tests {
                 }
                 prop_assert_eq!(db.len(), model.len());
                 prop_assert_eq!(db.expiring(), model.values().filter(|expires| **expires).count());
+                let mut sampled = 0;
+                db.sample_expiring(0, usize::MAX, |_| sampled += 1);
+                prop_assert_eq!(sampled, db.expiring());
                 prop_assert_eq!(db.stats().len, model.len());
                 prop_assert!(model.keys().all(|key| db.find(db.hash(key), key).is_some()));
                 let seen: BTreeSet<_> = scanned(&db).into_iter().collect();

@@ -4,6 +4,7 @@
 //! must see the object as it was at the cut. The high half of the door (expiry, watches,
 //! events, effects) is the engine's; nothing outside of `engine` reaches a table.
 
+mod bit_tree;
 pub mod database;
 mod expiring_hashes;
 mod hashed;
@@ -59,8 +60,6 @@ pub struct ExpirySample {
     pub sampled: usize,
     /// Those whose time is over.
     pub expired: Vec<Box<[u8]>>,
-    /// The cycle has come around the whole table.
-    pub wrapped: bool,
 }
 
 impl Keyspace {
@@ -287,12 +286,11 @@ impl Keyspace {
         more
     }
 
-    /// Looks at the keys with an expiry in the next `buckets` buckets of `db`.
+    /// Looks at the keys with an expiry in the next `buckets` buckets of `db` that have any.
     pub fn sample_expiring(&mut self, db: usize, buckets: usize, now_ms: i64) -> ExpirySample {
         let db = &mut self.dbs[db];
         let mut sample = ExpirySample::default();
         if db.keys.expiring() == 0 {
-            sample.wrapped = true;
             return sample;
         }
         let mut ttl_sum = 0i64;
@@ -307,7 +305,6 @@ impl Keyspace {
                 ttl_sum = ttl_sum.saturating_add(expiry_ms - now_ms);
             }
         });
-        sample.wrapped = db.expire_cursor == 0;
         if alive > 0 {
             let average = ttl_sum / alive;
             // A sample weighs one part in fifty, as INFO's avg_ttl does in Redis.

@@ -37,7 +37,7 @@
 //!
 //! - `segments` holds the chains' heads; `children` counts the buckets behind them; each object lies in the chain that
 //!   `index_of` gives for its hash, once.
-//! - `len` counts objects, `expiring` the expiry bits that are set.
+//! - `len` counts objects, `expiring` the expiry bits that are set. `expiring_buckets` has exactly the chains with such a bit.
 //! - A [`Place`] is used before the next change of the table, under the borrow under which it was found.
 
 #![allow(unsafe_code)]
@@ -56,6 +56,8 @@ use ahash::RandomState;
 use self::bucket::{Bucket, Chain, Loose, Place, tag_of};
 use self::segments::Segments;
 pub use self::visit::Stats;
+use super::bit_tree::BitTree;
+use super::database::ExpiringSlots;
 use super::object::Object;
 use crate::bytes::{hash_of, same};
 use crate::memory::{Ahead, prefetch};
@@ -82,6 +84,8 @@ pub struct Table {
     expiring: usize,
     children: usize,
     hasher: RandomState,
+    /// Lets expiry and eviction pass over the buckets in which no key expires.
+    expiring_buckets: BitTree,
 }
 
 // SAFETY: the table owns its buckets and objects, and objects may cross threads.
@@ -92,7 +96,8 @@ unsafe impl Sync for Table {}
 impl Table {
     /// An empty table, which takes no memory. `hasher` decides where keys go; to resist flooding, its seeds must be secret.
     pub fn new(hasher: RandomState) -> Table {
-        Table { segments: Segments::new(), mask: 0, len: 0, expiring: 0, children: 0, hasher }
+        let (segments, expiring_buckets) = (Segments::new(), BitTree::default());
+        Table { segments, mask: 0, len: 0, expiring: 0, children: 0, hasher, expiring_buckets }
     }
 
     /// The hash of a key, equal in all tables with the same seeds.
@@ -130,10 +135,8 @@ impl Table {
     /// The object with this key, to be changed. Its key must stay the same.
     #[inline]
     pub fn find_mut(&mut self, hash: u64, key: &[u8]) -> Option<ObjectMut<'_>> {
-        let Place { mut bucket, slot } = self.place(hash, key)?;
-        // SAFETY: found under the exclusive borrow of `self`, which the result extends.
-        let bucket = unsafe { bucket.as_mut() };
-        Some(ObjectMut { bucket, slot, expiring: &mut self.expiring, expiring_in_all: None })
+        let (place, index) = (self.place(hash, key)?, self.index_of(hash));
+        Some(ObjectMut { table: self, index, place, of_slot: None })
     }
 
     /// The object with this key, for a change of its value.
@@ -221,10 +224,14 @@ impl Table {
     pub fn remove(&mut self, hash: u64, key: &[u8]) -> Option<Object> {
         let place = self.place(hash, key)?;
         // SAFETY: the place was found under the borrow of `self`.
-        self.expiring -= usize::from(unsafe { place.bucket.as_ref() }.expiry_noted(place.slot));
+        let expires = unsafe { place.bucket.as_ref() }.expiry_noted(place.slot);
+        let index = self.index_of(hash);
         self.len -= 1;
         // SAFETY: `self` is borrowed exclusively, and the place was found since it last changed.
-        let object = unsafe { self.chain(self.index_of(hash)) }.take(place, &mut self.children);
+        let object = unsafe { self.chain(index) }.take(place, &mut self.children);
+        if expires {
+            self.count_expiry(index, false);
+        }
         self.rehash_step(STEPS_PER_WRITE);
         Some(object)
     }
@@ -306,7 +313,20 @@ impl Table {
 
     /// The bytes that the table takes beside its objects.
     pub fn memory_overhead(&self) -> usize {
-        self.segments.bytes() + self.children * size_of::<Bucket>()
+        self.segments.bytes() + self.children * size_of::<Bucket>() + self.expiring_buckets.bytes()
+    }
+
+    /// The chain at `index` has one object with an expiry more, or one less.
+    fn count_expiry(&mut self, index: usize, is_more: bool) {
+        if is_more {
+            self.expiring += 1;
+            return self.expiring_buckets.insert(index);
+        }
+        self.expiring -= 1;
+        // SAFETY: `self` is borrowed.
+        if unsafe { self.chain(index) }.places(Bucket::expiring).next().is_none() {
+            self.expiring_buckets.remove(index);
+        }
     }
 
     #[inline]
@@ -352,11 +372,15 @@ impl Table {
 
     #[inline]
     fn append(&mut self, index: usize, loose: Loose) {
+        if loose.expires {
+            self.expiring_buckets.insert(index);
+        }
         // SAFETY: `self` is borrowed exclusively.
         unsafe { self.chain(index) }.append(loose, &mut self.children);
     }
 
     fn drain(&mut self, index: usize, each: impl FnMut(Loose)) {
+        self.expiring_buckets.remove(index);
         // SAFETY: `self` is borrowed exclusively, so `each` cannot refer to it.
         unsafe { self.chain(index) }.drain(&mut self.children, each);
     }
@@ -411,6 +435,10 @@ impl Table {
     fn pop_bucket(&mut self) {
         self.segments.pop();
         self.mask = self.segments.len().max(1).next_power_of_two() - 1;
+        // Room for twice as many buckets stays, so that a size that oscillates moves no memory.
+        if self.segments.len().is_power_of_two() {
+            self.expiring_buckets.shrink_to(2 * self.segments.len());
+        }
     }
 }
 
@@ -424,19 +452,30 @@ impl Drop for Table {
 ///
 /// When it is given back, the table learns whether the object has an expiry now. The object's key must stay the same.
 pub struct ObjectMut<'a> {
-    bucket: &'a mut Bucket,
-    slot: usize,
-    expiring: &'a mut usize,
-    /// The same count for all tables together, where there are several.
-    expiring_in_all: Option<&'a mut usize>,
+    table: &'a mut Table,
+    /// The chain that `place` lies in.
+    index: usize,
+    place: Place,
+    /// The table's slot and what is known of all slots, where there are several tables.
+    of_slot: Option<(usize, &'a mut ExpiringSlots)>,
 }
 
 impl<'a> ObjectMut<'a> {
-    /// Has `count` follow as well whether the object has an expiry.
-    pub(super) fn counted_in(self, count: &'a mut usize) -> ObjectMut<'a> {
+    /// Has `slots` follow as well whether the object, which lies in the table of `slot`, has an expiry.
+    pub(super) fn counted_in(self, slots: &'a mut ExpiringSlots, slot: usize) -> ObjectMut<'a> {
         let mut counted = self;
-        counted.expiring_in_all = Some(count);
+        counted.of_slot = Some((slot, slots));
         counted
+    }
+
+    #[inline(never)]
+    fn note_expiry(&mut self, expires: bool) {
+        // SAFETY: the table is borrowed exclusively, and no reference to the object is left.
+        unsafe { self.place.bucket.as_mut() }.note_expiry(self.place.slot, expires);
+        self.table.count_expiry(self.index, expires);
+        if let Some((slot, slots)) = &mut self.of_slot {
+            slots.count(*slot, self.table, expires);
+        }
     }
 }
 
@@ -445,30 +484,26 @@ impl Deref for ObjectMut<'_> {
 
     #[inline]
     fn deref(&self) -> &Object {
-        // SAFETY: the slot is occupied, and the bucket borrowed.
-        unsafe { self.bucket.object(self.slot) }
+        // SAFETY: the slot is occupied, and the table borrowed.
+        unsafe { self.place.bucket.as_ref().object(self.place.slot) }
     }
 }
 
 impl DerefMut for ObjectMut<'_> {
     #[inline]
     fn deref_mut(&mut self) -> &mut Object {
-        // SAFETY: the slot is occupied, and the bucket borrowed; `drop` notes the expiry.
-        unsafe { self.bucket.object_mut(self.slot) }
+        // SAFETY: the slot is occupied, and the table borrowed exclusively; `drop` notes the expiry.
+        unsafe { self.place.bucket.as_mut().object_mut(self.place.slot) }
     }
 }
 
 impl Drop for ObjectMut<'_> {
     #[inline]
     fn drop(&mut self) {
-        let (before, now) = (self.bucket.expiry_noted(self.slot), self.expires());
-        if before != now {
-            self.bucket.note_expiry(self.slot, now);
-            for count in
-                [Some(&mut *self.expiring), self.expiring_in_all.as_deref_mut()].into_iter().flatten()
-            {
-                *count = if now { *count + 1 } else { *count - 1 };
-            }
+        let expires = self.expires();
+        // SAFETY: the table is borrowed.
+        if expires != unsafe { self.place.bucket.as_ref() }.expiry_noted(self.place.slot) {
+            self.note_expiry(expires);
         }
     }
 }

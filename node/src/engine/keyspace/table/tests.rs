@@ -64,6 +64,8 @@ fn check(table: &Table) {
                 buckets += 1;
             }
             children += buckets - 1;
+            let has_expiring = table.chain(index).places(Bucket::expiring).next().is_some();
+            assert_eq!(table.expiring_buckets.next(index) == Some(index), has_expiring);
         }
     }
     assert_eq!((table.len, table.expiring, table.children), (len, expiring, children));

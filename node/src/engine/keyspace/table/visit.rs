@@ -1,5 +1,5 @@
 //! Visiting the table's objects in scan order, from a cursor that stays true while the table grows and
-//! shrinks: SCAN, the snapshot's walk, samples for expiry and eviction, RANDOMKEY, and statistics.
+//! shrinks: SCAN, the snapshot's walk, RANDOMKEY, and statistics. Samples for expiry and eviction go by the numbers of buckets instead.
 //!
 //! Positions are 64-bit numbers, hashes read backwards. A bucket chosen by `bits` bits of the hash holds
 //! exactly the objects of a range of 2^(64 − bits) positions, so a cursor that is a position always lies within
@@ -12,6 +12,7 @@ use rand::{Rng, RngCore};
 use super::bucket::{Bucket, Place, SlotSet};
 use super::{ObjectMut, Table};
 use crate::engine::keyspace::object::Object;
+use crate::engine::steps::step;
 
 /// How often [`Table::random`] may meet an empty bucket before it looks for a full one systematically.
 const RANDOM_TRIES: usize = 64;
@@ -63,35 +64,40 @@ impl Table {
     /// Whatever is in the table from the first call to the last is handed out, some of it perhaps more than
     /// once, as SCAN promises. Any number is a valid cursor.
     pub fn scan(&self, cursor: u64, f: impl FnMut(&Object)) -> u64 {
-        self.visit(cursor, Bucket::occupied, f)
-    }
-
-    /// Hands the objects with an expiry in the next `buckets` buckets to `f`, and gives the next cursor, as
-    /// [`Table::scan`] does. Objects without an expiry are not touched. From a random cursor, it is a random sample.
-    pub fn sample_expiring(&self, cursor: u64, buckets: usize, mut f: impl FnMut(&Object)) -> u64 {
-        let mut next = cursor;
-        for _ in 0..buckets {
-            next = self.visit(next, Bucket::expiring, &mut f);
-            if next == 0 {
-                break;
-            }
-            super::prefetch(self.head(next).as_ptr());
-        }
-        next
-    }
-
-    fn visit(&self, cursor: u64, choose: impl Fn(&Bucket) -> SlotSet, mut f: impl FnMut(&Object)) -> u64 {
         if self.segments.len() == 0 {
             return 0;
         }
         let range = self.range_at(Self::position(cursor));
+        self.visit(range.index, Bucket::occupied, f);
+        range.last.wrapping_add(1).reverse_bits()
+    }
+
+    /// Hands the objects with an expiry in the next `buckets` buckets that have any to `f`, and gives the next cursor; 0 starts, and 0
+    /// is the end. Other objects and buckets are not touched. From a random cursor, it is a random sample.
+    ///
+    /// An object that moves while the table shrinks may be missed until the next round.
+    pub fn sample_expiring(&self, cursor: u64, buckets: usize, mut f: impl FnMut(&Object)) -> u64 {
+        let from = cursor.checked_rem(self.segments.len() as u64).unwrap_or(0);
+        let mut next = self.expiring_buckets.next(from as usize);
+        for _ in 0..buckets {
+            let Some(index) = next else { break };
+            next = self.expiring_buckets.next(index + 1);
+            if let Some(next) = next {
+                super::prefetch(self.segments.get(next).as_ptr());
+            }
+            self.visit(index, Bucket::expiring, &mut f);
+        }
+        next.unwrap_or(0) as u64
+    }
+
+    fn visit(&self, index: usize, choose: impl Fn(&Bucket) -> SlotSet, mut f: impl FnMut(&Object)) {
+        step();
         // SAFETY: `self` is borrowed, and the places are occupied.
         unsafe {
-            for Place { bucket, slot } in self.chain(range.index).places(choose) {
+            for Place { bucket, slot } in self.chain(index).places(choose) {
                 f(bucket.as_ref().object(slot));
             }
         }
-        range.last.wrapping_add(1).reverse_bits()
     }
 
     /// One step of a walk in scan order: hands exactly the objects whose position is `from` or above, and below the
@@ -109,13 +115,12 @@ impl Table {
         // SAFETY: the places are occupied; `self` is borrowed exclusively, and the iterator holds no reference into a
         // bucket between its steps. `f` cannot reach the table, so the chain stays as it is.
         unsafe {
-            for Place { mut bucket, slot } in self.chain(range.index).places(Bucket::occupied) {
+            for place @ Place { bucket, slot } in self.chain(range.index).places(Bucket::occupied) {
                 if range.first < from && Self::position(self.hash(bucket.as_ref().object(slot).key())) < from
                 {
                     continue;
                 }
-                let bucket = bucket.as_mut();
-                f(&mut ObjectMut { bucket, slot, expiring: &mut self.expiring, expiring_in_all: None });
+                f(&mut ObjectMut { table: self, index: range.index, place, of_slot: None });
             }
         }
         range.last.checked_add(1)
