@@ -13,8 +13,14 @@ thread_local! {
 /// Counts one step.
 #[inline(always)]
 pub fn step() {
+    steps(1);
+}
+
+/// Counts several steps, as where so many items are moved.
+#[inline(always)]
+pub fn steps(_count: usize) {
     #[cfg(test)]
-    STEPS.set(STEPS.get() + 1);
+    STEPS.set(STEPS.get() + _count as u64);
 }
 
 /// The steps that `work` takes on this thread.

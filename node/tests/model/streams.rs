@@ -156,7 +156,8 @@ fn command(dice: &mut Dice) -> Vec<Vec<u8>> {
             1 => command.extend(words(["CREATECONSUMER", key, group, consumer])),
             2 if dice.one_in(3) => command.extend(words(["DESTROY", key, group])),
             3 => command.extend(words(["SETID", key, group, &id(dice)])),
-            4 => command.extend(words(["CREATE", key, group, &id(dice), "ENTRIESREAD", "3"])),
+            // Redis 7.0 takes a count beyond the entries that were added, and later versions do not.
+            4 => command.extend(words(["CREATE", key, group, &id(dice), "ENTRIESREAD", "0"])),
             _ => command.extend(words(["CREATE", key, group, dice.pick(&["0", "$"]), "MKSTREAM"])),
         },
         "XSETID" => {

@@ -168,7 +168,15 @@ impl Twins {
 
 /// How far the groups of a stream have read. A replica that is a Redis 7.0 loses count of that, so [`contents`] leaves it out.
 pub fn progress(server: &mut Server, key: &[u8]) -> String {
-    server.client.ask(words([&b"XINFO"[..], b"GROUPS", key])).escape_ascii().to_string()
+    without_negative_lags(&server.client.ask(words([&b"XINFO"[..], b"GROUPS", key])))
+}
+
+/// A reply of XINFO as text. Where Redis has a negative lag, a node has 0.
+fn without_negative_lags(reply: &[u8]) -> String {
+    let text = reply.escape_ascii().to_string();
+    let parts = text.split(r"lag\r\n:-").enumerate();
+    let parts = parts.map(|(n, part)| if n == 0 { part } else { part.trim_start_matches(char::is_numeric) });
+    parts.collect::<Vec<_>>().join(r"lag\r\n:0")
 }
 
 /// All that a key holds: its digest, and what a digest leaves out.
@@ -196,6 +204,7 @@ fn comparable(command: &Words, reply: &[u8]) -> String {
         | b"HVALS" => 1,
         b"HSCAN" if command.contains(&b"NOVALUES".to_vec()) => 1,
         b"HGETALL" | b"HSCAN" | b"HRANDFIELD" | b"ZSCAN" => 2,
+        b"XINFO" => return without_negative_lags(reply),
         _ => return reply.escape_ascii().to_string(),
     };
     let strings = strings(reply);

@@ -9,6 +9,7 @@ use super::{parse_end_of_all, parse_id};
 use crate::config::KeyspaceEvents;
 use crate::engine::error::{CommandError, Handled};
 use crate::engine::keyspace::object::{Object, Value};
+use crate::engine::session::Class;
 use crate::engine::typed::{as_stream, as_stream_mut};
 use crate::engine::types::Stream;
 use crate::engine::types::stream::{Group, StreamId};
@@ -42,6 +43,8 @@ pub fn no_such_group(key: &[u8], group: &[u8]) -> CommandError {
 struct Options {
     make_stream: bool,
     entries_read: Option<u64>,
+    /// The place of that count among the arguments.
+    entries_read_at: usize,
 }
 
 impl Options {
@@ -59,6 +62,7 @@ impl Options {
                         CommandError::new("ERR value for ENTRIESREAD must be positive or -1")
                     })?),
                 };
+                options.entries_read_at = args.len() - behind.len();
                 rest = &behind[1..];
             } else {
                 return Err(unknown_form(args));
@@ -66,12 +70,31 @@ impl Options {
         }
         Ok(options)
     }
+
+    /// Holds a client's ENTRIESREAD to the entries that were ever added to the stream. A master's stream and the append-only
+    /// file are taken as they are, since a rewrite sets the stream's count last.
+    fn limit_entries_read(&mut self, cx: &mut Cx<'_>, key: &[u8]) {
+        if let Some(read) = self.entries_read.filter(|_| cx.session.class != Class::Master) {
+            let stream = cx.peek(key).and_then(|object| as_stream(object).ok());
+            self.entries_read = Some(read.min(stream.map_or(0, |stream| stream.log.entries_added)));
+        }
+    }
+
+    /// The call with the ENTRIESREAD that counts, written into `digits`.
+    fn effect<'a>(&self, args: &[&'a [u8]], digits: &'a mut itoa::Buffer) -> Vec<&'a [u8]> {
+        let mut effect = args.to_vec();
+        if let Some(read) = self.entries_read {
+            effect[self.entries_read_at] = digits.format(read).as_bytes();
+        }
+        effect
+    }
 }
 
 /// XGROUP CREATE key group id|$ [MKSTREAM] [ENTRIESREAD count].
 pub fn create(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let (key, name) = (args[2], args[3]);
-    let options = Options::parse(args, true)?;
+    let mut options = Options::parse(args, true)?;
+    options.limit_entries_read(cx, key);
     let mut object = cx.open(key);
     let stream = object.as_deref_mut().map(as_stream_mut).transpose()?;
     if stream.is_none() && !options.make_stream {
@@ -99,7 +122,7 @@ pub fn create(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         cx.engine.commit_quietly(cx.session.db, key);
     }
     cx.note(key, KeyspaceEvents::STREAM, "xgroup-create");
-    cx.effect(args);
+    cx.effect(&options.effect(args, &mut itoa::Buffer::new()));
     reply.ok();
     Ok(())
 }
@@ -128,8 +151,9 @@ fn change_group(
 
 /// XGROUP SETID key group id|$ [ENTRIESREAD count].
 pub fn set_id(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let options = Options::parse(args, false)?;
-    change_group(cx, args, "xgroup-setid", |group, last_id| {
+    let mut options = Options::parse(args, false)?;
+    options.limit_entries_read(cx, args[2]);
+    change_group(cx, &options.effect(args, &mut itoa::Buffer::new()), "xgroup-setid", |group, last_id| {
         group.last_id = match args[4] {
             b"$" => last_id,
             id => parse_end_of_all(id).map_or_else(|| parse_id(id), Ok)?,

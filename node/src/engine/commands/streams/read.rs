@@ -200,15 +200,15 @@ pub fn xreadgroup(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled
         let Some((log, state)) = as_stream_mut(&mut object)?.with_group(group) else { continue };
         let mut changes = GroupChanges::new(state.add_consumer(consumer, now_ms));
         state.seen(consumer, now_ms);
+        let reader = Reader { consumer, now_ms, no_ack: options.no_ack };
         match from {
             Start::Behind(id) => {
                 reply_stream_name(key, reply);
-                reply_held(log, state, consumer, id, options.count, now_ms, reply);
+                reader.reply_held(log, state, id, options.count, &mut changes, reply);
                 read += 1;
             }
             Start::Unread if log.last_entry_id().is_some_and(|last| last > state.last_id) => {
                 reply_stream_name(key, reply);
-                let reader = Reader { consumer, now_ms, no_ack: options.no_ack };
                 reader.reply_unread(log, state, options.count, &mut changes, reply);
                 read += 1;
             }
@@ -265,34 +265,37 @@ impl Reader<'_> {
             group.active(self.consumer, self.now_ms);
         }
     }
-}
 
-/// Writes the entries that are pending with a consumer, which are delivered once more by that. Of those that the stream has no
-/// longer there is but the ID.
-fn reply_held(
-    log: &Log,
-    group: &mut Group,
-    consumer: &[u8],
-    behind: StreamId,
-    count: usize,
-    now_ms: i64,
-    reply: &mut Reply,
-) {
-    let held = group.consumer(consumer).zip(behind.next());
-    let ids: Vec<StreamId> = held.map_or_else(Vec::new, |(consumer, start)| {
-        consumer.pending().iter_from(start).take(count).copied().collect()
-    });
-    reply.array(ids.len());
-    for id in ids {
-        match log.entry(id) {
-            Some(entry) => {
-                reply_stream_entry(&entry, reply);
-                group.delivered_again(id, now_ms);
-            }
-            None => {
-                reply.array(2);
-                reply.bulk(&id.text());
-                reply.null_array();
+    /// Writes the entries that are pending with the consumer, which are delivered once more by that. Of those that the stream has no
+    /// longer there is but the ID.
+    fn reply_held(
+        &self,
+        log: &Log,
+        group: &mut Group,
+        behind: StreamId,
+        count: usize,
+        changes: &mut GroupChanges,
+        reply: &mut Reply,
+    ) {
+        let held = group.consumer(self.consumer).zip(behind.next());
+        let ids: Vec<StreamId> = held.map_or_else(Vec::new, |(consumer, start)| {
+            consumer.pending().iter_from(start).take(count).copied().collect()
+        });
+        reply.array(ids.len());
+        for id in ids {
+            match log.entry(id) {
+                Some(entry) => {
+                    reply_stream_entry(&entry, reply);
+                    // Applications give an entry up by its count of deliveries, so that has to outlive a failover.
+                    if let Some(pending) = group.delivered_again(id, self.now_ms) {
+                        changes.claim(pending.clone());
+                    }
+                }
+                None => {
+                    reply.array(2);
+                    reply.bulk(&id.text());
+                    reply.null_array();
+                }
             }
         }
     }

@@ -1,6 +1,7 @@
 use proptest::prelude::*;
 
 use crate::engine::session::Class;
+use crate::engine::steps::{assert_proportional, steps_of};
 use crate::engine::testing::Harness;
 
 /// A reply without line ends and lengths: `*2 5-0 *2 f v`.
@@ -252,4 +253,52 @@ fn who_waits_for_the_last_entry_misses_none_that_come_together() {
     }
     let (_, answer) = h.answers().remove(0);
     assert!(answer.contains("1-0") && answer.contains("2-0"), "{answer}");
+}
+
+#[test]
+fn a_delivery_from_the_history_is_counted_on_the_replica_too() {
+    let [mut master, mut replica] = [3, 3].map(with_entries);
+    for h in [&mut master, &mut replica] {
+        for line in ["XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >", "XDEL s 2-0"] {
+            h.run(line);
+        }
+        h.now_ms += 100;
+    }
+    let effect = effect_of(&mut master, "XREADGROUP GROUP g c STREAMS s 0");
+    assert_eq!(effect, "XCLAIM s g c 0 1-0 3-0 TIME 1700000000100 RETRYCOUNT 2 FORCE JUSTID LASTID 3-0");
+    replica.run(&effect);
+    for h in [&mut master, &mut replica] {
+        assert_eq!(run(h, "XPENDING s g - + 9"), "*3 *4 1-0 c :0 :2 *4 2-0 c :100 :1 *4 3-0 c :0 :2");
+    }
+}
+
+#[test]
+fn the_lag_of_a_group_is_never_negative() {
+    let mut h = with_entries(2);
+    assert_eq!(effect_of(&mut h, "XGROUP CREATE s g 0 ENTRIESREAD 7"), "XGROUP CREATE s g 0 ENTRIESREAD 2");
+    assert!(run(&mut h, "XINFO GROUPS s").ends_with("entries-read :2 lag :0"));
+    assert_eq!(effect_of(&mut h, "XGROUP SETID s g 0 ENTRIESREAD 9"), "XGROUP SETID s g 0 ENTRIESREAD 2");
+    h.run("XREADGROUP GROUP g c STREAMS s >");
+    assert!(run(&mut h, "XINFO GROUPS s").ends_with("entries-read :4 lag :0"));
+    assert!(run(&mut h, "XINFO STREAM s FULL").contains("lag :0"));
+}
+
+#[test]
+fn groups_and_consumers_cost_in_proportion_to_their_number() {
+    for [create, delete] in
+        [["CREATE s {} 0", "DESTROY s {}"], ["CREATECONSUMER s g {}", "DELCONSUMER s g {}"]]
+    {
+        assert_proportional(500, |count| {
+            let mut h = with_entries(1);
+            h.run("XGROUP CREATE s g 0");
+            // Each one comes and goes in front of all others.
+            let calls = (0..count).rev().map(|n| (create, n)).chain((0..count).map(|n| (delete, n)));
+            steps_of(|| {
+                for (call, n) in calls {
+                    let reply = h.run(&format!("XGROUP {}", call.replace("{}", &format!("{n:06}"))));
+                    assert!(!reply.starts_with('-'), "{reply}");
+                }
+            })
+        });
+    }
 }

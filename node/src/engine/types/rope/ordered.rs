@@ -1,6 +1,6 @@
 //! Ropes whose leaves are in an order of their own, such as that of stream IDs.
 
-use super::{Child, Leaf, Node, Rope};
+use super::{Child, Leaf, Node, Rope, child_near_end, unshared};
 
 impl<L: Leaf> Rope<L> {
     /// The offset behind all leaves that are `before` something sought. Those must be the first ones: looks at a few
@@ -17,6 +17,22 @@ impl<L: Leaf> Rope<L> {
                     let Some(last) = passed.checked_sub(1) else { return offset };
                     offset += children[..last].iter().map(|child| child.weight).sum::<usize>();
                     child = &children[last];
+                }
+            }
+        }
+    }
+
+    /// [`Rope::locate`] for a change that leaves the leaf's weight as it is. It copies what a frozen copy still shares.
+    pub fn locate_mut(&mut self, offset: usize) -> Option<(&mut L, usize)> {
+        let mut child = self.root.as_mut().filter(|root| offset < root.weight)?;
+        let mut inner = offset;
+        loop {
+            let weight = child.weight;
+            match unshared(&mut child.node) {
+                Node::Leaf(leaf) => return Some((leaf, inner)),
+                Node::Branch(children) => {
+                    let (index, within) = child_near_end(children, weight, inner);
+                    (child, inner) = (&mut children[index], within);
                 }
             }
         }

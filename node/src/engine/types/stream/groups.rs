@@ -6,7 +6,7 @@
 use triomphe::Arc;
 
 use super::StreamId;
-use super::by_id::{ById, HasId};
+use super::sorted::{Keyed, Sorted};
 
 /// A name, shared by a consumer and all that is pending with it.
 pub type Name = Arc<Box<[u8]>>;
@@ -24,9 +24,11 @@ pub struct Pending {
     pub consumer: Name,
 }
 
-impl HasId for Pending {
-    fn id(&self) -> StreamId {
-        self.id
+impl Keyed for Pending {
+    type Key = StreamId;
+
+    fn key(&self) -> &StreamId {
+        &self.id
     }
 }
 
@@ -38,7 +40,15 @@ pub struct Consumer {
     pub seen_ms: i64,
     /// When it last got something, in Unix ms.
     pub active_ms: Option<i64>,
-    pending: ById<StreamId>,
+    pending: Sorted<StreamId>,
+}
+
+impl Keyed for Consumer {
+    type Key = [u8];
+
+    fn key(&self) -> &[u8] {
+        self.name()
+    }
 }
 
 impl Consumer {
@@ -48,7 +58,7 @@ impl Consumer {
     }
 
     /// The entries that it has not acknowledged.
-    pub fn pending(&self) -> &ById<StreamId> {
+    pub fn pending(&self) -> &Sorted<StreamId> {
         &self.pending
     }
 }
@@ -61,15 +71,22 @@ pub struct Group {
     pub last_id: StreamId,
     /// How many entries were ever added up to that one, if it is known.
     pub entries_read: Option<u64>,
-    pending: ById<Pending>,
-    /// In the order of their names.
-    consumers: Arc<Vec<Consumer>>,
+    pending: Sorted<Pending>,
+    consumers: Sorted<Consumer>,
+}
+
+impl Keyed for Group {
+    type Key = [u8];
+
+    fn key(&self) -> &[u8] {
+        self.name()
+    }
 }
 
 impl Group {
     /// A group that has read up to `last_id`.
     pub fn new(name: &[u8], last_id: StreamId, entries_read: Option<u64>) -> Group {
-        let (pending, consumers) = (ById::default(), Arc::default());
+        let (pending, consumers) = (Sorted::default(), Sorted::default());
         Group { name: name.into(), last_id, entries_read, pending, consumers }
     }
 
@@ -79,39 +96,36 @@ impl Group {
     }
 
     /// All entries that are not acknowledged.
-    pub fn pending(&self) -> &ById<Pending> {
+    pub fn pending(&self) -> &Sorted<Pending> {
         &self.pending
     }
 
     /// The consumers in the order of their names.
-    pub fn consumers(&self) -> &[Consumer] {
+    pub fn consumers(&self) -> &Sorted<Consumer> {
         &self.consumers
-    }
-
-    fn find(&self, name: &[u8]) -> Result<usize, usize> {
-        self.consumers.binary_search_by(|consumer| consumer.name().cmp(name))
     }
 
     /// The consumer of this name.
     pub fn consumer(&self, name: &[u8]) -> Option<&Consumer> {
-        self.find(name).ok().map(|index| &self.consumers[index])
+        self.consumers.get(name)
     }
 
     /// Adds a consumer; returns whether there was none of this name.
     pub fn add_consumer(&mut self, name: &[u8], seen_ms: i64) -> bool {
-        let Err(index) = self.find(name) else { return false };
+        if self.consumer(name).is_some() {
+            return false;
+        }
         let name = Arc::new(name.into());
-        let consumer = Consumer { name, seen_ms, active_ms: None, pending: ById::default() };
-        Arc::make_mut(&mut self.consumers).insert(index, consumer);
+        let consumer = Consumer { name, seen_ms, active_ms: None, pending: Sorted::default() };
+        self.consumers.insert(consumer);
         true
     }
 
     /// Removes a consumer with all that is pending with it; returns how many entries those were.
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
-        let index = self.find(name).ok()?;
-        let consumer = Arc::make_mut(&mut self.consumers).remove(index);
+        let consumer = self.consumers.remove(name)?;
         if consumer.pending.len() == self.pending.len() {
-            self.pending = ById::default();
+            self.pending = Sorted::default();
         } else {
             for id in consumer.pending.iter() {
                 self.pending.remove(*id);
@@ -122,8 +136,8 @@ impl Group {
 
     /// Lets `change` work on a consumer, which must be there.
     fn with_consumer(&mut self, name: &[u8], change: impl FnOnce(&mut Consumer)) {
-        if let Ok(index) = self.find(name) {
-            change(&mut Arc::make_mut(&mut self.consumers)[index]);
+        if let Some(consumer) = self.consumers.get_mut(name) {
+            change(consumer);
         }
     }
 
@@ -139,27 +153,23 @@ impl Group {
 
     /// Makes an entry pending with a consumer that is there, whoever had it before. Returns whether the consumer is.
     pub fn assign(&mut self, id: StreamId, consumer: &[u8], delivered_ms: i64, deliveries: u64) -> bool {
-        let Ok(index) = self.find(consumer) else { return false };
-        let name = Arc::clone(&self.consumers[index].name);
-        let before = self.pending.insert(Pending { id, delivered_ms, deliveries, consumer: name });
-        if let Some(before) = before {
-            if **before.consumer == *consumer {
-                return true;
-            }
+        let Some(holder) = self.consumers.get_mut(consumer) else { return false };
+        holder.pending.insert(id);
+        let pending = Pending { id, delivered_ms, deliveries, consumer: Arc::clone(&holder.name) };
+        if let Some(before) = self.pending.insert(pending).filter(|before| **before.consumer != *consumer) {
             self.with_consumer(&before.consumer, |consumer| {
                 consumer.pending.remove(id);
             });
         }
-        Arc::make_mut(&mut self.consumers)[index].pending.insert(id);
         true
     }
 
-    /// The entry was delivered again to the consumer that has it.
-    pub fn delivered_again(&mut self, id: StreamId, now_ms: i64) {
-        self.pending.update(id, |pending| {
-            pending.delivered_ms = now_ms;
-            pending.deliveries = pending.deliveries.saturating_add(1);
-        });
+    /// The entry was delivered again to the consumer that has it. Returns what is known of it now.
+    pub fn delivered_again(&mut self, id: StreamId, now_ms: i64) -> Option<&Pending> {
+        let pending = self.pending.get_mut(id)?;
+        pending.delivered_ms = now_ms;
+        pending.deliveries = pending.deliveries.saturating_add(1);
+        Some(pending)
     }
 
     /// The entry is pending no more; returns what was known of it.

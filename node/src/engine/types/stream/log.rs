@@ -186,7 +186,8 @@ impl Log {
             Some(read) if !self.has_gap_from(group.last_id) => read,
             _ => self.entries_up_to(group.last_id)?,
         };
-        Some(self.entries_added.wrapping_sub(read) as i64)
+        // ENTRIESREAD and ENTRIESADDED can make a group believe that it has read more than was ever added.
+        Some(i64::try_from(self.entries_added.saturating_sub(read)).unwrap_or(i64::MAX))
     }
 
     /// The count of entries that a group has read once it has read the one at `id` as well.

@@ -3,24 +3,22 @@
 //! The [`Log`] has the entries: listpacks ([`node`]) in a rope. A [`Group`] knows how far it has read, and what of it is
 //! still pending. `clone()` shares all of it, so that a snapshot freezes a stream of any size at no cost.
 
-mod by_id;
 mod groups;
 mod id;
 mod log;
 mod node;
+mod sorted;
 #[cfg(test)]
 mod tests;
 mod trim;
 
-use triomphe::Arc;
-
 use super::entry::Entry;
 
-pub use self::by_id::ById;
 pub use self::groups::{Consumer, Group, Pending};
 pub use self::id::{IdText, StreamId};
 pub use self::log::Log;
 pub use self::node::{Node, NodeLimits, StreamEntry};
+pub use self::sorted::Sorted;
 pub use self::trim::{Trim, TrimTo};
 
 /// Entries that are only ever added at the end, and those who read them.
@@ -28,8 +26,7 @@ pub use self::trim::{Trim, TrimTo};
 pub struct Stream {
     /// The entries.
     pub log: Log,
-    /// In the order of their names. Most streams have none.
-    groups: Option<Arc<Vec<Group>>>,
+    groups: Sorted<Group>,
 }
 
 impl Stream {
@@ -66,43 +63,34 @@ impl Stream {
     }
 
     /// The groups in the order of their names.
-    pub fn groups(&self) -> &[Group] {
-        self.groups.as_ref().map_or(&[], |groups| groups)
-    }
-
-    fn find_group(&self, name: &[u8]) -> Result<usize, usize> {
-        self.groups().binary_search_by(|group| group.name().cmp(name))
+    pub fn groups(&self) -> &Sorted<Group> {
+        &self.groups
     }
 
     /// The group of this name.
     pub fn group(&self, name: &[u8]) -> Option<&Group> {
-        self.find_group(name).ok().map(|index| &self.groups()[index])
+        self.groups.get(name)
     }
 
     /// Adds a group; returns whether there was none of its name.
     pub fn add_group(&mut self, group: Group) -> bool {
-        let Err(index) = self.find_group(group.name()) else { return false };
-        Arc::make_mut(self.groups.get_or_insert_default()).insert(index, group);
-        true
+        self.group(group.name()).is_none() && self.groups.insert(group).is_none()
     }
 
     /// Removes a group.
     pub fn remove_group(&mut self, name: &[u8]) -> Option<Group> {
-        let index = self.find_group(name).ok()?;
-        self.groups.as_mut().map(|groups| Arc::make_mut(groups).remove(index))
+        self.groups.remove(name)
     }
 
     /// The entries, to be read, beside the group of this name, to be changed.
     pub fn with_group(&mut self, name: &[u8]) -> Option<(&Log, &mut Group)> {
-        let index = self.find_group(name).ok()?;
-        let groups = Arc::make_mut(self.groups.as_mut()?);
-        Some((&self.log, &mut groups[index]))
+        Some((&self.log, self.groups.get_mut(name)?))
     }
 }
 
 impl From<Log> for Stream {
     /// A stream that nobody reads as a group.
     fn from(log: Log) -> Self {
-        Stream { log, groups: None }
+        Stream { log, groups: Sorted::default() }
     }
 }

@@ -1,49 +1,57 @@
-//! A set in the order of stream IDs, of any size, whose copies share what they have in common.
+//! A set in the order of its items' keys, of any size, whose copies share what they have in common.
 //!
-//! What a consumer group has delivered and nobody has acknowledged yet can be millions of entries. They are kept in chunks of a
-//! rope, so that a snapshot freezes them at no cost.
+//! What a consumer group has delivered and nobody has acknowledged yet can be millions of entries, and groups and consumers can be
+//! many thousands. They are kept in chunks of a rope, so that a change moves one chunk at most, and a snapshot freezes them at no cost.
+
+use std::borrow::Borrow;
 
 use super::StreamId;
+use crate::engine::steps::steps;
 use crate::engine::types::rope::{Leaf, Rope};
 
 /// The most items of a chunk.
 const CHUNK: usize = 64;
 
-/// What has a stream ID.
-pub trait HasId: Clone {
-    /// The ID by which it is filed.
-    fn id(&self) -> StreamId;
+/// What is filed by a key.
+pub trait Keyed: Clone {
+    /// An ID or a name.
+    type Key: Ord + ?Sized;
+
+    /// The key by which it is filed.
+    fn key(&self) -> &Self::Key;
 }
 
-impl HasId for StreamId {
-    fn id(&self) -> StreamId {
-        *self
+impl Keyed for StreamId {
+    type Key = StreamId;
+
+    fn key(&self) -> &StreamId {
+        self
     }
 }
 
-/// Items with different IDs, in their order. Never empty within a rope.
+/// Items with different keys, in their order. Never empty within a rope.
 #[derive(Clone, Debug)]
 struct Chunk<T>(Vec<T>);
 
-impl<T: HasId> Leaf for Chunk<T> {
+impl<T: Keyed> Leaf for Chunk<T> {
     fn weight(&self) -> usize {
         self.0.len()
     }
 }
 
-/// Items by their IDs.
+/// Items by their keys.
 #[derive(Clone, Debug)]
-pub struct ById<T> {
+pub struct Sorted<T> {
     chunks: Rope<Chunk<T>>,
 }
 
-impl<T: HasId> Default for ById<T> {
+impl<T: Keyed> Default for Sorted<T> {
     fn default() -> Self {
-        ById { chunks: Rope::new() }
+        Sorted { chunks: Rope::new() }
     }
 }
 
-impl<T: HasId> ById<T> {
+impl<T: Keyed> Sorted<T> {
     /// Number of items.
     pub fn len(&self) -> usize {
         self.chunks.weight()
@@ -54,39 +62,51 @@ impl<T: HasId> ById<T> {
         self.chunks.is_empty()
     }
 
-    /// How many items have a lower ID.
-    fn rank(&self, id: StreamId) -> usize {
-        let behind = self.chunks.partition(|chunk| chunk.0[0].id() <= id);
+    /// How many items have a lower key.
+    fn rank(&self, key: &T::Key) -> usize {
+        let behind = self.chunks.partition(|chunk| chunk.0[0].key() <= key);
         let Some((chunk, inner)) = behind.checked_sub(1).and_then(|last| self.chunks.locate(last)) else {
             return 0;
         };
-        behind - 1 - inner + chunk.0.partition_point(|item| item.id() < id)
+        behind - 1 - inner + chunk.0.partition_point(|item| item.key() < key)
+    }
+
+    /// The rank of the item with this key, if there is one.
+    fn rank_of(&self, key: &T::Key) -> Option<usize> {
+        let rank = self.rank(key);
+        self.at(rank).filter(|item| item.key() == key).map(|_| rank)
     }
 
     fn at(&self, rank: usize) -> Option<&T> {
         self.chunks.locate(rank).map(|(chunk, inner)| &chunk.0[inner])
     }
 
-    /// The item with this ID.
-    pub fn get(&self, id: StreamId) -> Option<&T> {
-        self.at(self.rank(id)).filter(|item| item.id() == id)
+    /// The item with this key.
+    pub fn get(&self, key: impl Borrow<T::Key>) -> Option<&T> {
+        let key = key.borrow();
+        self.at(self.rank(key)).filter(|item| item.key() == key)
     }
 
-    /// The item with the lowest ID.
+    /// The item with this key, to be changed but for the key.
+    pub fn get_mut(&mut self, key: impl Borrow<T::Key>) -> Option<&mut T> {
+        let (chunk, inner) = self.chunks.locate_mut(self.rank_of(key.borrow())?)?;
+        Some(&mut chunk.0[inner])
+    }
+
+    /// The item with the lowest key.
     pub fn first(&self) -> Option<&T> {
         self.at(0)
     }
 
-    /// The item with the greatest ID.
+    /// The item with the greatest key.
     pub fn last(&self) -> Option<&T> {
         self.at(self.len().checked_sub(1)?)
     }
 
-    /// Puts an item in the place of the one with its ID, which is returned, or between its neighbours.
+    /// Puts an item in the place of the one with its key, which is returned, or between its neighbours.
     pub fn insert(&mut self, item: T) -> Option<T> {
-        let (id, len) = (item.id(), self.len());
-        let rank = self.rank(id);
-        if self.at(rank).is_some_and(|found| found.id() == id) {
+        let (rank, len) = (self.rank(item.key()), self.len());
+        if self.at(rank).is_some_and(|found| found.key() == item.key()) {
             return self.chunks.update(rank, |chunk, inner| std::mem::replace(&mut chunk.0[inner], item));
         }
         // The chunk of the item before it, so that what comes at the end goes into the last one.
@@ -100,6 +120,7 @@ impl<T: HasId> ById<T> {
                 if chunk.0.len() == chunk.0.capacity() {
                     chunk.0.reserve_exact(1 + chunk.0.len() / 2);
                 }
+                steps(chunk.0.len() + 1 - (rank - begin));
                 chunk.0.insert(rank - begin, item);
             });
         } else if rank == len {
@@ -112,11 +133,11 @@ impl<T: HasId> ById<T> {
         None
     }
 
-    /// Takes the item with this ID out.
-    pub fn remove(&mut self, id: StreamId) -> Option<T> {
-        let rank = self.rank(id);
-        self.at(rank).filter(|item| item.id() == id)?;
+    /// Takes the item with this key out.
+    pub fn remove(&mut self, key: impl Borrow<T::Key>) -> Option<T> {
+        let rank = self.rank_of(key.borrow())?;
         self.chunks.update(rank, |chunk, inner| {
+            steps(chunk.0.len() - inner);
             let item = chunk.0.remove(inner);
             if chunk.0.len() * 2 < chunk.0.capacity() {
                 chunk.0.shrink_to_fit();
@@ -125,23 +146,16 @@ impl<T: HasId> ById<T> {
         })
     }
 
-    /// Changes the item with this ID in place, but for the ID.
-    pub fn update<R>(&mut self, id: StreamId, change: impl FnOnce(&mut T) -> R) -> Option<R> {
-        let rank = self.rank(id);
-        self.at(rank).filter(|item| item.id() == id)?;
-        self.chunks.update(rank, |chunk, inner| change(&mut chunk.0[inner]))
-    }
-
-    /// The items from this ID on.
-    pub fn iter_from(&self, id: StreamId) -> impl Iterator<Item = &T> {
-        let rank = self.rank(id);
+    /// The items from this key on.
+    pub fn iter_from(&self, key: impl Borrow<T::Key>) -> impl Iterator<Item = &T> {
+        let rank = self.rank(key.borrow());
         let leaves = self.chunks.leaves_from(rank);
         leaves.flat_map(move |(begin, chunk)| &chunk.0[rank.saturating_sub(begin)..])
     }
 
     /// All items.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
-        self.iter_from(StreamId::MIN)
+        self.chunks.leaves().flat_map(|chunk| &chunk.0)
     }
 
     /// Bytes that the items take, judged from their number.
@@ -150,14 +164,23 @@ impl<T: HasId> ById<T> {
     }
 }
 
-impl<T: HasId> FromIterator<T> for ById<T> {
+impl<T: Keyed> FromIterator<T> for Sorted<T> {
     /// Items in their order are the fastest to take.
     fn from_iter<I: IntoIterator<Item = T>>(items: I) -> Self {
-        let mut by_id = ById::default();
+        let mut sorted = Sorted::default();
         for item in items {
-            by_id.insert(item);
+            sorted.insert(item);
         }
-        by_id
+        sorted
+    }
+}
+
+impl<'a, T: Keyed> IntoIterator for &'a Sorted<T> {
+    type Item = &'a T;
+    type IntoIter = Box<dyn Iterator<Item = &'a T> + 'a>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        Box::new(self.iter())
     }
 }
 
@@ -171,7 +194,7 @@ mod tests {
     proptest! {
         #[test]
         fn it_is_an_ordered_set(steps in prop::collection::vec((any::<bool>(), 0u64..600), 1..1500)) {
-            let (mut model, mut set, mut frozen) = (BTreeSet::new(), ById::default(), Vec::new());
+            let (mut model, mut set, mut frozen) = (BTreeSet::new(), Sorted::default(), Vec::new());
             for (at, (add, number)) in steps.iter().enumerate() {
                 let id = StreamId { ms: number / 10, seq: number % 10 };
                 if *add || at % 3 == 0 {
@@ -197,7 +220,7 @@ mod tests {
 
     #[test]
     fn items_that_come_in_order_fill_their_chunks() {
-        let set: ById<StreamId> = (0..6400).map(|ms| StreamId { ms, seq: 0 }).collect();
+        let set: Sorted<StreamId> = (0..6400).map(|ms| StreamId { ms, seq: 0 }).collect();
         assert_eq!(set.chunks.leaf_count(), 6400 / CHUNK);
     }
 }
