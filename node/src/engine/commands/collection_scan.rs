@@ -36,7 +36,7 @@ pub fn empty(reply: &mut Reply) -> Handled {
 /// What a call visits.
 #[derive(Debug)]
 pub struct Scan<'a> {
-    /// How many elements to visit, at least.
+    /// How many elements to visit. A small value is visited whole.
     pub count: usize,
     pattern: Option<&'a [u8]>,
     /// How many texts the reply has so far.
@@ -87,5 +87,32 @@ impl<'a> Scan<'a> {
         reply.array(self.written);
         reply.buf.append(&mut elements.buf);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use crate::engine::testing::Harness;
+
+    #[test]
+    fn a_page_of_a_large_value_has_as_many_elements_as_count_says() {
+        let long = "x".repeat(70);
+        for (add, scan) in [("HSET k {} 1", "HSCAN"), ("SADD k {}", "SSCAN"), ("ZADD k 1 {}", "ZSCAN")] {
+            let mut h = Harness::new();
+            (0..200).for_each(|n| drop(h.run(&add.replace("{}", &format!("{long}{n}")))));
+            for count in [1, 10, 50, 199] {
+                let (mut cursor, mut seen) = ("0".to_owned(), BTreeSet::new());
+                while seen.is_empty() || cursor != "0" {
+                    let reply = h.run(&format!("{scan} k {cursor} COUNT {count}"));
+                    let page: Vec<_> = reply.lines().filter(|line| line.starts_with('x')).collect();
+                    assert_eq!(page.len(), count.min(200 - seen.len()), "{scan} COUNT {count}");
+                    assert!(page.into_iter().all(|element| seen.insert(element.to_owned())));
+                    cursor = reply.lines().nth(2).expect("a cursor").to_owned();
+                }
+                assert_eq!(seen.len(), 200);
+            }
+        }
     }
 }

@@ -288,7 +288,7 @@ impl<L: Layout> HashTrie<L> {
         (rank < self.len()).then(|| L::split(self.root.entry_at(rank)))
     }
 
-    /// Calls `visit` with at least `count` entries whose position is `cursor` or later, as far as there are any, and
+    /// Calls `visit` with the first `count` entries whose position is `cursor` or later (more only if they share one), and
     /// returns the cursor to go on with, 0 at the end. An entry that stays in the table from the first call to
     /// the last is visited exactly once.
     pub fn scan(&self, cursor: u64, count: usize, mut visit: impl FnMut(&[u8], &[u8])) -> u64 {

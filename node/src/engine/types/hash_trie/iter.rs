@@ -69,7 +69,7 @@ pub(super) struct Scan<'a, F> {
     pub(super) hasher: &'a KeyHasher,
     /// The least position to visit.
     pub(super) cursor: u64,
-    /// How many entries to visit before stopping at the next end of a leaf.
+    /// How many entries are still to be visited.
     pub(super) left: usize,
     pub(super) visit: &'a mut F,
 }
@@ -82,13 +82,16 @@ impl<F: FnMut(&[u8], &[u8])> Scan<'_, F> {
             return None;
         }
         match &child.node {
+            Node::Leaf(leaf) if positions.start < self.cursor || leaf.len() > self.left => {
+                self.visit_part::<L>(leaf).or((self.left == 0).then_some(positions.end))
+            }
             Node::Leaf(leaf) => {
-                self.visit_leaf::<L>(leaf, positions.start < self.cursor);
+                self.visit_all::<L>(leaf);
                 (self.left == 0).then_some(positions.end)
             }
             // Below the last level that positions tell apart, everything is at one position.
             Node::Branch(_) if positions.end - positions.start == 1 => {
-                Leaves::new(child).for_each(|leaf| self.visit_leaf::<L>(leaf, false));
+                Leaves::new(child).for_each(|leaf| self.visit_all::<L>(leaf));
                 (self.left == 0).then_some(positions.end)
             }
             Node::Branch(branch) => {
@@ -99,14 +102,25 @@ impl<F: FnMut(&[u8], &[u8])> Scan<'_, F> {
         }
     }
 
-    /// Visits the entries of a leaf; of one that begins before the cursor, only those from there on.
-    fn visit_leaf<L: Layout>(&mut self, leaf: &Leaf, begins_before: bool) {
-        for entry in leaf.entries() {
-            let (key, value) = L::split(entry);
-            if !begins_before || self.hasher.hash(key).position() >= self.cursor {
-                (self.visit)(key, value);
-                self.left = self.left.saturating_sub(1);
+    fn visit_all<L: Layout>(&mut self, leaf: &Leaf) {
+        leaf.entries().map(L::split).for_each(|(key, value)| (self.visit)(key, value));
+        self.left = self.left.saturating_sub(leaf.len());
+    }
+
+    /// Visits a leaf's entries from the cursor on in the order of their positions, as many as are wanted. Gives the position of
+    /// the first that is left.
+    fn visit_part<L: Layout>(&mut self, leaf: &Leaf) -> Option<u64> {
+        let placed = leaf.entries().map(|entry| (self.hasher.hash(L::split(entry).0).position(), entry));
+        let mut ahead: Vec<_> = placed.filter(|(position, _)| *position >= self.cursor).collect();
+        ahead.sort_unstable_by_key(|(position, _)| *position);
+        // A cursor cannot part entries that share a position.
+        for alike in ahead.chunk_by(|a, b| a.0 == b.0) {
+            if self.left == 0 {
+                return Some(alike[0].0);
             }
+            alike.iter().map(|(_, entry)| L::split(entry)).for_each(|(key, value)| (self.visit)(key, value));
+            self.left = self.left.saturating_sub(alike.len());
         }
+        None
     }
 }

@@ -21,7 +21,7 @@ impl<L: Layout> HashTrie<L> {
         let mut cursor = 0;
         let mut seen = 0;
         loop {
-            let next = self.scan(cursor, 1, |key, _| {
+            let next = self.scan(cursor, leaf::MAX_ENTRIES / 2, |key, _| {
                 let position = self.hasher.hash(key).position();
                 assert!(position >= cursor);
                 seen += 1;

@@ -107,19 +107,24 @@ impl Index {
         }
     }
 
-    /// Calls `visit` with hash and leaf of at least `count` members from the position `cursor` on, as far as there are
-    /// any, and returns the cursor to go on with, 0 at the end. `visit` returns how many members it found, as several
+    /// Calls `visit` with hash and leaf of the first `count` members from the position `cursor` on (more only if they
+    /// share one), and returns the cursor to go on with, 0 at the end. `visit` returns how many members it found, as several
     /// may share hash and leaf; it is called once for all of these.
     pub(super) fn scan(&self, cursor: u64, count: usize, mut visit: impl FnMut(u32, u32) -> usize) -> u64 {
         let (mut from, mut found) = (cursor, 0);
         while from < 1 << POSITION_BITS && found < count {
             let bucket = self.bucket_of((from as u32).reverse_bits());
-            let entries = self.buckets.get(bucket);
-            for (at, entry) in entries.iter().enumerate() {
-                let ahead = u64::from(entry.hash.reverse_bits()) >= from;
-                if ahead && !entries[..at].contains(entry) {
-                    found += visit(entry.hash, entry.leaf);
+            let position = |entry: &Entry| u64::from(entry.hash.reverse_bits());
+            let entries = self.buckets.get(bucket).iter().copied();
+            let mut ahead: Vec<_> = entries.filter(|entry| position(entry) >= from).collect();
+            ahead.sort_by_key(position);
+            // A cursor cannot part entries that share a position.
+            for alike in ahead.chunk_by(|a, b| a.hash == b.hash) {
+                if found >= count {
+                    return position(&alike[0]);
                 }
+                let distinct = alike.iter().enumerate().filter(|(at, entry)| !alike[..*at].contains(entry));
+                found += distinct.map(|(_, entry)| visit(entry.hash, entry.leaf)).sum::<usize>();
             }
             from = u64::from((bucket as u32).reverse_bits()) + (1 << (POSITION_BITS - self.bits_of(bucket)));
         }
