@@ -6,7 +6,7 @@ mod support;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 
 use redoubt_wire::resp::value::Value;
 use support::{Client, OURS, Process, ask, field, free_port, text, texts, wait_for};
