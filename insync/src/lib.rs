@@ -9,7 +9,7 @@
 //! # The rules
 //!
 //! 1. A node takes a new copy id before it drops or replaces its data, and at each start, unless its disk has all that it ever
-//!    acknowledged.
+//!    acknowledged. In the other case it ends the disk's claim to the old id before it writes any file.
 //! 2. Only an elected Sentinel changes the record, once in its epoch. A vote carries the voter's record, and the voter then refuses
 //!    records of older epochs.
 //! 3. A leader needs a majority of the Sentinels that the newest record among its votes names. It starts from that record.
@@ -26,6 +26,9 @@
 //!    the command ran, or later. A new master answers nothing until 2 T after the old one fed it last.
 //! 10. Nothing else makes a master. Nodes refuse a plain `REPLICAOF NO ONE`, and masters that know an older epoch than they do.
 //!     A former master takes data only from a later epoch than its own.
+//!
+//! A person can give the promise up: by `ACCEPT-LOSS`, or by restoring a backup on the record's master. The next record then has one
+//! copy, which need not be of the set before.
 //!
 //! # Why no write is lost
 //!

@@ -94,6 +94,8 @@ impl Refusal {
 pub enum Mistake {
     /// Rule 1: dropping the data leaves the id as it is.
     KeepsItsId,
+    /// Rule 1: the disk's claim to the old id stays until the start is over.
+    EndsClaimLate,
     /// Rule 5: an order for another copy is obeyed.
     ObeysForAnother,
     /// Rule 6: a newcomer counts only when the master is told.
@@ -130,6 +132,8 @@ pub struct Member {
     settings: Settings,
     /// The node was started with the directives on, and nobody has said since whether there is a record.
     is_unsure: bool,
+    /// This master was started from a backup, and has not been told a record since.
+    awaits_restore: bool,
     /// The highest epoch of an order.
     promised: u64,
     /// The epoch in which the node has agreed to be the master, if it has been one ever since.
@@ -158,6 +162,7 @@ impl Member {
             terms,
             settings,
             is_unsure: settings.is_on(),
+            awaits_restore: false,
             promised: 0,
             agreed: None,
             reigned: 0,
@@ -180,6 +185,11 @@ impl Member {
         if mistake == Mistake::ServesUntold && self.is_waiting() {
             self.role = Role::Plain;
         }
+    }
+
+    /// A person has chosen this master's data. If the record names its address, the Sentinels begin the set anew with its copy.
+    pub fn declare_restore(&mut self) {
+        self.awaits_restore = !matches!(self.role, Role::Replica);
     }
 
     /// The id of what the node holds.
@@ -234,7 +244,7 @@ impl Member {
 
     /// The node has become a replica.
     pub fn demoted(&mut self) {
-        self.hands_over_until = None;
+        (self.hands_over_until, self.awaits_restore) = (None, false);
         self.take_role(Role::Replica);
     }
 
@@ -264,6 +274,7 @@ impl Member {
     pub fn forget(&mut self, copy: CopyId) {
         self.replace_copy(copy);
         (self.terms, self.promised, self.reigned) = (Terms::default(), 0, 0);
+        self.awaits_restore = false;
         self.adopt(Settings::default());
         self.configure(Settings::default());
     }
@@ -361,7 +372,9 @@ impl Member {
             true => self.fed.1 + hush_ms.max(2 * self.terms.patience_ms),
             false => 0,
         };
-        if self.is_waiting() {
+        // A master that was restored into an empty folder may know nothing of the set, and would wish for its end.
+        let knows_nothing = std::mem::take(&mut self.awaits_restore) && !self.settings.is_on();
+        if self.is_waiting() || knows_nothing {
             self.adopt(settings);
         }
         self.take_role(Role::Reigning(Box::new(Reign::new(self.copy, now, end, hush_until, self.mistake))));
@@ -507,6 +520,7 @@ impl Member {
             unacknowledged_bytes: self.reign().map_or(0, Reign::unacknowledged_bytes),
             wish: self.wish(),
             hands_over: self.hands_over_until.is_some() && !self.reign().is_some_and(Reign::is_joining),
+            awaits_restore: self.awaits_restore,
         }
     }
 }

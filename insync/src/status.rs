@@ -62,6 +62,8 @@ pub struct Status {
     pub wish: Option<Wish>,
     /// `master_handover:wanted`: the master asks for a coordinated failover, with or without a set.
     pub hands_over: bool,
+    /// `insync_restore:waiting`: a person has chosen this master's data, and no record has named it since.
+    pub awaits_restore: bool,
 }
 
 impl Status {
@@ -86,6 +88,7 @@ impl Status {
             unacknowledged_bytes: number("insync_unacknowledged_bytes")?,
             wish: wish(),
             hands_over: field("master_handover") == Some("wanted"),
+            awaits_restore: field("insync_restore") == Some("waiting"),
         })
     }
 }
@@ -102,6 +105,9 @@ impl fmt::Display for Status {
         }
         if let Some(Wish { set, settings }) = &self.wish {
             write!(f, "insync_wanted:{set}\r\ninsync_wanted_settings:{settings}\r\n")?;
+        }
+        if self.awaits_restore {
+            f.write_str("insync_restore:waiting\r\n")?;
         }
         if self.hands_over {
             f.write_str("master_handover:wanted\r\n")?;

@@ -339,3 +339,15 @@ fn a_replica_that_joins_is_held_to_the_bound_of_the_loss() {
     stage.ack(B, stage.end);
     assert_eq!((stage.wanted(), stage.member.may_write(|| 101)), (Some(set(&[A, B])), Ok(())));
 }
+
+#[test]
+fn a_restored_master_says_so_until_it_is_told_and_takes_the_settings_that_it_has_lost() {
+    let mut stage = Stage::started(true, Settings::default());
+    stage.member.declare_restore();
+    assert!(Status::parse(&format!("\n{}", stage.member.status())).unwrap().awaits_restore);
+    stage.order(5, Step::Ask(set(&[A]))).unwrap();
+    stage.settings = ONE;
+    stage.tell(5, &[A], 0).unwrap();
+    let status = stage.member.status();
+    assert_eq!((status.state, status.wish, status.awaits_restore), (State::Serving, None, false));
+}

@@ -224,6 +224,14 @@ impl Stored {
         let insync = insync::Memory::read(config)?;
         Ok(Stored { dataset, lineage, insync, copy: insync.copy_in(dataset, config) })
     }
+
+    /// Changes what has to change on disk before the node loads or writes its data.
+    fn prepare(mut self, config: &Config) -> Result<Stored, String> {
+        if self.copy.is_none() {
+            self.insync.end_claim(config)?;
+        }
+        Ok(self)
+    }
 }
 
 async fn run(
@@ -289,7 +297,8 @@ async fn run(
     let shutdowns = tokio::spawn(shutdown::serve(shared.clone(), requests));
     // With the PID above, what Redis's own tests wait for.
     notice!("Server initialized");
-    let stored = stored.inspect_err(|_| shared.remove_files())?;
+    let config = shared.lock().engine.config.clone();
+    let stored = stored.and_then(|stored| stored.prepare(&config)).inspect_err(|_| shared.remove_files())?;
     let loader = shared.clone();
     aof::start_thread(shared.clone())
         .map_err(|e| format!("Can't start the thread of the append-only file: {e}"))?;
@@ -350,6 +359,24 @@ mod tests {
         let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/991e51f");
         let found = Stored::look(&Config { dir: stored, ..config }).unwrap();
         assert!(found.dataset == Dataset::Snapshot && found.lineage);
+    }
+
+    #[test]
+    fn a_start_that_is_cut_short_leaves_no_claim_for_its_new_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = Config { dir: dir.path().to_path_buf(), appendonly: true, ..Config::default() };
+        let claim = "terms 1/500/1,0,0\ncopy 000000000000000a appendonly\n";
+        std::fs::write(dir.path().join("dump.rdb.insync"), claim).unwrap();
+        Stored::look(&config).unwrap().prepare(&config).unwrap();
+        std::fs::create_dir(dir.path().join("appendonlydir")).unwrap();
+        let manifest = "file appendonly.aof.1.incr.aof seq 1 type i\n";
+        std::fs::write(dir.path().join("appendonlydir/appendonly.aof.manifest"), manifest).unwrap();
+        let next = Stored::look(&config).unwrap();
+        assert_eq!((next.dataset, next.copy, next.insync.terms.epoch), (Dataset::AppendOnly, None, 1));
+        // A claim that is true outlives any number of such starts.
+        std::fs::write(dir.path().join("dump.rdb.insync"), claim).unwrap();
+        Stored::look(&config).unwrap().prepare(&config).unwrap();
+        assert!(Stored::look(&config).unwrap().copy.is_some());
     }
 
     #[test]

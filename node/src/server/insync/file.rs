@@ -86,11 +86,30 @@ impl Memory {
         let (copy, claimed) = self.claim?;
         let found = match dataset {
             Dataset::None => None,
-            Dataset::AppendOnly if claimed == Holder::AppendOnly => Some(claimed),
+            // Without a manifest the node would load an old single file, which it has never written.
+            Dataset::AppendOnly if claimed == Holder::AppendOnly => {
+                Folder::open(config).is_ok_and(|folder| !folder.manifest().is_empty()).then_some(claimed)
+            }
             Dataset::AppendOnly => Holder::closed(config),
             Dataset::Snapshot | Dataset::SnapshotForAppendOnly => Holder::snapshot(config),
         };
         (found == Some(claimed)).then_some(copy)
+    }
+
+    /// The node starts as a new copy. It calls this before it writes any file, which the next start could take for the claimed one.
+    ///
+    /// # Errors
+    /// The claim may still be on disk.
+    pub fn end_claim(&mut self, config: &Config) -> Result<(), String> {
+        let file = MemoryFile::new(config, *self);
+        self.claim = None;
+        if file.set_now(*self) {
+            return Ok(());
+        }
+        Err(format!(
+            "Can't change {}, which says that this node holds data that it has no more. Make its folder writable.",
+            path(config).display()
+        ))
     }
 
     fn parse(text: &str) -> Result<Memory, String> {
@@ -176,8 +195,8 @@ impl MemoryFile {
         MemoryFile { place: (config.dir.clone(), config.dbfilename.clone()), writer: Arc::new(writer) }
     }
 
-    /// Has the file say `memory`. That blocks only where the mode starts or a claim ends.
-    /// Returns false if such a claim may still be on disk.
+    /// Has the file say `memory`. That blocks only where the mode starts, or a claim begins or ends.
+    /// Returns false if a claim that ends may still be on disk.
     pub fn set(&mut self, config: &Config, memory: Memory) -> bool {
         let mut is_true = true;
         if (self.place.0.as_os_str(), &self.place.1) != (config.dir.as_os_str(), &config.dbfilename) {
@@ -186,7 +205,7 @@ impl MemoryFile {
         }
         let before = std::mem::replace(&mut *self.writer.wanted.lock(), memory);
         let starts = memory.terms.settings.is_on() && !before.terms.settings.is_on();
-        if starts || (before.claim.is_some() && before.claim != memory.claim) {
+        if starts || before.claim != memory.claim {
             is_true &= self.writer.write();
         } else if before != memory {
             let writer = self.writer.clone();
@@ -263,6 +282,15 @@ mod tests {
         let memory = Memory::read(&stored("f73b8ef")).unwrap();
         assert!(memory.copy_in(Dataset::Snapshot, &stored("f73b8ef")).is_some());
         assert_eq!(memory.copy_in(Dataset::Snapshot, &stored("991e51f")), None);
+    }
+
+    #[test]
+    fn an_old_single_file_does_not_pass_for_the_claimed_append_only_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = Config { dir: folder.path().into(), appendonly: true, ..Config::default() };
+        std::fs::write(folder.path().join("appendonly.aof"), "").unwrap();
+        let memory = Memory::parse("terms 1/500/1,0,0\ncopy 000000000000000a appendonly").unwrap();
+        assert_eq!(memory.copy_in(Dataset::find(&config).unwrap(), &config), None);
     }
 
     #[test]

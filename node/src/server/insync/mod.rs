@@ -16,7 +16,7 @@ use redoubt_insync::{CopyId, Output, Receipt, Settings, WAKE};
 use redoubt_wire::{notice, warning};
 
 use super::shared::{Core, Shared};
-use crate::config::AppendFsync;
+use crate::config::{AppendFsync, Config};
 use crate::engine::effects::encode;
 use crate::engine::facts::{FileMode, ShutdownPhase};
 use crate::engine::insync::HELLO_CHANNEL;
@@ -32,6 +32,14 @@ pub struct InSync {
     file: Option<MemoryFile>,
     /// From this position of the stream on, nothing is acknowledged before the append-only file has it on disk.
     durable_from: Option<u64>,
+    /// The copy that may be in the set. Where the directives promise that a copy outlives a kill, it joins only when its claim is
+    /// on disk. One that is in the set already stays while such directives come into force.
+    admitted: Option<CopyId>,
+}
+
+/// Whether the directives promise that the disk has every write before it is acknowledged.
+fn outlives_kill(config: &Config) -> bool {
+    config.appendonly && config.appendfsync == AppendFsync::Always && !config.no_appendfsync_on_rewrite
 }
 
 impl Shared {
@@ -130,6 +138,7 @@ impl Core {
             receipt.offset = receipt.offset.min(self.fsynced().unwrap_or(0));
         }
         let is_fit = config.replica_priority > 0
+            && (!outlives_kill(config) || self.insync.admitted == Some(receipt.copy))
             && replication.link()?.failed_commands() == 0
             && self.engine.facts.process.shutdown.is_none_or(|phase| phase == ShutdownPhase::Requested);
         is_fit.then_some(receipt)
@@ -154,18 +163,19 @@ impl Core {
 
     /// Keeps the file true.
     fn remember_insync(&mut self) {
-        let InSync { file: Some(file), durable_from, .. } = &mut self.insync else { return };
+        let InSync { file: Some(file), durable_from, admitted, .. } = &mut self.insync else { return };
         let (config, feed) = (&self.engine.config, &mut self.engine.replication.feed);
         let aof = &self.engine.facts.persistence.file;
-        let is_durable = feed.insync.is_on()
-            && (aof.mode, aof.stale) == (FileMode::On, false)
-            && (config.appendfsync, config.no_appendfsync_on_rewrite) == (AppendFsync::Always, false);
+        let is_durable =
+            feed.insync.is_on() && outlives_kill(config) && (aof.mode, aof.stale) == (FileMode::On, false);
         *durable_from = is_durable.then(|| durable_from.unwrap_or_else(|| feed.stream().end()));
         let has_all = durable_from.is_some_and(|from| aof.figures.synced.load(Ordering::Acquire) >= from);
         let claim = has_all.then_some((feed.insync.copy(), Holder::AppendOnly));
         if !file.set(config, Memory { terms: feed.insync.terms(), claim }) {
             // The claim stays true if its copy acknowledges nothing more.
             feed.renew_copy();
+        } else if has_all || !outlives_kill(config) {
+            *admitted = feed.insync.is_on().then(|| feed.insync.copy());
         }
     }
 

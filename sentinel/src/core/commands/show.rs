@@ -278,6 +278,7 @@ impl Core {
             let status = match (master.o_down_since, successor.unwrap_or(master.me.s_down_since)) {
                 (Some(_), _) if successor.is_none() => "odown",
                 (_, Some(_)) => "sdown",
+                (_, None) if self.is_set_blocked(n, now) => "blocked",
                 (_, None) => "ok",
             };
             let addr = master.current_addr();

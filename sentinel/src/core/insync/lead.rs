@@ -74,6 +74,12 @@ impl Core {
             }
             self.event(Level::Warning, "+selected-slave", m, &target, "");
         }
+        if purpose == Purpose::Restore {
+            let (name, addr) = (self.masters[m].name(), draft.record.master.name());
+            let text =
+                format!("A backup was restored on {addr}: the in-sync set of {name} begins anew with it");
+            self.log(Level::Warning, text);
+        }
         let first = match purpose {
             Purpose::Amend | Purpose::Tidy => Phase::Write,
             _ if draft.plan.yielder.is_some() => Phase::Yield,

@@ -20,6 +20,9 @@ pub struct Seen {
     pub(super) follows: Option<(String, u16)>,
     pub(super) offset: u64,
     pub(super) priority: i64,
+    pub(super) may_differ: bool,
+    /// The node was loading, so its copy id and its offset were not final.
+    was_loading: bool,
 }
 
 impl Seen {
@@ -64,7 +67,8 @@ impl Core {
         self.node_links(m)
             .filter(|(_, link)| self.answers(m, link, now) && survey.is_none_or(|step| link.surveyed == step))
             .filter_map(|(key, link)| {
-                Some(Node { key, addr: &link.addr, seen: link.seen.as_ref()?, is_loading: link.loading })
+                let seen = link.seen.as_ref()?;
+                Some(Node { key, addr: &link.addr, seen, is_loading: link.loading || seen.was_loading })
             })
             .collect()
     }
@@ -110,12 +114,15 @@ impl Core {
     pub(in crate::core) fn note_copy(&mut self, m: usize, target: &Target, info: &Info, now: Ms) {
         let key = self.instance(m, target).map(|instance| instance.link);
         let Some(link) = key.and_then(|key| self.links.get_mut(&key)) else { return };
+        let was_loading = link.loading;
         link.seen = info.insync.clone().map(|status| Seen {
             status,
             is_master: info.role == Some(Role::Master),
             follows: info.master_host.clone().zip(info.master_port),
             offset: info.place().map_or(0, |place| place.offset),
             priority: info.priority.unwrap_or(100),
+            may_differ: info.may_differ,
+            was_loading,
         });
         let Some(status) = &info.insync else { return };
         let speaks_of_set = status.state != State::Off || status.wish.is_some();

@@ -27,6 +27,8 @@ pub(super) enum Purpose {
     Tidy,
     /// The record's master has to be asked and told again.
     Reappoint,
+    /// A person has restored a backup on the record's master. The set begins anew with that copy.
+    Restore,
     /// The record gets another master.
     Replace(Cause),
 }
@@ -69,6 +71,26 @@ fn copies(nodes: &[&Node<'_>]) -> Set {
     nodes.iter().map(|node| node.seen.status.copy).collect()
 }
 
+/// Whether `node` stands in the place of the record's master with data that a person has chosen. A restored node elsewhere was
+/// replaced before the Sentinels saw it, and clients may have written to its successor since.
+fn is_restored(base: &Record, node: &Node<'_>) -> bool {
+    node.seen.status.awaits_restore && base.master.is_at(node.addr)
+}
+
+/// Fails while a node loads. Only afterwards does it say which copy it holds, and that may be a member's.
+fn check_loaded(nodes: &[Node<'_>]) -> Result<(), String> {
+    let loading: Vec<String> =
+        nodes.iter().filter(|node| node.is_loading).map(|node| node.addr.name(true)).collect();
+    if loading.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "{} {} loading, and may hold every acknowledged write: wait until that is over",
+        loading.join(", "),
+        if loading.len() == 1 { "is" } else { "are" }
+    ))
+}
+
 impl Core {
     /// T by our down-after.
     pub(super) fn patience_ms(&self, m: usize) -> Ms {
@@ -86,11 +108,14 @@ impl Core {
         let order = self.masters[m].insync.order.map(|(cause, _)| cause);
         let in_force = base.filter(|base| base.settings.is_on());
         if order == Some(Cause::AcceptLoss) {
-            return plan_loss(in_force, nodes);
+            return plan_loss(in_force, nodes, self.masters[m].me.link);
         }
         let epoch = base.map_or(0, |base| base.epoch);
-        let matters = |node: &&Node<'_>| in_force.is_none_or(|base| base.has(node.seen.status.copy));
+        let matters = |node: &&Node<'_>| {
+            in_force.is_none_or(|base| base.has(node.seen.status.copy) || is_restored(base, node))
+        };
         if let Some(node) = nodes.iter().filter(matters).find(|node| node.seen.knows_set_after(epoch)) {
+            check_loaded(nodes)?;
             return Err(format!(
                 "{} knows a record of epoch {}, which this Sentinel lacks. Start the Sentinels that have it. If their files are lost: {}. For a fresh start, stop the nodes and remove their *.insync files",
                 node.addr.name(true),
@@ -118,8 +143,16 @@ impl Core {
                 Ok(handover.or_else(|| self.plan_amendment(m, base, master, nodes, now)))
             }
             None => {
+                if let Some(node) = nodes.iter().find(|node| is_restored(base, node)) {
+                    if node.is_loading {
+                        return Err("the master is loading a backup: wait until that is over".into());
+                    }
+                    return Ok(Some(Plan::new(Purpose::Restore, node, base.settings)));
+                }
                 match self.why_replace(m, base, nodes).or(order.filter(|cause| *cause == Cause::Operator)) {
-                    Some(cause) => self.plan_successor(m, base, &self.willing(m, &members, None), cause),
+                    Some(cause) => self
+                        .plan_successor(m, base, &self.willing(m, &members, None), cause)
+                        .or_else(|why| check_loaded(nodes).and(Err(why))),
                     None => Ok(None),
                 }
             }
@@ -173,7 +206,7 @@ impl Core {
         if entry.insync.named_elsewhere > entry.config_epoch {
             return Err("another Sentinel knows of a later failover".into());
         }
-        if status.state == State::Waiting {
+        if status.state == State::Waiting && !status.awaits_restore {
             // It was started a moment ago, perhaps with less than it had.
             for (name, replica) in entry.replicas.iter().filter(|(_, replica)| !replica.me.s_down()) {
                 if replica.me.info_at.is_none()
@@ -269,24 +302,33 @@ fn plan_handover(base: &Record, master: &Node<'_>, members: &[&Node<'_>], cause:
     Some(Plan { set, yielder, ..Plan::new(Purpose::Replace(cause), best, base.settings) })
 }
 
-/// An operator gives up what the nodes in reach lack. A master that still serves stays.
-fn plan_loss(base: Option<&Record>, nodes: &[Node<'_>]) -> Planned {
+/// An operator gives up what the nodes in reach lack. A master that still serves stays, and so does the one that we name
+/// (`named`) if a person has restored it.
+fn plan_loss(base: Option<&Record>, nodes: &[Node<'_>], named: LinkKey) -> Planned {
     let newest = nodes.iter().map(|node| node.seen.status.epoch).max().unwrap_or(0);
+    let is_member =
+        |node: &Node<'_>| base.is_some_and(|base| base.epoch >= newest && base.has(node.seen.status.copy));
+    let serves = |node: &Node<'_>| node.seen.reigns() && node.seen.status.epoch == newest;
     let merit = |node: &&Node<'_>| {
         let status = &node.seen.status;
-        let is_member = base.is_some_and(|base| base.epoch >= newest && base.has(status.copy));
         // An offset says little of a node that never followed the last master.
         let is_of_last_reign =
             base.is_some_and(|base| status.epoch >= base.appointed || base.master.is_at(node.addr));
         (
-            is_member,
-            node.seen.reigns() && status.epoch == newest,
+            status.awaits_restore && node.key == named && !nodes.iter().any(serves),
+            is_member(node),
+            serves(node),
+            node.seen.offset > 0,
+            !node.seen.may_differ,
             is_of_last_reign && node.seen.offset > 0,
             node.seen.offset,
             node.seen.is_master,
         )
     };
     let best = nodes.iter().filter(|node| !node.is_loading && node.seen.priority != 0).max_by_key(merit);
+    if !best.is_some_and(|node| is_member(node) || serves(node)) {
+        check_loaded(nodes)?;
+    }
     let best = best.ok_or("no node that may be a master is in reach")?;
     let wished = nodes.iter().find_map(|node| Some(node.seen.status.wish.as_ref()?.settings));
     let settings =

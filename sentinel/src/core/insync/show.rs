@@ -124,7 +124,9 @@ impl Core {
                 Some(_) if !replica.link_up || !replica.follows(&master.me.addr) => {
                     "has no link to the master"
                 }
-                Some(_) => "is behind, is writable, or evicts by itself",
+                Some(_) => {
+                    "is behind, is writable, evicts by itself, or has not finished its append-only file"
+                }
             };
             Some(format!("{name} has not joined: it {why}"))
         });
@@ -140,6 +142,11 @@ impl Core {
         let is_in_force = insync.in_force().is_some()
             || self.nodes(m, None, now).iter().any(|node| node.seen.knows_set_after(insync.epoch()));
         if is_in_force { self.purpose_due(m, now).map(drop).map_err(cannot_change) } else { Ok(()) }
+    }
+
+    /// For INFO: whether a change of the set is due and cannot be made.
+    pub(in crate::core) fn is_set_blocked(&self, m: usize, now: Ms) -> bool {
+        self.masters[m].insync.is_concerned && self.purpose_due(m, now).is_err()
     }
 
     /// For SENTINEL MASTER.

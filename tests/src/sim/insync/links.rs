@@ -110,7 +110,13 @@ impl World {
     /// A node takes in what has arrived, and connects to its master if it is time.
     pub(in crate::sim) fn work(&mut self, n: usize) {
         let is_ready = |w: &World| w.nodes[n].life == Life::Running && w.now >= w.nodes[n].loading_until;
-        if self.stores.is_empty() || !is_ready(self) {
+        if self.stores.is_empty() {
+            return;
+        }
+        if self.nodes[n].life != Life::Dead && self.now >= self.nodes[n].loading_until {
+            self.stores[n].finish_start();
+        }
+        if !is_ready(self) {
             return;
         }
         // A snapshot comes whole only if its master was there to the end.
@@ -177,6 +183,7 @@ impl World {
     /// A replica begins a full sync.
     pub fn drop_data(&mut self, n: usize) {
         self.stores[n].member.replace_copy(CopyId(self.promise.fresh_id()));
+        self.stores[n].recalled = None;
         self.stores[n].log.clear();
         self.trace(|w| format!("{} drops its data for copy {}", w.node_name(n), w.stores[n].member.copy()));
         self.check_members();

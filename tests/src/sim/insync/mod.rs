@@ -10,7 +10,7 @@ mod promise;
 use std::collections::{BTreeMap, VecDeque};
 
 use rand::Rng;
-use redoubt_insync::{CopyId, Facts, Link, Member, Ms, Order, Output, Settings, Step, Terms, WAKE};
+use redoubt_insync::{CopyId, Facts, Link, Member, Mistake, Ms, Order, Output, Settings, Step, Terms, WAKE};
 
 use super::node::Life;
 use super::time::{Clock, MS, SECOND, Us};
@@ -37,6 +37,10 @@ pub enum Disk {
     Older,
     /// Only its configuration.
     Empty,
+    /// No data, but its note of the in-sync set: a damaged append-only file was moved away.
+    Moved,
+    /// An old snapshot that a person has declared a restore.
+    Backup,
 }
 
 /// A node's data and its part in the set.
@@ -51,6 +55,10 @@ pub struct Store {
     /// The next replica that asks finds its place no longer in the backlog.
     pub lacks_backlog: bool,
     log: Vec<Entry>,
+    /// Until the node has loaded its files it goes by a new id. This is the id that it takes then.
+    recalled: Option<CopyId>,
+    /// The id that its disk still claims although the data are gone. Only a planted mistake leaves one.
+    false_claim: Option<CopyId>,
     clock: Clock,
     uplink: links::Uplink,
     feeds: BTreeMap<usize, links::Feed>,
@@ -67,6 +75,19 @@ pub struct Store {
 impl Store {
     pub(super) fn offset(&self) -> u64 {
         self.log.len() as u64
+    }
+
+    /// The copy that the node holds, even if it does not know so yet.
+    fn copy(&self) -> CopyId {
+        self.recalled.unwrap_or(self.member.copy())
+    }
+
+    /// The node has loaded its files.
+    fn finish_start(&mut self) {
+        self.false_claim = None;
+        if let Some(copy) = self.recalled.take() {
+            self.member.replace_copy(copy);
+        }
     }
 
     /// Notes a write, and returns the offset behind the last one that has become older than `bound_ms` by it; 0 if none has.
@@ -89,6 +110,8 @@ impl World {
                 disk: Disk::Empty,
                 lacks_backlog: false,
                 log: Vec::new(),
+                recalled: None,
+                false_claim: None,
                 clock: Clock::new(self.now, self.rng.random_range(-30_000..=30_000)),
                 uplink: links::Uplink::default(),
                 feeds: BTreeMap::new(),
@@ -115,17 +138,37 @@ impl World {
         self.close_links(n);
         let (now, fresh) = (self.node_ms(n), CopyId(self.promise.fresh_id()));
         let store = &mut self.stores[n];
-        let (copy, terms, length) = match std::mem::replace(&mut store.disk, Disk::Whole) {
-            Disk::Whole => (store.member.copy(), store.member.terms(), store.log.len()),
-            Disk::Older => (fresh, store.member.terms(), store.log.len() / 2),
+        let (disk, claim) =
+            (std::mem::replace(&mut store.disk, Disk::Whole), store.false_claim.unwrap_or(store.copy()));
+        let (copy, terms, length) = match disk {
+            Disk::Whole => (claim, store.member.terms(), store.log.len()),
+            Disk::Older | Disk::Backup => (fresh, store.member.terms(), store.log.len() / 2),
+            Disk::Moved => (fresh, store.member.terms(), 0),
             Disk::Empty => (fresh, Terms::default(), 0),
         };
+        let ends_claim_late = disk == Disk::Moved && self.plan.mistake == Some(Mistake::EndsClaimLate);
+        store.false_claim = ends_claim_late.then_some(claim);
+        // A node that never changes its id would keep the one under which it loads.
+        let first = if self.plan.mistake == Some(Mistake::KeepsItsId) { copy } else { fresh };
+        store.recalled = (copy != first).then_some(copy);
         store.log.truncate(length);
         store.young.clear();
-        store.member = Member::new(now, copy, self.nodes[n].of.is_none(), store.settings, terms);
+        store.member = Member::new(now, first, self.nodes[n].of.is_none(), store.settings, terms);
+        if disk == Disk::Backup {
+            store.member.declare_restore();
+            self.promise.is_waived = true;
+        }
         self.plan.mistake.into_iter().for_each(|mistake| store.member.plant(mistake));
         (store.kept, store.held, store.restarts_at) = (0, Vec::new(), None);
         self.trace(|w| format!("{} holds copy {copy} up to {length}", w.node_name(n)));
+        self.queue.push(self.nodes[n].loading_until.max(self.now), Event::Work(n));
+    }
+
+    /// Starts a node that needs so long to load its files.
+    pub fn start_slowly(&mut self, n: usize, loading: Us) {
+        self.start_node(n);
+        self.nodes[n].loading_until = self.now + loading;
+        self.queue.push(self.now + loading, Event::Work(n));
     }
 
     /// A node has another master, or none.

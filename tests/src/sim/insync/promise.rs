@@ -106,7 +106,8 @@ impl World {
                 Rule::Kept,
                 format!("{} answers without a write that a client knows of", self.node_name(n)),
             );
-        } else if reply.is_behind {
+        } else if reply.is_behind && promise.newest().is_some() {
+            // Without a set nothing is promised of reads: a master that hands over answers them until it is demoted.
             self.violated(Rule::Fresh, format!("{} answers a read with an old value", self.node_name(n)));
         }
         self.check_members();
@@ -120,7 +121,7 @@ impl World {
             .filter(|record| record.settings.is_on())
             .map(Record::set)
             .unwrap_or_default();
-        (0..self.stores.len()).filter(|n| set.contains(self.stores[*n].member.copy())).collect()
+        (0..self.stores.len()).filter(|n| set.contains(self.stores[*n].copy())).collect()
     }
 
     pub(super) fn check_members(&mut self) {

@@ -83,3 +83,32 @@ async fn a_restart_and_failover_hand_the_set_over() {
     shows(first, "insync_replicas", "1").await;
     answers(first, "GET k", "2").await;
 }
+
+#[tokio::test]
+async fn a_replica_that_syncs_each_write_joins_only_when_a_kill_would_not_cost_its_copy() {
+    let mut deployment = deployment("appendonly yes\nappendfsync always").await;
+    let [master, replica] = &mut deployment.nodes[..] else { unreachable!() };
+    answers(master, "EVAL for\ti=1,200\tdo\tredis.call('set',i,i)end 0", "").await;
+    // Its next base takes 20 s, or until the delay is taken back. A write of its own makes it copy everything.
+    let old = field(replica, "insync_copy").await;
+    for line in ["rdb-key-save-delay 100000", "replica-read-only no", "replica-read-only yes"] {
+        answers(replica, &format!("CONFIG SET {line}"), "OK").await;
+    }
+    let writes_base = async || {
+        let info = replica.info("persistence").await.unwrap();
+        if info["aof_rewrite_in_progress"] == "1" { Ok(()) } else { Err("no rewrite") }
+    };
+    redoubt_lab::wait::until("the base is begun", LIMIT, writes_base).await.unwrap();
+    let copy = field(replica, "insync_copy").await;
+    assert_ne!(copy, old);
+    shows(master, "insync_replicas", "0").await;
+    for _ in 0..5 {
+        answers(master, "SET k 2", "OK").await;
+        replica.catches_up(master, LIMIT).await.unwrap();
+        assert!(!say(master, "INFO replication").await.contains(&copy));
+    }
+    answers(replica, "CONFIG SET rdb-key-save-delay 0", "OK").await;
+    shows(master, "insync_replicas", "1").await;
+    replica.restart().await.unwrap();
+    shows(replica, "insync_copy", &copy).await;
+}

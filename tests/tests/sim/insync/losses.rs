@@ -46,6 +46,49 @@ fn a_replica_that_restarted_empty_is_not_promoted() {
     });
 }
 
+#[test]
+fn a_start_that_is_cut_short_does_not_bring_a_lost_copy_back() {
+    tell(pair(), &[(Flaw::Node(Mistake::EndsClaimLate), Rule::Kept)], |w| {
+        [A, B].into_iter().for_each(|n| w.kill_node(n));
+        w.stores[A].disk = Disk::Moved;
+        w.start_slowly(A, SECOND);
+        w.run(100 * MS);
+        restart(w, A, Disk::Whole);
+        nothing_is_acknowledged(w);
+    });
+}
+
+#[test]
+fn no_loss_is_advised_or_accepted_while_members_load() {
+    tell(plan(3, 1), &[], |w| {
+        let members = w.members();
+        let spare = (0..3).find(|n| !members.contains(n)).unwrap();
+        (0..3).for_each(|n| w.kill_node(n));
+        restart(w, spare, Disk::Empty);
+        members.iter().for_each(|n| w.start_slowly(*n, 8 * SECOND));
+        nothing_is_acknowledged(w);
+        for s in 0..3 {
+            let view = say(w, s, "INSYNC m0");
+            assert!(view.contains("are loading") && !view.contains("ACCEPT-LOSS"), "{view}");
+            says(w, s, "FAILOVER m0 ACCEPT-LOSS", "wait until that is over");
+        }
+        writes_go_on(w);
+    });
+}
+
+#[test]
+fn a_loss_that_was_accepted_waits_for_a_member_that_begins_to_load() {
+    tell(pair(), &[], |w| {
+        w.kill_node(A);
+        restart(w, B, Disk::Empty);
+        nothing_is_acknowledged(w);
+        w.start_slowly(A, 2 * SECOND);
+        // The Sentinel has not heard of the start yet.
+        says(w, 0, "FAILOVER m0 ACCEPT-LOSS", "OK");
+        takes_over(w, A);
+    });
+}
+
 /// A goes on alone, and Sentinel 2 does not hear of it. Then A's host dies with Sentinel 0.
 fn one_sentinel_sleeps_through_a_change(w: &mut World) {
     w.crash_sentinel(2);

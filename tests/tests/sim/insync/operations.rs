@@ -1,5 +1,7 @@
 //! Starting and ending the mode, changing Sentinels, and planned restarts.
 
+use redoubt_lab::sim::brain::Brain;
+
 use super::*;
 
 #[test]
@@ -238,5 +240,56 @@ fn a_majority_finishes_an_end_of_the_mode_that_was_never_told() {
         until(w, |w| w.members().is_empty());
         w.crash_sentinel((0..3).min_by_key(|s| &w.sentinels[*s].id).unwrap());
         until(w, |w| state(w, A) == State::Off);
+    });
+}
+
+#[test]
+fn info_tells_of_a_set_that_is_blocked() {
+    let status = |w: &mut World, word: &str| {
+        let Some(Brain::Redoubt(core)) = &w.sentinels[0].brain else { panic!("it runs") };
+        let text = core.info_section(w.sentinels[0].clock.read(w.now));
+        assert!(text.contains(&format!("status={word},")), "{text}");
+    };
+    tell(pair(), &[], |w| {
+        status(w, "ok");
+        w.promise.is_waived = true;
+        [A, B].into_iter().for_each(|n| restart(w, n, Disk::Older));
+        nothing_is_acknowledged(w);
+        status(w, "blocked");
+        says(w, 0, "FAILOVER m0 ACCEPT-LOSS", "OK");
+        mend(w);
+        status(w, "ok");
+    });
+}
+
+#[test]
+fn a_restored_master_begins_the_set_anew_although_members_are_in_reach() {
+    for nodes in [2, 3] {
+        tell(plan(nodes, 1), &[], |w| {
+            w.kill_node(A);
+            w.stores[A].disk = Disk::Backup;
+            w.start_slowly(A, 3 * SECOND);
+            takes_over(w, A);
+            mend(w);
+            expect(w, w.nodes[A].of.is_none());
+            // The promise holds again, and the restore counts only once.
+            w.promise.is_waived = false;
+            w.partition(&[w.host_of_node(A)]);
+            until(w, |w| !w.members().contains(&A));
+            mend(w);
+            expect(w, w.nodes[A].of.is_some());
+        });
+    }
+}
+
+#[test]
+fn a_restore_on_a_master_that_was_replaced_meanwhile_costs_no_write() {
+    tell(pair(), &[], |w| {
+        w.kill_node(A);
+        takes_over(w, B);
+        restart(w, A, Disk::Backup);
+        w.promise.is_waived = false;
+        mend(w);
+        expect(w, w.nodes[A].of == Some(B));
     });
 }
