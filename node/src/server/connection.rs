@@ -278,7 +278,7 @@ impl<S: Socket> Connection<S> {
         };
         match mail {
             Poll::Ready(Mail::Bytes) => {
-                work.replies.hold_until_kept(end, self.outbox.hold(), 0);
+                self.outbox.bar(&mut work.replies, end, 0, self.place.shared.on_disk.reached());
                 if self.replica.is_some() {
                     self.replica_was_answered();
                     return Poll::Ready(Event::Close(Close::Now));
@@ -290,8 +290,9 @@ impl<S: Socket> Connection<S> {
                 return Poll::Ready(Event::Progress);
             }
             Poll::Ready(Mail::Answer) => {
-                work.replies.hold_until_kept(end, self.outbox.hold(), 1);
-                self.take_answer(end);
+                self.outbox.bar(&mut work.replies, end, 1, self.place.shared.on_disk.reached());
+                // As any other reply, it leaves when the replicas have been sent what it tells of.
+                self.place.shared.flush_replicas();
                 return Poll::Ready(Event::Answer);
             }
             Poll::Ready(Mail::Unblock(how)) => return Poll::Ready(Event::Unblock(how)),
@@ -487,7 +488,6 @@ impl<S: Socket> Connection<S> {
         if let Some(place) = delivered.on_disk_at {
             replies.hold_until(first, place);
         }
-        core.engine.hold_answers(delivered.on_disk_at);
         core.weigh_client(self.place.id);
         if let (Some(replica), None) = (replica, &self.replica) {
             self.replica = core.feeding.writer(replica);

@@ -9,6 +9,7 @@ use std::task::{Context, Poll, Waker};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::insync::Hold;
+use super::replies::Replies;
 use crate::config::OutputLimit;
 use crate::engine::request::{EndOfWait, Unblock};
 
@@ -32,6 +33,8 @@ struct State {
     answered: bool,
     /// What the newest bytes about keys wait for. It stays until it is kept, since it is set before they are appended.
     hold: Option<Hold>,
+    /// The place in the stream that the append-only file has to reach before the newest bytes may leave.
+    on_disk_at: u64,
     close: Option<Close>,
     waker: Option<Waker>,
 }
@@ -115,11 +118,20 @@ impl Outbox {
         }
     }
 
-    /// What the bytes that were just taken have to wait for.
-    pub fn hold(&self) -> Option<Hold> {
+    /// What is appended next waits until the append-only file has reached `place`.
+    pub fn hold_until(&self, place: u64) {
+        self.state.lock().on_disk_at = place;
+    }
+
+    /// The bytes that were just taken stand behind position `from`, with `count` replies among them. Holds them back until what they
+    /// tell of is safe; the append-only file has reached `on_disk`.
+    pub fn bar(&self, replies: &mut Replies, from: usize, count: usize, on_disk: u64) {
         let mut state = self.state.lock();
         state.hold.take_if(|hold| hold.outcome() == Some(true));
-        state.hold.clone()
+        replies.hold_until_kept(from, state.hold.clone(), count);
+        if state.on_disk_at > on_disk {
+            replies.hold_until(from, state.on_disk_at);
+        }
     }
 
     /// The connection says how many bytes it holds that its socket has not taken yet.

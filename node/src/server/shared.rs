@@ -233,8 +233,19 @@ impl Shared {
         // Taking them serves clients that wait for keys, which the hold has to cover.
         let outputs = core.engine.has_outputs().then(|| core.engine.take_outputs());
         let hold = core.take_hold();
-        if let Some(outputs) = outputs {
-            outputs.into_iter().for_each(|output| self.route(core, output, hold.as_ref()));
+        // Mail for clients goes last, when the stream has the batch and the place is known that the disk has to reach.
+        let mut mail = outputs.unwrap_or_default();
+        let is_mail = |output: &mut Output| {
+            matches!(output, Output::Push { .. } | Output::Unblock { .. } | Output::Close { .. })
+        };
+        for output in mail.extract_if(.., |output| !is_mail(output)) {
+            self.route(core, output, None);
+        }
+        for output in &mail {
+            if let Output::Close { client, .. } = output {
+                // What the same batch wrote must not reach it any more.
+                self.stop_feeding(core, *client);
+            }
         }
         let trash = core.engine.take_trash();
         if !trash.is_empty() {
@@ -242,6 +253,17 @@ impl Shared {
             let _ = self.trash.send(trash);
         }
         let delivered = self.feed_replicas(core);
+        for output in mail {
+            if let (Output::Push { client, .. } | Output::Unblock { client, .. }, Some(place)) =
+                (&output, delivered.on_disk_at)
+                && let Some(outbox) = core.outboxes.get(client)
+            {
+                outbox.hold_until(place);
+                // Not every caller goes on to flush.
+                self.aof.wake();
+            }
+            self.route(core, output, hold.as_ref());
+        }
         core.engine.settle_cluster();
         Delivered { hold, ..delivered }
     }
@@ -267,7 +289,6 @@ impl Shared {
                 core.weigh_client(client);
             }
             Output::Close { client, after_reply } => {
-                // What the same batch wrote must not reach it any more.
                 self.stop_feeding(core, client);
                 if let Some(outbox) = core.outboxes.get(&client) {
                     outbox.close(if after_reply { Close::AfterReplies } else { Close::Now });

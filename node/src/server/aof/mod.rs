@@ -162,7 +162,7 @@ impl Aof {
         self.next_turn.load(Ordering::Acquire) < end && (!self.may_postpone() || waited_ms() >= PATIENCE_MS)
     }
 
-    fn wake(&self) {
+    pub(super) fn wake(&self) {
         if let Some(thread) = self.thread.get() {
             thread.unpark();
         }

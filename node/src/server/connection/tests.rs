@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
-use redoubt_wire::resp::reply::{Protocol, Reply};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::task::{JoinHandle, yield_now};
@@ -409,28 +408,46 @@ async fn a_wait_for_a_key_ends_with_its_time_its_client_or_by_order() {
 }
 
 #[tokio::test]
-async fn an_answer_to_who_waited_for_a_key_waits_for_the_disk_as_well() {
-    let stage = Stage::new(Config::default());
-    let (connection, id, mut client) = stage.connect();
-    let served = serve(connection);
-    client.write_all(b"BLPOP k 0\r\n").await.unwrap();
-    until(|| stage.shared.lock().engine.clients.get(id).unwrap().wait.is_some()).await;
-    {
-        let mut core = stage.shared.lock();
-        let (other, _) = core.connect("/other:0", "/node:0", -1, clock::unix_ms());
-        let mut batch = core.engine.begin(other, clock::unix_ms()).expect("it is connected");
-        batch.execute(&[b"RPUSH", b"k", b"a"], &mut Reply::new(Protocol::Resp2));
-        drop(batch);
-        let _ = stage.shared.deliver(&mut core);
-        core.engine.hold_answers(Some(7));
+async fn answers_events_and_invalidations_wait_for_the_disk_as_replies_do() {
+    for (asks, write, word) in [
+        ("BLPOP k 0", "RPUSH k a", "*2\r\n$1\r\nk\r\n$1\r\na\r\n"),
+        ("SUBSCRIBE __keyevent@0__:set", "SET k v", "*3\r\n$7\r\nmessage\r\n"),
+        (
+            "SUBSCRIBE c",
+            "EVAL \"redis.call('SET', 'k', 1) redis.call('PUBLISH', 'c', 1)\" 0",
+            "*3\r\n$7\r\nmessage\r\n",
+        ),
+        ("HELLO 3\r\nCLIENT TRACKING on BCAST", "SET k v", ">2\r\n$10\r\ninvalidate\r\n"),
+    ] {
+        // No thread syncs the file: the test is the disk.
+        let dir = tempfile::tempdir().expect("a folder");
+        let config = Config { dir: dir.path().into(), appendonly: true, ..Config::default() };
+        let stage = Stage::new(config);
+        stage.run("CONFIG SET notify-keyspace-events EA appendfsync always");
+        stage.shared.open_file_at_start().expect("the folder can be written");
+        let (connection, id, mut client) = stage.connect();
+        let served = serve(connection);
+        client.write_all(format!("{asks}\r\n").as_bytes()).await.unwrap();
+        until(|| {
+            let core = stage.shared.lock();
+            let session = core.engine.clients.get(id).unwrap();
+            session.wait.is_some() || session.in_pubsub() || session.tracking.is_some()
+        })
+        .await;
+        if !asks.starts_with("BLPOP") {
+            assert!(within(client.read(&mut [0; 4096])).await.unwrap() > 0, "{asks} is answered");
+        }
+        stage.run(write);
+        until(|| stage.shared.lock().outboxes[&id].memory_usage() == 0).await;
+        yield_now().await;
+        yield_now().await;
+        assert!(client.try_read(&mut [0]).is_err(), "{write} is not on disk yet");
+        let end = stage.shared.lock().engine.replication.feed.stream().end();
+        stage.shared.on_disk.raise(end);
+        reads(&mut client, word).await;
+        drop(client);
+        ends(served).await;
     }
-    until(|| !stage.shared.lock().engine.clients.get(id).unwrap().blocked).await;
-    yield_now().await;
-    assert!(client.try_read(&mut [0]).is_err(), "it is not on disk yet");
-    stage.shared.on_disk.raise(7);
-    reads(&mut client, "*2\r\n$1\r\nk\r\n$1\r\na\r\n").await;
-    drop(client);
-    ends(served).await;
 }
 
 #[tokio::test]

@@ -136,22 +136,6 @@ impl<S: Socket> Connection<S> {
         }
     }
 
-    /// The reply has come that ends a wait for keys. It stands behind position `from`, and leaves as any other does: when the replicas
-    /// have been sent what it tells of, and that is on disk.
-    pub(super) fn take_answer(&mut self, from: usize) {
-        let shared = &self.place.shared;
-        let place = match shared.visit().engine.clients.get_mut(self.place.id) {
-            Some(session) => std::mem::take(&mut session.answer_on_disk_at),
-            None => 0,
-        };
-        if let Some(work) = &mut self.work
-            && place > 0
-        {
-            work.replies.hold_until(from, place);
-        }
-        shared.flush_replicas();
-    }
-
     /// Waits until the first barrier may be lifted. Returns whether the connection goes on.
     pub(super) async fn wait_for_barrier(&mut self) -> bool {
         let Some(work) = &mut self.work else { return true };
