@@ -165,6 +165,8 @@ directives! {
     "rdb-save-incremental-fsync" rdb_save_incremental_fsync: bool = true, YesNo;
     /// Deletes snapshots made for replication alone, where nothing else persists.
     "rdb-del-sync-files" rdb_del_sync_files: bool = false, YesNo;
+    /// Keeps data that make way for an unrelated or shorter history, and files that were not loaded, beside the node's own. Redoubt's own.
+    "set-aside-replaced-data" set_aside_replaced_data: bool = true, YesNo;
     /// Refuses writes while the last snapshot has failed.
     "stop-writes-on-bgsave-error" stop_writes_on_bgsave_error: bool = true, YesNo;
     /// Microseconds to wait after each key loaded; a negative number waits one after that many keys. For tests.

@@ -142,6 +142,7 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("rdb-version", "12"),
     ("rdb-save-incremental-fsync", "no"),
     ("rdb-del-sync-files", "yes"),
+    ("set-aside-replaced-data", "no"),
     ("stop-writes-on-bgsave-error", "no"),
     ("key-load-delay", "50"),
     ("rdb-key-save-delay", "-50"),

@@ -23,6 +23,23 @@ impl CommandError {
         matches!(self.code(), "MOVED" | "ASK" | "TRYAGAIN" | "CROSSSLOT" | "CLUSTERDOWN")
     }
 
+    /// Whether it says that the arguments are not understood, whatever the data: a later version may have written them.
+    pub fn is_of_arguments(&self) -> bool {
+        const BEGINNINGS: [&str; 9] = [
+            "ERR syntax error",
+            "ERR unknown",
+            "ERR Unrecognized",
+            "ERR Unsupported option",
+            "ERR wrong number of arguments",
+            // An option that is not known is taken for the argument that stands behind the options.
+            "ERR Invalid stream ID",
+            "ERR Mandatory argument",
+            "ERR DUMP payload version",
+            "ERR Bad data format",
+        ];
+        BEGINNINGS.iter().any(|beginning| self.0.starts_with(beginning))
+    }
+
     /// The code: the text up to the first space. `INFO errorstats` counts by it.
     pub fn code(&self) -> &str {
         self.0.split(' ').next().unwrap_or("")

@@ -5,8 +5,11 @@
 //! matter, and at the event where it does. Figures of memory and processor time are read at
 //! the moment they are asked for, by functions that the driver puts in.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
+
+use parking_lot::Mutex;
 
 /// The version of Redis whose behaviour this node has, as clients look it up.
 pub use redoubt_wire::REDIS_VERSION;
@@ -152,6 +155,30 @@ pub struct Persistence {
     pub loading: Option<LoadProgress>,
     /// The append-only file.
     pub file: AppendOnly,
+    /// Data that were replaced. Their writer keeps this up to date without the engine's lock.
+    pub aside: Arc<Mutex<AsideFigures>>,
+}
+
+/// What became of data that the node has given up.
+#[derive(Debug, Default)]
+pub struct AsideFigures {
+    /// They are being written.
+    pub in_progress: bool,
+    /// The last ones could not be written.
+    pub failed: bool,
+    /// The one generation that is kept.
+    pub file: Option<AsideFile>,
+}
+
+/// A snapshot of data that were set aside.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AsideFile {
+    /// Where it is.
+    pub path: PathBuf,
+    /// Unix time at which it was written, in s.
+    pub time_s: i64,
+    /// Its size.
+    pub bytes: u64,
 }
 
 /// What a cut of the dataset is for.

@@ -244,6 +244,10 @@ impl Engine {
         match error {
             None => Ok(()),
             Some(error) if selects => Err(ReplayError::Database(error)),
+            // A script that stands in the file may have failed just so when it was written.
+            Some(error) if error.is_of_arguments() && !command.runs_script() => Err(ReplayError::Unknown(
+                CommandError::new(format!("{} in '{}'", error.0, command.full_name)),
+            )),
             Some(error) => Err(ReplayError::Failed(error)),
         }
     }

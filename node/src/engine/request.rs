@@ -15,6 +15,7 @@ use super::resharding::import::Piece;
 use super::session::ClientId;
 use super::wait::Wait;
 use crate::cluster::migration::Request;
+use crate::persist::snapshot::Replaced;
 use crate::replication::feed::ReplicaId;
 
 /// A place in a client's replies to be filled by the driver.
@@ -185,6 +186,8 @@ pub enum Output {
     Unpaused,
     /// FLUSHALL: what is being saved is not wanted any more, neither by the file nor by replicas.
     FlushedAll,
+    /// The node has given up these data, which may be the last copy.
+    SetAside(Box<Replaced>),
     /// SHUTDOWN ABORT.
     AbortShutdown,
     /// DEBUG CHANGE-REPL-ID: the history gets a new name, and no second one.

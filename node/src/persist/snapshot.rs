@@ -6,6 +6,7 @@
 //! lock is held for microseconds a turn, and memory is bounded by what changes meanwhile.
 
 pub(crate) mod commands;
+mod replaced;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use commands::Commands;
+pub use replaced::Replaced;
 
 use super::rdb::{
     EncodeOptions, Encoder, Head, KeyMeta, Preamble, RdbWriter, VERSION_OF_EXPIRING_FIELDS, WriteOptions,

@@ -5,7 +5,6 @@
 //! commands of an append-only file.
 
 mod aof;
-pub(super) mod unloaded;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -116,12 +115,10 @@ impl Dataset {
             }
             return Ok(if snapshot { Dataset::Snapshot } else { Dataset::None });
         }
-        // What is wrong with a manifest is said when it is loaded.
-        let has_files = Folder::open(config).map_or(true, |folder| !folder.manifest().is_empty());
-        if has_files && snapshot {
-            // Likewise a folder that cannot be read.
-            let _ = unloaded::keep_if_newer(&rdb_file(config), &folder);
-        }
+        // What is wrong with a manifest, or that it was lost, is said when it is loaded.
+        let has_files = Folder::open(config)
+            .and_then(|folder| folder.check_complete().map(|()| !folder.manifest().is_empty()))
+            .unwrap_or(true);
         Ok(match (has_files || is_there(&config.dir.join(&config.appendfilename))?, snapshot) {
             (true, _) => Dataset::AppendOnly,
             (false, true) => Dataset::SnapshotForAppendOnly,
@@ -137,7 +134,9 @@ impl Shared {
     /// # Errors
     /// A file cannot be read or is damaged: the node must not go on as if it had been empty.
     pub fn load_dataset(&self, dataset: Dataset) -> Result<(), LoadError> {
-        let file = rdb_file(&self.lock().engine.config);
+        let config = self.lock().engine.config.clone();
+        let file = rdb_file(&config);
+        self.find_aside();
         let damaged = |error| LoadError::Snapshot { file: file.display().to_string(), error };
         // CONFIG SET may turn the append-only file on meanwhile, and an old one holds another dataset.
         self.lock().engine.facts.persistence.file.stale =
@@ -145,12 +144,24 @@ impl Shared {
         match dataset {
             Dataset::None => Ok(()),
             Dataset::Snapshot => self.load_file(true).map_err(damaged),
-            Dataset::AppendOnly => Ok(self.load_append_only_file(true)?),
+            Dataset::AppendOnly => {
+                // Loading may cut the last file back, which would make it the newer one.
+                if Folder::open(&config).is_ok_and(|folder| !folder.manifest().is_empty()) {
+                    self.aside.keep_newer_snapshot(&file, &config.dir.join(&config.appenddirname));
+                }
+                self.load_append_only_file(true)?;
+                self.aside.clear_folder(&config, &Folder::open(&config)?, true);
+                Ok(())
+            }
             Dataset::SnapshotForAppendOnly => {
                 notice!("There is no append-only file yet: it begins with the dataset of {}", file.display());
                 self.load_snapshot(Keys::Base, true).map_err(damaged)?;
                 let config = self.lock().engine.config.clone();
-                Ok(Folder::open(&config)?.adopt_snapshot(&file)?)
+                let mut folder = Folder::open(&config)?;
+                self.aside.clear_folder(&config, &folder, false);
+                folder.adopt_snapshot(&file)?;
+                self.aside.note_own(&folder.manifest_path());
+                Ok(())
             }
         }
     }
@@ -170,11 +181,13 @@ impl Shared {
             (rdb_file(&core.engine.config), read_options(&core))
         };
         let started = Instant::now();
-        let mut loader = RdbLoader::open(&path, &options)?;
-        self.begin_progress(loader.progress().total);
-        let figures = self.put_items(&mut loader, Put { keys, restore, before: 0 }, &Cancel::default());
-        self.end_progress();
-        let figures = figures?;
+        let figures = self.aside.load_own(&path, || {
+            let mut loader = RdbLoader::open(&path, &options)?;
+            self.begin_progress(loader.progress().total);
+            let figures = self.put_items(&mut loader, Put { keys, restore, before: 0 }, &Cancel::default());
+            self.end_progress();
+            figures
+        })?;
         notice!("Done loading RDB, keys loaded: {}, keys expired: {}.", figures.kept, figures.expired);
         notice!("DB loaded from disk: {:.3} seconds", started.elapsed().as_secs_f64());
         Ok(())

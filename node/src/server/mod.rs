@@ -6,6 +6,7 @@
 
 pub mod acl;
 pub mod aof;
+pub mod aside;
 mod client_memory;
 pub mod clock;
 pub mod cluster;

@@ -15,7 +15,7 @@ use super::fault::Vital;
 use super::pace::{Cancel, Courtesy, Delay, nap};
 use super::shared::{Core, Shared};
 use crate::config::Config;
-use crate::engine::facts::{FileMode, Purpose};
+use crate::engine::facts::Purpose;
 use crate::engine::load::Loading;
 use crate::persist::aof::BaseFormat;
 use crate::persist::rdb::{
@@ -125,13 +125,6 @@ impl Shared {
             Ok(bytes) => {
                 core.save_succeeded(clock::unix_ms(), dirty);
                 notice!("DB saved on disk ({bytes} bytes)");
-                if core.engine.facts.persistence.file.mode == FileMode::On {
-                    let config = &core.engine.config;
-                    let (snapshot, folder) = (rdb_file(config), config.dir.join(&config.appenddirname));
-                    drop(core);
-                    // A failure costs a needless warning at the next start.
-                    let _ = super::load::unloaded::note_covered(&snapshot, &folder);
-                }
                 Ok(())
             }
             Err(SaveError::Cancelled) => {
@@ -158,7 +151,7 @@ impl Shared {
         let mut file = RdbFileWriter::create(&dir, &options).inspect_err(|_| self.abandon_cut())?;
         self.walk(&mut snapshot, &cancel, &mut |chunk: &[u8]| file.write(chunk).map_err(SaveError::from))?;
         file.write(&snapshot.finish())?;
-        Ok(file.finish(&name)?)
+        Ok(self.replace_snapshot(&dir.join(&name), || file.finish(&name))?)
     }
 
     /// Walks a cut to its end and passes on what it holds. If that fails or is called off, the rest
@@ -281,7 +274,8 @@ pub(super) fn empty_rdb(core: &Core, now_ms: i64, with_functions: bool) -> Vec<u
     writer.finish()
 }
 
-fn preamble(place: Option<&Place>, now_ms: i64) -> Preamble<'_> {
+/// The notes at the start of an RDB of this instant.
+pub(super) fn preamble(place: Option<&Place>, now_ms: i64) -> Preamble<'_> {
     let replication = place.map(|p| Replication { stream_db: p.stream_db, id: &p.id, offset: p.offset });
     Preamble {
         redis_version: redoubt_wire::REDIS_VERSION,

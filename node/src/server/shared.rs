@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 use tokio::sync::{Notify, Semaphore};
 
 use super::aof::Aof;
+use super::aside::Aside;
 use super::client_memory::ClientMemory;
 use super::cluster::ClusterBus;
 use super::cuts::Cuts;
@@ -64,6 +65,8 @@ pub struct Shared {
     pub migration_begun: Notify,
     /// The append-only file.
     pub aof: Aof,
+    /// What is kept of data and files that are replaced.
+    pub aside: Aside,
     /// The bus, in cluster mode.
     pub cluster: Option<Arc<ClusterBus>>,
     /// Up to which place of the stream the append-only file is as durable as `appendfsync` asks for.
@@ -195,6 +198,7 @@ impl Shared {
             acknowledged: Notify::new(),
             migration_begun: Notify::new(),
             aof,
+            aside: Aside::default(),
             cluster: None,
             on_disk: Watermark::default(),
             owners: Arc::new(Semaphore::new(super::input::MOST_OWNERS)),
@@ -317,6 +321,7 @@ impl Shared {
                 // A crash must not bring back what was deleted as a whole.
                 core.cuts.save_waits |= !core.engine.config.save.is_empty();
             }
+            Output::SetAside(data) => self.set_aside(core, data),
             Output::AbortShutdown => drop(self.control.send(Control::AbortShutdown)),
             Output::Log(text) => redoubt_wire::warning!("{text}"),
             Output::ChangeReplicationId => core.engine.replication.feed.renew_history(),

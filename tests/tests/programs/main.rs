@@ -8,6 +8,7 @@ mod aof_crash;
 mod aof_replicas;
 mod aof_with_redis_server;
 mod applications;
+mod aside;
 mod bad_input;
 mod clients;
 mod configuration;

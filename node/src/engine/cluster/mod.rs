@@ -185,7 +185,7 @@ impl Engine {
                 }
             }
             cluster::Output::DropData => {
-                self.flush_all();
+                self.give_up_data();
                 self.invalidate_all();
                 self.effects.append(0, &[b"FLUSHALL"]);
                 self.effects.end_unit();

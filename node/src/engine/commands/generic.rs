@@ -11,6 +11,7 @@ use crate::engine::Engine;
 use crate::engine::door::Access;
 use crate::engine::error::{self, CommandError, Handled, SYNTAX};
 use crate::engine::request::{Output, Task};
+use crate::persist::snapshot::Replaced;
 
 /// The rows of this family.
 pub const ROWS: &[Row] = &[
@@ -324,6 +325,20 @@ impl Engine {
         let keys = self.keyspace.flush(db);
         self.stats.dirty += keys as u64;
         keys
+    }
+
+    /// As [`Engine::flush_all`], but the data may be the last copy: the driver gets them, to set them aside. It has to take the outputs
+    /// before the lock is free again, since a cut in progress will lack keys.
+    pub fn give_up_data(&mut self) {
+        let libraries: Vec<_> = self.scripts.libraries.sources().map(<[u8]>::to_vec).collect();
+        if !self.keyspace.is_empty() || !libraries.is_empty() {
+            (0..self.keyspace.databases()).for_each(|db| self.touch_watched_in(db, None));
+            self.stats.dirty += self.keyspace.len() as u64;
+            let replaced =
+                Replaced { keyspace: self.keyspace.take_all(), libraries, notes: self.access_notes() };
+            self.output(Output::SetAside(Box::new(replaced)));
+        }
+        self.flush_all();
     }
 
     /// Tells those who watch a key of `db` that exists, or that exists in `other`, which takes

@@ -200,6 +200,15 @@ fn persistence(cx: &Cx<'_>, out: &mut Lines) {
             ("aof_delayed_fsync", &figure(&file.figures.delayed)),
         ]);
     }
+    let aside = p.aside.lock();
+    let kept = aside.file.clone().unwrap_or_default();
+    out.fields(&[
+        ("aside_in_progress", &u8::from(aside.in_progress)),
+        ("aside_last_status", &status(aside.failed)),
+        ("aside_file", &kept.path.to_string_lossy().replace(['\r', '\n'], " ")),
+        ("aside_time", &kept.time_s),
+        ("aside_size", &kept.bytes),
+    ]);
     if let Some(loading) = &p.loading {
         load_progress(loading, engine.now_ms, out);
     }

@@ -13,10 +13,10 @@
 //! FLUSHALL hands the unvisited table over to the cut as an orphan. No mark is left behind at
 //! the end; an aborted cut therefore goes on walking, without emitting, until all are cleared.
 
-use super::LARGE_VALUE_BYTES;
 use super::database::Database;
 use super::object::Object;
 use super::trash::SIZE_SAMPLES;
+use super::{Keyspace, LARGE_VALUE_BYTES};
 
 /// Receives the objects of a cut, each exactly once, in no particular order.
 ///
@@ -65,6 +65,16 @@ impl std::fmt::Debug for Cut {
             .field("aborted", &self.sink.is_none())
             .field("orphans", &self.orphans.len())
             .finish()
+    }
+}
+
+impl Keyspace {
+    /// Takes all keys out, to be read elsewhere. A cut in progress goes on without those that it has not reached, so it has to be
+    /// called off.
+    pub fn take_all(&mut self) -> Keyspace {
+        let mut taken = self.empty_like();
+        std::mem::swap(&mut self.dbs, &mut taken.dbs);
+        taken
     }
 }
 

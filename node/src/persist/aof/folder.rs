@@ -11,8 +11,9 @@ use std::path::{Path, PathBuf};
 use redoubt_wire::{notice, warning};
 
 use super::manifest::{BaseFormat, Manifest, ManifestError, Part, manifest_name};
+use super::strays::{self, Kind, Stray};
 use crate::config::Config;
-use crate::persist::rdb::is_being_written;
+use crate::persist::rdb::{is_being_written, temporary_name};
 
 /// A manifest larger than this is none: it has a line of some 60 bytes for each file.
 const MANIFEST_MAX_BYTES: u64 = 16 << 20;
@@ -40,12 +41,23 @@ pub enum FolderError {
         source: io::Error,
     },
     /// The manifest cannot be understood.
-    #[error("{error}, in {}", path.display())]
+    #[error("{error}, in {0}; redoubt-node check-aof --fix {0} rebuilds it from the files beside it", path.display())]
     Manifest {
         /// Where it is.
         path: PathBuf,
         /// What is wrong with it.
         error: ManifestError,
+    },
+    /// There are files with data that no manifest names.
+    #[error(
+        "The manifest {0} is missing, or does not name these files beside it: {1}. The dataset may not be whole without them. Rebuild the manifest with redoubt-node check-aof --fix {0}, or move them away if they are not wanted",
+        path.display(), files.join(", ")
+    )]
+    Missed {
+        /// Where the manifest is, or would be.
+        path: PathBuf,
+        /// The names of the files.
+        files: Vec<String>,
     },
 }
 
@@ -60,8 +72,14 @@ impl Folder {
     /// # Errors
     /// The manifest is there and cannot be read or understood.
     pub fn open(config: &Config) -> Result<Folder, FolderError> {
-        let path = config.dir.join(&config.appenddirname);
-        let stem = config.appendfilename.clone();
+        Folder::open_at(config.dir.join(&config.appenddirname), config.appendfilename.clone())
+    }
+
+    /// The same for the folder at `path`, whose files' names begin with `stem`.
+    ///
+    /// # Errors
+    /// As [`Folder::open`].
+    pub fn open_at(path: PathBuf, stem: String) -> Result<Folder, FolderError> {
         let file = path.join(manifest_name(&stem));
         let manifest = match read_bounded(&file) {
             Ok(text) => {
@@ -73,6 +91,57 @@ impl Folder {
             }
         };
         Ok(Folder { path, stem, manifest })
+    }
+
+    /// The folder as if it had no manifest.
+    pub fn without_manifest(path: PathBuf, stem: String) -> Folder {
+        Folder { path, manifest: Manifest::new(&stem), stem }
+    }
+
+    /// The regular files that are named as parts, with their sizes in bytes: the bases first, and each kind by its numbers.
+    pub fn list(&self) -> Vec<(Kind, OsString, u64)> {
+        // Who cannot list the folder fails when it comes to write there.
+        let entries = fs::read_dir(&self.path).into_iter().flatten().flatten();
+        let mut files: Vec<_> = entries
+            .filter_map(|entry| {
+                let kind = Kind::of(&self.stem, &entry.file_name())?;
+                Some((kind, entry.file_name(), entry.metadata().ok().filter(fs::Metadata::is_file)?.len()))
+            })
+            .collect();
+        files.sort();
+        files
+    }
+
+    /// Those among them that have something in them, and that the manifest does not name.
+    pub fn strays(&self) -> Vec<Stray> {
+        let next = read_bounded(&self.temporary_path()).ok();
+        let next = next.and_then(|text| Manifest::parse(&self.stem, &text).ok());
+        let files =
+            self.list().into_iter().filter(|(_, name, bytes)| *bytes > 0 && !self.manifest.names(name));
+        let stray = |(kind, name, _): (Kind, OsString, u64)| {
+            let is_announced = next.as_ref().is_some_and(|next| next.parts().any(|part| part.name == name));
+            Stray { kind, name, is_announced }
+        };
+        files.map(stray).collect()
+    }
+
+    /// Makes sure that the manifest names all files that may belong to the dataset.
+    ///
+    /// # Errors
+    /// It does not, or there is none although there are such files.
+    pub fn check_complete(&self) -> Result<(), FolderError> {
+        let files = strays::missed(&self.manifest, &self.strays());
+        if files.is_empty() { Ok(()) } else { Err(FolderError::Missed { path: self.manifest_path(), files }) }
+    }
+
+    /// Says on disk that `manifest` is to come into force. To be called before a file with data gets a name that only this manifest
+    /// has: after a crash such a file would look like one whose manifest was lost.
+    ///
+    /// # Errors
+    /// The folder cannot be written.
+    pub fn announce(&self, manifest: &Manifest) -> Result<(), FolderError> {
+        self.write_temporary(manifest)?;
+        sync_folder(&self.path).map_err(failed("Fail to fsync AOF directory", &self.path))
     }
 
     /// The manifest in force.
@@ -128,11 +197,13 @@ impl Folder {
         let manifest = self.manifest.with_new_base(BaseFormat::Rdb, 0);
         self.create()?;
         if let Some(part) = manifest.base() {
-            let path = self.path_of(part);
-            // A copy, not a link: people copy backups over the snapshot. What an interrupted try has left goes first.
-            let _ = fs::remove_file(&path);
-            fs::copy(snapshot, &path)
-                .and_then(|_| File::open(&path)?.sync_all())
+            let (path, temporary) = (self.path_of(part), self.path.join(temporary_name()));
+            self.announce(&manifest)?;
+            // A copy, not a link: people copy backups over the snapshot.
+            fs::copy(snapshot, &temporary)
+                .and_then(|_| File::open(&temporary)?.sync_all())
+                .and_then(|()| fs::rename(&temporary, &path))
+                .inspect_err(|_| drop(fs::remove_file(&temporary)))
                 .map_err(failed("Can't make the snapshot the base of the append-only file", &path))?;
         }
         self.replace(manifest)
@@ -152,6 +223,8 @@ impl Folder {
                 true => fs::remove_file(self.path.join(manifest_name(&self.stem))).map_err(drop),
                 false => self.write(&self.manifest).map_err(drop),
             };
+            // Its files stay where they are, and have never been in force.
+            let _ = self.announce(&manifest);
             return Err(error);
         }
         self.manifest = manifest;
@@ -222,23 +295,34 @@ impl Folder {
         Ok(true)
     }
 
-    /// Writes a manifest beside the old one, syncs it, and gives it the old one's name.
-    fn write(&self, manifest: &Manifest) -> Result<(), FolderError> {
-        let name = manifest_name(&self.stem);
-        let mut temporary_name = OsString::from("temp-");
-        temporary_name.push(&name);
-        let (temporary, path) = (self.path.join(temporary_name), self.path.join(name));
+    fn temporary_path(&self) -> PathBuf {
+        let mut name = OsString::from("temp-");
+        name.push(manifest_name(&self.stem));
+        self.path.join(name)
+    }
+
+    fn write_temporary(&self, manifest: &Manifest) -> Result<(), FolderError> {
+        let temporary = self.temporary_path();
         OpenOptions::new()
             .write(true)
             .create(true)
-            .truncate(true)
+            // Emptied first, it would for a moment not say what was announced.
+            .truncate(false)
             .open(&temporary)
             .and_then(|mut file| {
-                file.write_all(manifest.text().as_bytes())?;
+                let text = manifest.text();
+                file.write_all(text.as_bytes())?;
+                file.set_len(text.len() as u64)?;
                 file.sync_all()
             })
-            .map_err(failed("Error trying to write the temporary AOF manifest file", &temporary))?;
-        fs::rename(&temporary, &path)
+            .map_err(failed("Error trying to write the temporary AOF manifest file", &temporary))
+    }
+
+    /// Writes a manifest beside the old one, syncs it, and gives it the old one's name.
+    fn write(&self, manifest: &Manifest) -> Result<(), FolderError> {
+        self.write_temporary(manifest)?;
+        let path = self.manifest_path();
+        fs::rename(self.temporary_path(), &path)
             .map_err(failed("Error trying to rename the temporary AOF manifest file into", &path))?;
         sync_folder(&self.path).map_err(failed("Fail to fsync AOF directory", &self.path))
     }

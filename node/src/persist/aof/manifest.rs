@@ -89,15 +89,21 @@ impl Manifest {
     /// Reads the text of a manifest.
     ///
     /// # Errors
-    /// The first line that Redis would refuse as well.
+    /// The first line that Redis would refuse as well. But what editors add is taken: a byte order mark, and blank lines at either end.
     pub fn parse(stem: &str, text: &[u8]) -> Result<Manifest, ManifestError> {
-        if text.is_empty() {
+        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+        if text.trim_ascii().is_empty() {
             return Err(ManifestError::Empty);
         }
         let mut manifest = Manifest::new(stem);
-        let text = text.strip_suffix(b"\n").unwrap_or(text);
-        for (index, line) in text.split(|&byte| byte == b'\n').enumerate() {
-            if line.starts_with(b"#") {
+        let lines: Vec<&[u8]> = text.split(|&byte| byte == b'\n').collect();
+        let is_comment = |line: &[u8]| line.trim_ascii_start().starts_with(b"#");
+        let names_file = |line: &&[u8]| !is_comment(line) && !line.trim_ascii().is_empty();
+        // A blank line between two others may stand where a file was named.
+        let first = lines.iter().position(names_file).unwrap_or(0);
+        let end = lines.iter().rposition(names_file).map_or(0, |last| last + 1);
+        for (index, &line) in lines.iter().enumerate().take(end).skip(first) {
+            if is_comment(line) {
                 continue;
             }
             manifest.take_line(line).map_err(|what| ManifestError::Line {
@@ -225,10 +231,19 @@ impl Manifest {
 
     /// `name` as the base and nothing else: how the single file of Redis before version 7 is taken over.
     pub(super) fn of_single_file(stem: &str) -> Manifest {
-        let mut new = Manifest::new(stem);
-        new.base = Some(Part { name: stem.into(), seq: 1 });
-        new.last_base = 1;
-        new
+        Manifest::of_parts(stem, Some(Part { name: stem.into(), seq: 1 }), Vec::new())
+    }
+
+    /// These files, the increments in the order of their numbers.
+    pub fn of_parts(stem: &str, base: Option<Part>, increments: Vec<Part>) -> Manifest {
+        let last_base = base.as_ref().map_or(0, |part| part.seq);
+        let last_increment = increments.last().map_or(0, |part| part.seq);
+        Manifest { base, increments, last_base, last_increment, ..Manifest::new(stem) }
+    }
+
+    /// Whether it has a line for the file, be it as history.
+    pub fn names(&self, name: &OsStr) -> bool {
+        self.parts().chain(&self.history).any(|part| part.name == name)
     }
 
     /// The same without the history, whose files have been deleted.
@@ -243,7 +258,7 @@ fn is_plain_name(name: &[u8]) -> bool {
 }
 
 /// The name of the manifest itself.
-pub(super) fn manifest_name(stem: &str) -> OsString {
+pub fn manifest_name(stem: &str) -> OsString {
     let mut name = OsString::from(stem);
     name.push(OsStr::new(".manifest"));
     name
@@ -302,6 +317,19 @@ mod tests {
         assert_eq!(manifest.base().unwrap().name, "a b\n.1.base.rdb");
         assert_eq!(names(manifest.increments()), ["x", "y"]);
         assert!(manifest.text().starts_with("file \"a b\\n.1.base.rdb\" seq 1 type b\n"));
+    }
+
+    #[test]
+    fn a_manifest_reads_as_an_editor_leaves_it() {
+        let text = "file a seq 1 type b\nfile b seq 1 type i\n";
+        for saved in [
+            format!("{text}\n"),
+            format!("{text} \t\n\n# edited\n\n"),
+            format!("\u{feff}\n{text}\n").replace('\n', "\r\n"),
+        ] {
+            assert_eq!(parse(&saved), parse(text), "{saved:?}");
+        }
+        assert_eq!(parse("\r\n \n"), Err("Found an empty AOF manifest".into()));
     }
 
     #[test]

@@ -18,8 +18,10 @@ mod annotation;
 mod folder;
 mod manifest;
 pub mod scan;
+mod strays;
 pub mod writer;
 
 pub use annotation::{Annotation, Place};
 pub use folder::{Folder, FolderError, lock};
-pub use manifest::{BaseFormat, Manifest, ManifestError, Part};
+pub use manifest::{BaseFormat, Manifest, ManifestError, Part, manifest_name};
+pub use strays::{Kind, Stray};

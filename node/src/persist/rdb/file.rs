@@ -56,7 +56,16 @@ impl RdbFileWriter {
     ///
     /// [`RdbError::Io`] if it cannot be created, or if a process of the same number in another container writes it.
     pub fn create(dir: &Path, options: &FileOptions) -> Result<Self, RdbError> {
-        let path = dir.join(format!("temp-{}.rdb", std::process::id()));
+        RdbFileWriter::create_as(dir, &temporary_name(), options)
+    }
+
+    /// The same under another temporary name.
+    ///
+    /// # Errors
+    ///
+    /// As [`RdbFileWriter::create`].
+    pub fn create_as(dir: &Path, temporary: &str, options: &FileOptions) -> Result<Self, RdbError> {
+        let path = dir.join(temporary);
         let opened = File::options().write(true).create(true).truncate(false).open(&path);
         let file = opened.and_then(take_over).map_err(failed("Failed opening the temp RDB file", &path))?;
         Ok(RdbFileWriter {
@@ -108,6 +117,11 @@ impl RdbFileWriter {
 
     /// Gives up; the temporary file is removed.
     pub fn abort(self) {}
+}
+
+/// The name of a snapshot while this process writes it.
+pub fn temporary_name() -> String {
+    format!("temp-{}.rdb", std::process::id())
 }
 
 /// Locks `file` and empties it.

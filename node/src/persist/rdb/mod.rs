@@ -38,7 +38,7 @@ pub use crc64::{Crc64, crc64};
 pub use dump::{PayloadError, dump_libraries, dump_payload, parse_libraries, parse_payload};
 pub use encode::{EncodeOptions, Encoder, Head, KeyMeta};
 pub use error::{InKey, RdbError};
-pub use file::{FileOptions, RdbFileWriter, is_being_written};
+pub use file::{FileOptions, RdbFileWriter, is_being_written, temporary_name};
 pub use load::{Progress, RdbLoader};
 pub use read::{Checksum, HEADER_BYTES, Item, RdbKey, RdbReader, ReadOptions, Step, check_header};
 pub use values::ValueLimits;

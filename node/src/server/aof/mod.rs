@@ -44,7 +44,7 @@ use crate::config::{AppendFsync, Config};
 use crate::engine::facts::{FileFigures, FileMode, Purpose};
 use crate::engine::load::Loading;
 use crate::persist::aof::writer::{Beginning, IncrementWriter};
-use crate::persist::aof::{Folder, FolderError};
+use crate::persist::aof::{Folder, FolderError, manifest_name};
 use crate::replication::lineage::ReplId;
 
 pub use thread::start as start_thread;
@@ -381,6 +381,10 @@ impl Shared {
 
     /// What follows in the stream is not written any more. The file stays as it is.
     fn stop_file(&self, core: &mut Core) {
+        if core.engine.facts.persistence.file.mode == FileMode::On {
+            let manifest = manifest_name(&core.engine.config.appendfilename);
+            self.aside.note_own(&self.aof.folder.lock().join(manifest));
+        }
         let persistence = &mut core.engine.facts.persistence;
         persistence.file.mode = FileMode::Off;
         persistence.file.rewrite_waits = false;

@@ -126,11 +126,35 @@ fn end(shared: &Shared, mode: FileMode, begun: Instant, result: Result<(), Faile
 fn rewrite(shared: &Shared, config: &Config, mode: FileMode, cancel: &Cancel) -> Result<(), Failed> {
     let mut folder = Folder::open(config)?;
     folder.create()?;
+    if mode == FileMode::On && folder.manifest().is_empty() {
+        // A manifest of the next increment alone would pass for the whole dataset.
+        warning!(
+            "The manifest {} is gone: the append-only file begins anew",
+            folder.manifest_path().display()
+        );
+        shared.lock().engine.facts.persistence.file.stale = true;
+        return Err(Failed::Cancelled);
+    }
+    // Until data that were given up are on disk, the files that this replaces are their only copy there.
+    shared.aside.wait();
+    shared.aside.clear_folder(config, &folder, mode == FileMode::On);
+    let result = write_files(shared, config, mode, cancel, &mut folder);
+    shared.aside.note_own(&folder.manifest_path());
+    result
+}
+
+fn write_files(
+    shared: &Shared,
+    config: &Config,
+    mode: FileMode,
+    cancel: &Cancel,
+    folder: &mut Folder,
+) -> Result<(), Failed> {
     let format = if config.aof_use_rdb_preamble { BaseFormat::Rdb } else { BaseFormat::Commands };
     match mode {
         FileMode::Off => {
             let cut = cut(shared, cancel, format, |_| {})?;
-            replace(shared, config, cancel, &mut folder, cut, 0)
+            replace(shared, config, cancel, folder, cut, 0)
         }
         FileMode::On => {
             if config.appendfsync == AppendFsync::No {
@@ -143,7 +167,7 @@ fn rewrite(shared: &Shared, config: &Config, mode: FileMode, cancel: &Cancel) ->
             folder.replace(listed)?;
             notice!("Creating AOF incr file {} on background rewrite", file_name(&name));
             let cut = cut(shared, cancel, format, |core| shared.change_increment(core, increment))?;
-            replace(shared, config, cancel, &mut folder, cut, 1)
+            replace(shared, config, cancel, folder, cut, 1)
         }
         FileMode::Starting => {
             shared.aof.wait_closed();
@@ -153,8 +177,7 @@ fn rewrite(shared: &Shared, config: &Config, mode: FileMode, cancel: &Cancel) ->
             let cut = cut(shared, cancel, format, |core| {
                 shared.open_increment(core, increment, folder.path());
             });
-            let result =
-                cut.and_then(|cut| replace_all(shared, config, cancel, &mut folder, cut, &temporary));
+            let result = cut.and_then(|cut| replace_all(shared, config, cancel, folder, cut, &temporary));
             if result.is_err() && temporary.exists() {
                 notice!("Removing the temp incr aof file {} in the background", file_name(&temporary));
                 let _ = fs::remove_file(&temporary);
@@ -243,6 +266,7 @@ fn replace(
     let base = write_base(shared, config, cancel, folder.path(), cut.format, cut.snapshot)?;
     let manifest = folder.manifest().with_new_base(cut.format, following);
     let name = manifest.base().map(|part| part.name.to_string_lossy().into_owned()).unwrap_or_default();
+    folder.announce(&manifest)?;
     let bytes = base.finish(&name)?;
     folder.replace(manifest)?;
     shared.aof.rewritten(bytes, cut.position, cut.offset);
@@ -261,6 +285,7 @@ fn replace_all(
     let base = write_base(shared, config, cancel, folder.path(), cut.format, cut.snapshot)?;
     let manifest = folder.manifest().with_new_increment().with_new_base(cut.format, 1);
     let name = manifest.base().map(|part| part.name.to_string_lossy().into_owned()).unwrap_or_default();
+    folder.announce(&manifest)?;
     let bytes = base.finish(&name)?;
     let increment = manifest.increments().last().map(|part| folder.path_of(part)).unwrap_or_default();
     let moved = File::open(temporary)

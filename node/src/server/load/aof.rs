@@ -144,6 +144,7 @@ impl Shared {
         };
         let mut folder = Folder::open(&config)?;
         if at_start {
+            folder.check_complete()?;
             folder.take_over_single_file()?;
         }
         let parts: Vec<Part> = folder.manifest().parts().cloned().collect();
@@ -183,10 +184,12 @@ impl Shared {
         }
         self.end_progress();
         result?;
+        self.aside.note_own(&load.folder.manifest_path());
         if load.failures > FAILURES_SHOWN {
             warning!("{} commands of the append-only file failed in all", load.failures);
         }
-        if let (Some(Place { replid, offset, db }), true) = (load.place, at_start) {
+        // After a failed command the dataset is not what that history had at this place, so nobody may continue from it.
+        if let (Some(Place { replid, offset, db }), true, 0) = (load.place, at_start, load.failures) {
             self.lock().engine.restore_history(&Restored { replid, offset, db });
         }
         notice!("DB loaded from append only file: {:.3} seconds", started.elapsed().as_secs_f64());
@@ -325,7 +328,13 @@ impl Load<'_> {
                 }
                 Err(error) => {
                     let what = match error {
-                        ReplayError::Unknown(_) => format!("Unknown command '{}'", args[0].escape_ascii()),
+                        ReplayError::Unknown(error) if error.0.starts_with("ERR unknown command") => {
+                            format!("Unknown command '{}'", args[0].escape_ascii())
+                        }
+                        ReplayError::Unknown(error) => format!(
+                            "Arguments that this version does not know ({}; load the file with the program that wrote it)",
+                            error.0
+                        ),
                         ReplayError::Database(_) => format!(
                             "Database {} does not exist (set the directive 'databases' to the number that the file was written with)",
                             args.get(1).copied().unwrap_or_default().escape_ascii()

@@ -244,3 +244,91 @@ async fn a_base_that_is_cut_off_is_damage_although_its_increment_is_empty() {
     assert!(error.starts_with("Fatal error: the truncated file is not the last file"), "{error}");
     assert_eq!(fs::read(&paths[0]).unwrap(), base);
 }
+
+#[tokio::test]
+async fn files_that_the_manifest_does_not_name_end_the_start_and_stay() {
+    let (base, first, second) = (commands(&["SET n 1"]), commands(&["INCR n"]), commands(&["INCRBY n 5"]));
+    // The lines of the manifest that are left; none stands for no file.
+    for lines in [None, Some(&[][..]), Some(&[0]), Some(&[0, 1]), Some(&[0, 2]), Some(&[1, 2])] {
+        let disk = Disk::new();
+        let paths = disk.write(Some(&base), &[&first, &second]);
+        // An older snapshot does not take their place either.
+        Stage::new(disk.config.clone()).shared.save(false).unwrap();
+        let manifest = disk.path("appendonlydir/appendonly.aof.manifest");
+        let text = fs::read_to_string(&manifest).unwrap();
+        fs::remove_file(&manifest).unwrap();
+        if let Some(lines) = lines {
+            let left: String = lines.iter().filter_map(|n| text.split_inclusive('\n').nth(*n)).collect();
+            fs::write(&manifest, left).unwrap();
+        }
+        let error = disk.start().map(drop).unwrap_err();
+        assert!(error.contains(&format!("check-aof --fix {}", manifest.display())), "{lines:?}: {error}");
+        for (path, content) in paths.iter().zip([&base, &first, &second]) {
+            assert_eq!(&fs::read(path).unwrap(), content);
+        }
+    }
+}
+
+#[tokio::test]
+async fn what_a_rewrite_left_that_was_cut_short_does_not_end_the_start() {
+    for is_first in [true, false] {
+        let disk = Disk::new();
+        if !is_first {
+            disk.write(None, &[&commands(&["SET n 1"])]);
+        }
+        let folder = Folder::open(&disk.config).unwrap();
+        let next = folder.manifest().with_new_increment().with_new_base(BaseFormat::Commands, 1);
+        folder.create().unwrap();
+        folder.announce(&next).unwrap();
+        next.parts().for_each(|part| fs::write(folder.path_of(part), commands(&["SET n 2"])).unwrap());
+        // The announcement is gone after the first start.
+        for _ in 0..2 {
+            let stage = disk.start().unwrap();
+            stage.shared.open_file_at_start().unwrap();
+            assert_eq!(stage.run("GET n"), if is_first { "$-1\r\n" } else { "$1\r\n1\r\n" });
+        }
+    }
+}
+
+#[tokio::test]
+async fn files_of_an_earlier_rewrite_are_moved_out_of_the_way() {
+    let disk = Disk::new();
+    let earlier = disk.write(Some(&commands(&["SET n 1"])), &[&commands(&["INCR n"])]);
+    disk.write(Some(&commands(&["SET n 2"])), &[]);
+    fs::write(disk.path("appendonlydir/appendonly.aof.2.incr.aof"), commands(&["INCR n"])).unwrap();
+    let manifest =
+        "file appendonly.aof.2.base.aof seq 2 type b\nfile appendonly.aof.2.incr.aof seq 2 type i\n\n";
+    fs::write(disk.path("appendonlydir/appendonly.aof.manifest"), manifest).unwrap();
+    earlier.iter().for_each(|path| fs::write(path, commands(&["INCR n"])).unwrap());
+    assert_eq!(disk.start().unwrap().run("GET n"), "$1\r\n3\r\n");
+    assert!(earlier.iter().all(|path| !path.exists()));
+    assert_eq!(fs::read_dir(&disk.config.dir).unwrap().count(), 2, "they are kept beside the folder");
+}
+
+#[tokio::test]
+async fn an_option_that_is_not_known_refuses_the_file() {
+    for lines in [
+        &["SET a 2 IFEQ 1"][..],
+        &["MULTI", "LPUSH a fails", "SET a 2 IFEQ 1", "EXEC"],
+        &["PEXPIREAT a 1 SOON"],
+        &["XADD s NEWOPTION 1-1 f v"],
+        &["RESTORE b 0 of-a-later-version"],
+    ] {
+        let disk = Disk::new();
+        disk.write(None, &[&[commands(&["SET a 1"]), commands(lines)].concat()]);
+        let error = disk.start().map(drop).unwrap_err();
+        assert!(error.contains("that this version does not know") && !error.contains("exec"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn another_failure_follows_the_directive_and_leaves_no_history_to_continue() {
+    let mut disk = Disk::new();
+    let id = "5a".repeat(20);
+    let annotated =
+        [format!("#REPL:{id} 100\r\n").into_bytes(), commands(&["SET a 1", "LPUSH a b"])].concat();
+    disk.write(None, &[&annotated]);
+    assert!(!disk.start().unwrap().run("INFO replication").contains(&id));
+    disk.config.propagation_error_behavior = PropagationErrors::Panic;
+    assert!(disk.start().map(drop).unwrap_err().contains("fails with 'WRONGTYPE"));
+}

@@ -344,12 +344,7 @@ impl Driver {
             }
             // One that is cut short is the loader's to complain about.
             None | Some(Ok(())) => {
-                let direct = core.engine.loads_diskless();
-                if direct {
-                    core.call_off_save();
-                    core.engine.begin_loading(true, self.same_history);
-                }
-                let loader = Loader::start(&self.shared, direct);
+                let loader = Loader::start(&self.shared, core, self.same_history);
                 loader.push(beginning);
                 self.loader = Some(loader);
             }

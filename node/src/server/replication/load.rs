@@ -5,7 +5,7 @@
 //! reading while too much of it is pending here. The old dataset goes when nothing but the new one itself can
 //! be wrong any more: for a payload that is parsed as it arrives that is when its beginning was looked at, and
 //! for one that goes through a file when the file is on disk. From then on until the thread ends, `loading`
-//! keeps clients away.
+//! keeps clients away. If the snapshot may lack changes that the old dataset has, that is set aside (`aside.rs`).
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -19,11 +19,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use redoubt_wire::{notice, warning};
 use tokio::task::JoinHandle;
 
+use super::super::aside;
 use super::super::load::{LoadFigures, read_options};
 use super::super::pace::Cancel;
 use super::super::save::rdb_file;
 use super::super::shared::{Core, Shared};
 use super::link::saves_to_end;
+use crate::config::DisklessLoad;
 use crate::engine::load::Loading;
 use crate::persist::rdb::{RdbError, RdbLoader, RdbReader};
 
@@ -45,6 +47,17 @@ pub(super) struct Loader {
 enum Part {
     Bytes(Vec<u8>),
     End,
+}
+
+/// How a payload takes the place of the dataset.
+#[derive(Clone, Copy, Debug, Default)]
+struct Plan {
+    /// It is parsed as it arrives.
+    direct: bool,
+    /// The old dataset stays until the new one is complete.
+    swaps: bool,
+    /// It is not known to contain all changes of the old dataset.
+    gives_up: bool,
 }
 
 /// Why nothing was loaded.
@@ -81,8 +94,21 @@ pub(super) fn check_beginning(core: &Core, bytes: &[u8]) -> Option<Result<(), Rd
 }
 
 impl Loader {
-    /// Begins to take a payload in. `direct` expects `loading` to be set and the old data gone.
-    pub(super) fn start(shared: &Arc<Shared>, direct: bool) -> Loader {
+    /// Begins to take a payload in. One of the `same_history` is a later state of the dataset.
+    pub(super) fn start(shared: &Arc<Shared>, core: &mut Core, same_history: bool) -> Loader {
+        let plan = Plan {
+            direct: core.engine.loads_diskless(),
+            swaps: core.engine.config.repl_diskless_load == DisklessLoad::SwapDb,
+            gives_up: core.engine.replication.gives_up_history(),
+        };
+        if plan.direct {
+            core.call_off_save();
+            if plan.gives_up && !plan.swaps {
+                // There are no keys, but there may be functions.
+                core.engine.give_up_data();
+            }
+            core.engine.begin_loading(true, same_history);
+        }
         let (sender, receiver) = channel();
         let pending = Arc::new(AtomicUsize::new(0));
         let source = Source {
@@ -96,7 +122,7 @@ impl Loader {
         let cancel = Arc::new(Cancel::default());
         let (shared, order) = (shared.clone(), cancel.clone());
         let thread = tokio::task::spawn_blocking(move || {
-            conclude(&shared, || load(&shared, direct, source, &order));
+            conclude(&shared, plan, || load(&shared, plan, source, &order));
         });
         Loader { parts: Some(sender), pending, cancel, thread }
     }
@@ -182,21 +208,30 @@ impl Read for Source {
     }
 }
 
-fn load(shared: &Shared, direct: bool, source: Source, cancel: &Cancel) -> Result<LoadFigures, LoadError> {
+fn load(shared: &Shared, plan: Plan, source: Source, cancel: &Cancel) -> Result<LoadFigures, LoadError> {
     let (options, target, discard) = {
         let core = shared.lock();
         let config = &core.engine.config;
         (read_options(&core), rdb_file(config), config.rdb_del_sync_files && config.save.is_empty())
     };
-    if direct {
-        let loader = RdbLoader::spawn(source, 0, &options).map_err(LoadError::Thread)?;
-        return Ok(shared.load_items(loader, false, cancel)?);
+    let only_in_files = shared.aside.only_in_files.lock().clone();
+    let load_items = |loader| -> Result<LoadFigures, RdbError> {
+        let figures = shared.load_items(loader, false, cancel)?;
+        if only_in_files.is_some() && only_in_files != figures.repl_id {
+            shared.aside.disown_files();
+        }
+        Ok(figures)
+    };
+    if plan.direct {
+        return Ok(load_items(RdbLoader::spawn(source, 0, &options).map_err(LoadError::Thread)?)?);
     }
     let received = Received::new(source, target.parent().unwrap_or(Path::new(".")))?;
-    give_up_the_old(shared, cancel)?;
-    let figures = shared.load_items(RdbLoader::open(&received.path, &options)?, false, cancel)?;
+    give_up_the_old(shared, plan, cancel)?;
+    // The memory is never needed for both datasets.
+    shared.aside.wait();
+    let figures = load_items(RdbLoader::open(&received.path, &options)?)?;
     let file = target.display();
-    if let Err(error) = std::fs::rename(&received.path, &target) {
+    if let Err(error) = shared.replace_snapshot(&target, || std::fs::rename(&received.path, &target)) {
         // The dataset is there all the same, and counts as one that no file holds.
         warning!(
             "Failed trying to rename the temp DB into {file} in MASTER <-> REPLICA synchronization: {error}"
@@ -206,12 +241,15 @@ fn load(shared: &Shared, direct: bool, source: Source, cancel: &Cancel) -> Resul
             "Removing the RDB file {file} obtained from the master. This replica has persistence disabled"
         );
         let _ = std::fs::remove_file(&target);
+    } else if aside::why_off(&shared.lock().engine.config).is_none() {
+        // The link may have been lost meanwhile, and then the memory is emptied again.
+        shared.aside.only_in_files.lock().clone_from(&figures.repl_id);
     }
     Ok(figures)
 }
 
 /// The new dataset is in a file: the old one goes.
-fn give_up_the_old(shared: &Shared, cancel: &Cancel) -> Result<(), LoadError> {
+fn give_up_the_old(shared: &Shared, plan: Plan, cancel: &Cancel) -> Result<(), LoadError> {
     loop {
         let mut core = shared.lock();
         let awaited = core.engine.replication.link().is_some_and(|link| link.is_loading());
@@ -219,7 +257,14 @@ fn give_up_the_old(shared: &Shared, cancel: &Cancel) -> Result<(), LoadError> {
             return Err(LoadError::Unwanted);
         }
         // What is saved of the old dataset must not take the place of the file of the new one.
-        if !core.call_off_save() {
+        if !core.call_off_save() && core.engine.loading == Loading::No {
+            let engine = &mut core.engine;
+            if plan.gives_up {
+                engine.give_up_data();
+            } else if !engine.keyspace.is_empty() && aside::why_off(&engine.config).is_none() {
+                *shared.aside.only_in_files.lock() =
+                    Some(engine.replication.feed.lineage().replid().to_string());
+            }
             core.engine.begin_loading(false, false);
             let _ = shared.deliver(&mut core);
             return Ok(());
@@ -271,14 +316,14 @@ impl Received {
 }
 
 /// Loads, and tells the link what became of that, whatever happens: it would wait for ever.
-fn conclude(shared: &Shared, load: impl FnOnce() -> Result<LoadFigures, LoadError>) {
+fn conclude(shared: &Shared, plan: Plan, load: impl FnOnce() -> Result<LoadFigures, LoadError>) {
     // What the loading leaves half done goes with the link's next attempt, and the engine is looked at by nobody meanwhile.
     let result = catch_unwind(AssertUnwindSafe(load)).unwrap_or(Err(LoadError::Fault));
-    finish(shared, result);
+    finish(shared, plan, result);
 }
 
 /// Tells the link what became of its payload.
-fn finish(shared: &Shared, result: Result<LoadFigures, LoadError>) {
+fn finish(shared: &Shared, plan: Plan, result: Result<LoadFigures, LoadError>) {
     let mut core = shared.lock();
     let db = match result {
         Ok(figures) => Some(u32::try_from(figures.stream_db.unwrap_or(0)).unwrap_or(0)),
@@ -287,6 +332,12 @@ fn finish(shared: &Shared, result: Result<LoadFigures, LoadError>) {
             None
         }
     };
+    if db.is_some() && core.engine.replication.link().is_some_and(|link| link.is_loading()) {
+        *shared.aside.only_in_files.lock() = None;
+        if plan.gives_up && plan.swaps {
+            core.engine.give_up_data();
+        }
+    }
     if core.engine.loading != Loading::No {
         core.engine.end_loading(db);
     } else {
@@ -334,7 +385,7 @@ mod tests {
             assert!(replication.link().is_some_and(|link| link.is_loading()));
             core.engine.begin_loading(false, false);
         }
-        conclude(&stage.shared, || panic!("in the midst of it"));
+        conclude(&stage.shared, Plan::default(), || panic!("in the midst of it"));
         let core = stage.shared.lock();
         assert_eq!(core.engine.loading, Loading::No);
         assert!(core.engine.replication.link().is_some_and(|link| !link.is_loading()));

@@ -193,7 +193,7 @@ impl Job {
         });
         let file = file?;
         walked?;
-        let bytes = file.finish(&name)?;
+        let bytes = shared.replace_snapshot(&dir.join(&name), || file.finish(&name))?;
         notice!("DB saved on disk ({bytes} bytes)");
         let opened = File::open(dir.join(&name)).map_err(Failed::Reopen)?;
         if discard {

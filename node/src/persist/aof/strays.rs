@@ -1,0 +1,61 @@
+//! Files in the folder that are named as parts of the append-only file, and that its manifest does not name.
+//!
+//! They are one of two things. A rewrite that was cut short leaves files that never came into force, and it has *announced* them: the
+//! next manifest lies there under its temporary name. Or the manifest was lost, cut short or taken from another time, and they hold data
+//! that a node would start without.
+
+use std::ffi::{OsStr, OsString};
+
+use super::manifest::Manifest;
+
+/// What a file's name says that it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// A base with this number.
+    Base(u64),
+    /// An increment with this number.
+    Increment(u64),
+}
+
+impl Kind {
+    /// Reads a name as the node and Redis make them of `stem`.
+    pub fn of(stem: &str, name: &OsStr) -> Option<Kind> {
+        let rest = name.to_str()?.strip_prefix(stem)?;
+        if rest.is_empty() {
+            // The single file of Redis before version 7.
+            return Some(Kind::Base(1));
+        }
+        let (number, ending) = rest.strip_prefix('.')?.split_once('.')?;
+        let number = number.parse::<u32>().ok().filter(|number| *number > 0)?.into();
+        match ending {
+            "base.rdb" | "base.aof" => Some(Kind::Base(number)),
+            "incr.aof" => Some(Kind::Increment(number)),
+            _ => None,
+        }
+    }
+}
+
+/// One such file. It is a regular one, and not empty.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Stray {
+    /// What it is.
+    pub kind: Kind,
+    /// Its name within the folder.
+    pub name: OsString,
+    /// A manifest that has not come into force names it.
+    pub is_announced: bool,
+}
+
+/// The names of the strays without which the dataset of `manifest` may not be whole.
+pub fn missed(manifest: &Manifest, strays: &[Stray]) -> Vec<String> {
+    let base = manifest.base().map(|base| base.seq);
+    let first = manifest.increments().first().map_or(0, |increment| increment.seq);
+    // A backup that is updated and never pruned has the files of earlier rewrites as well.
+    let has_earlier = strays.iter().any(|stray| matches!(stray.kind, Kind::Base(seq) if Some(seq) < base));
+    let is_missed = |stray: &&Stray| match stray.kind {
+        _ if stray.is_announced => false,
+        Kind::Base(_) => base.is_none(),
+        Kind::Increment(seq) => seq >= first || !has_earlier,
+    };
+    strays.iter().filter(is_missed).map(|stray| stray.name.to_string_lossy().into_owned()).collect()
+}

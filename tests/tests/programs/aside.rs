@@ -1,0 +1,98 @@
+//! Which full synchronisations set a node's data aside, and that a node starts from what they leave.
+
+use std::time::Duration;
+
+use redoubt_lab::binaries::Binaries;
+use redoubt_lab::cluster::{Cluster, Shape};
+use redoubt_lab::scratch::Scratch;
+use redoubt_lab::server::Server;
+
+use crate::resync::{logged, scratch, start};
+
+const LIMIT: Duration = Duration::from_secs(30);
+
+async fn follow(replica: &Server, master: &Server) {
+    let () = replica.ask(&["REPLICAOF", "127.0.0.1", &master.port().to_string()]).await.unwrap();
+    replica.follows(master, LIMIT).await.unwrap();
+}
+
+async fn set(server: &Server, key: &str) {
+    let () = server.ask(&["SET", key, "1"]).await.unwrap();
+}
+
+async fn keys(server: &Server) -> Vec<String> {
+    let mut keys: Vec<String> = server.ask(&["KEYS", "*"]).await.unwrap();
+    keys.sort();
+    keys
+}
+
+/// The keys that a spare node finds in what `server` has set aside.
+async fn keys_aside(scratch: &Scratch, server: &Server) -> Vec<String> {
+    logged(server, "The replaced data are in").await;
+    let mut spare = start(scratch, &format!("spare-of-{}", server.name()), &["save \"\""]).await;
+    spare.kill().unwrap();
+    std::fs::copy(server.dir().join("dump.rdb.aside"), spare.dir().join("dump.rdb")).unwrap();
+    spare.restart().await.unwrap();
+    keys(&spare).await
+}
+
+#[tokio::test]
+async fn data_that_make_way_for_an_unrelated_history_are_set_aside_however_it_is_loaded() {
+    let scratch = scratch();
+    let master = start(&scratch, "master", &["save \"\""]).await;
+    set(&master, "theirs").await;
+    for mode in ["disabled", "on-empty-db", "swapdb"] {
+        for (name, files) in
+            [("rdb", ["save 3600 1", "appendonly no"]), ("aof", ["save \"\"", "appendonly yes"])]
+        {
+            let load = format!("repl-diskless-load {mode}");
+            let node = start(&scratch, &format!("{mode}-{name}"), &[files[0], files[1], &load]).await;
+            set(&node, "saved").await;
+            let () = node.ask(&["SAVE"]).await.unwrap();
+            set(&node, "unsaved").await;
+            follow(&node, &master).await;
+            assert_eq!(keys(&node).await, ["theirs"]);
+            assert_eq!(keys_aside(&scratch, &node).await, ["saved", "unsaved"], "{mode}, {name}");
+            assert!(!node.log().contains("unloaded"), "its files were its own: {}", node.log());
+        }
+    }
+}
+
+#[tokio::test]
+async fn after_a_failover_only_the_master_with_writes_of_its_own_sets_data_aside() {
+    let scratch = scratch();
+    let lines = ["save 3600 1", "repl-backlog-size 16384"];
+    let old = start(&scratch, "old", &lines).await;
+    let (new, late) = (start(&scratch, "new", &lines).await, start(&scratch, "late", &lines).await);
+    set(&old, "shared").await;
+    for replica in [&new, &late] {
+        follow(replica, &old).await;
+    }
+    // Nothing listens there.
+    let () = late.ask(&["REPLICAOF", "127.0.0.1", "0"]).await.unwrap();
+    new.catches_up(&old, LIMIT).await.unwrap();
+    let () = new.ask(&["REPLICAOF", "NO", "ONE"]).await.unwrap();
+    set(&old, "own").await;
+    for _ in 0..20 {
+        let () = new.ask(&["SET", "large", &"x".repeat(100_000)]).await.unwrap();
+    }
+    for replica in [&old, &late] {
+        follow(replica, &new).await;
+    }
+    assert_eq!(new.info("stats").await.unwrap()["sync_full"], "2");
+    assert_eq!(keys_aside(&scratch, &old).await, ["own", "shared"]);
+    let info = late.info("persistence").await.unwrap();
+    assert_eq!((&*info["aside_file"], &*info["aside_in_progress"]), ("", "0"), "{}", late.log());
+}
+
+#[tokio::test]
+async fn a_replica_that_is_reset_sets_its_data_aside() {
+    let node = Binaries::locate(None, None).unwrap().node;
+    let cluster = Cluster::start(&Shape::of(&node, 1, 1).line("save 3600 1"), scratch()).await.unwrap();
+    let (master, replica) = (&cluster.nodes[0], &cluster.nodes[1]);
+    set(master, "k").await;
+    replica.catches_up(master, LIMIT).await.unwrap();
+    let () = replica.ask(&["CLUSTER", "RESET"]).await.unwrap();
+    assert!(keys(replica).await.is_empty());
+    assert_eq!(keys_aside(cluster.scratch(), replica).await, ["k"]);
+}
