@@ -30,6 +30,7 @@ enum Found {
 
 /// Checks the file, and the others with it if it is a manifest.
 pub(super) fn check(terminal: &mut Terminal<'_>, order: Order, path: &Path) -> Result<(), Failed> {
+    super::manifest::check(terminal, path, order.fix)?;
     let beginning = beginning(path).map_err(|error| {
         terminal.say(format_args!("Cannot open file {}: {error}", path.display()));
         Failed
@@ -76,10 +77,12 @@ fn beginning(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Whether the first line that is no comment is one of a manifest.
+/// Whether the first line that is neither blank nor a comment is one of a manifest.
 fn is_manifest(beginning: &[u8]) -> bool {
-    let mut lines = beginning.split(|&byte| byte == b'\n');
-    lines.find(|line| !line.starts_with(b"#")).is_some_and(|line| line.starts_with(b"file"))
+    let text = beginning.strip_prefix("\u{feff}".as_bytes()).unwrap_or(beginning);
+    let mut lines = text.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii);
+    let first = lines.find(|line| !line.is_empty() && !line.starts_with(b"#"));
+    first.is_some_and(|line| line.to_ascii_lowercase().starts_with(b"file"))
 }
 
 fn is_snapshot(beginning: &[u8]) -> bool {

@@ -4,6 +4,7 @@
 //! well, where a package links them to this program.
 
 mod aof;
+mod manifest;
 mod rdb;
 
 use std::ffi::OsString;
@@ -23,7 +24,8 @@ const AOF_USAGE: &str = "usage: redoubt-node check-aof [--fix] [--truncate-to-ti
     (appendonlydir/appendonly.aof.manifest), or one file alone. Stop the node first, and make a copy before
     you change anything.
 
-    --fix    cut the last file back to where it is whole, after a question: what stands behind that is lost
+    --fix    cut the last file back to where it is whole, after a question: what stands behind that is lost.
+             Likewise rebuild a manifest that is missing, damaged or incomplete from the files beside it
     --truncate-to-timestamp SECONDS
              cut the last file back to this Unix time (needs aof-timestamp-enabled when it was written)
 

@@ -211,3 +211,42 @@ fn a_snapshot_is_checked_to_its_end() {
     assert!(ok, "{said}");
     assert_says(&said, &["RDB preamble is OK, proceeding with AOF tail...", "diff=0", "is valid"]);
 }
+
+#[test]
+fn a_manifest_that_is_lost_damaged_or_incomplete_is_rebuilt_after_a_question() {
+    for left in [None, Some(""), Some("# nothing\n"), Some("!!!\n"), Some("file a.1.base.aof seq 1 type b\n")]
+    {
+        let disk = Disk::new();
+        let path = disk.parts(&commands(&["SET a 1"]), &commands(&["INCR a"]));
+        let whole = fs::read(&path).unwrap();
+        match left {
+            None => fs::remove_file(&path).unwrap(),
+            Some(text) => fs::write(&path, text).unwrap(),
+        }
+        let name = path.to_str().unwrap();
+        let (ok, said) = run(check_aof, &[name], "y\n");
+        assert!(!ok && said.contains("Use the --fix option to rebuild it"), "{said}");
+        assert!(!run(check_aof, &["--fix", name], "n\n").0);
+        assert_eq!(fs::read_to_string(&path).ok().as_deref(), left);
+        let (ok, said) = run(check_aof, &["--fix", name], "y\n");
+        assert!(ok, "{said}");
+        assert_says(&said, &["Successfully rebuilt the manifest", "All AOF files and manifest are valid"]);
+        assert_eq!(fs::read(&path).unwrap(), whole);
+    }
+}
+
+#[test]
+fn no_manifest_is_guessed() {
+    for (files, doubt) in [
+        (&["a.1.base.aof", "a.2.base.aof", "a.2.incr.aof"][..], "several bases"),
+        (&["a.1.base.aof", "a.1.incr.aof", "a.3.incr.aof"], "an increment is missing"),
+        (&["a.2.base.aof", "a.1.incr.aof", "a.2.incr.aof"], "may be older than the base"),
+        (&["a.2.incr.aof"], "the base is missing"),
+    ] {
+        let disk = Disk::new();
+        files.iter().for_each(|name| drop(disk.put(name, &commands(&["INCR n"]))));
+        let path = disk.0.path().join("a.manifest");
+        let (ok, said) = run(check_aof, &["--fix", path.to_str().unwrap()], "y\n");
+        assert!(!ok && said.contains(doubt) && !path.exists(), "{said}");
+    }
+}
