@@ -19,6 +19,8 @@ pub enum Reason {
     Command,
     /// A shutdown waits for lagging replicas.
     Shutdown,
+    /// DEBUG RELOAD or DEBUG LOADAOF is under way.
+    Reload,
     /// FAILOVER waits for its target.
     Failover,
     /// A master that shuts down was paused for a successor, who may have taken over.
@@ -42,7 +44,7 @@ impl Pause {
 /// The pauses in force, at most one a reason.
 #[derive(Debug, Default)]
 pub struct Pauses {
-    by_reason: [Option<Pause>; 4],
+    by_reason: [Option<Pause>; 5],
 }
 
 impl Pauses {

@@ -29,6 +29,7 @@ pub mod open_files;
 pub mod outbox;
 pub mod pace;
 pub mod peer;
+mod reload;
 pub mod replication;
 pub mod replies;
 pub mod resharding;

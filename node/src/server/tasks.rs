@@ -6,12 +6,10 @@ use std::time::Duration;
 use redoubt_wire::resp::reply::{Protocol, Reply};
 use redoubt_wire::warning;
 
-use super::load::AofError;
 use super::save::SaveError;
 use super::shared::Shared;
 use super::{acl, clock};
 use crate::config::ChangeError;
-use crate::engine::load::Loading;
 use crate::engine::request::Task;
 use crate::engine::session::ClientId;
 
@@ -90,20 +88,26 @@ impl Shared {
                 let text = self.shutdown(options).await;
                 reply.error(&text);
             }
-            Task::Reload { no_flush, no_save } => match self.reload(no_flush, no_save).await {
-                Ok(()) => reply.ok(),
-                Err(error) => {
-                    warning!("DEBUG RELOAD: {error}");
-                    reply.error("ERR Error trying to load the RDB dump, check server logs.");
+            Task::Reload { no_flush, no_save } => {
+                let shared = self.clone();
+                match blocking(move || shared.reload(no_flush, no_save)).await {
+                    Ok(()) => reply.ok(),
+                    Err(error) => {
+                        warning!("DEBUG RELOAD: {error}");
+                        reply.error("ERR Error trying to load the RDB dump, check server logs.");
+                    }
                 }
-            },
-            Task::LoadFile => match self.reload_file().await {
-                Ok(()) => reply.ok(),
-                Err(error) => {
-                    warning!("DEBUG LOADAOF: {error}");
-                    reply.error("ERR Error trying to load the AOF files, check server logs.");
+            }
+            Task::LoadFile => {
+                let shared = self.clone();
+                match blocking(move || shared.reload_append_only_file()).await {
+                    Ok(()) => reply.ok(),
+                    Err(error) => {
+                        warning!("DEBUG LOADAOF: {error}");
+                        reply.error("ERR Error trying to load the AOF files, check server logs.");
+                    }
                 }
-            },
+            }
             Task::Work(mut work) => {
                 while work.turn(&self.lock().engine) {
                     tokio::task::yield_now().await;
@@ -125,53 +129,6 @@ impl Shared {
     async fn save_blocking(self: &Arc<Self>) -> Result<(), SaveError> {
         let shared = self.clone();
         blocking(move || shared.save(false)).await
-    }
-
-    /// DEBUG RELOAD: saves, empties, loads.
-    async fn reload(self: &Arc<Self>, no_flush: bool, no_save: bool) -> Result<(), SaveError> {
-        if !no_save {
-            self.save_blocking().await?;
-        }
-        let shared = self.clone();
-        let load = move || -> Result<(), SaveError> {
-            {
-                let mut core = shared.lock();
-                if no_save {
-                    core.engine.replication.feed.renew_copy();
-                }
-                if !no_flush {
-                    core.engine.flush_all();
-                }
-                core.engine.loading = Loading::Exclusive;
-            }
-            let result = shared.load_file(false);
-            let mut core = shared.lock();
-            core.engine.loading = Loading::No;
-            // What the append-only file went through has led elsewhere.
-            core.engine.facts.persistence.file.stale |= no_save || no_flush;
-            drop(core);
-            result.map_err(SaveError::from)
-        };
-        blocking(load).await
-    }
-
-    /// DEBUG LOADAOF: empties the dataset and loads the append-only file, into which all is written first.
-    pub async fn reload_file(self: &Arc<Self>) -> Result<(), AofError> {
-        let shared = self.clone();
-        blocking(move || {
-            shared.sync_file(false);
-            {
-                let mut core = shared.lock();
-                core.engine.flush_all();
-                core.engine.loading = Loading::Exclusive;
-            }
-            let result = shared.load_append_only_file(false);
-            let mut core = shared.lock();
-            core.engine.loading = Loading::No;
-            core.engine.stats.dirty = 0;
-            result
-        })
-        .await
     }
 
     /// Waits until a pause or a hold ends: the command of `client` may be let through then.
