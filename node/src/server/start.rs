@@ -289,6 +289,7 @@ async fn run(
     if let Some(member) = &member {
         member.join(&shared);
     }
+    replication::replica_file::recall(&mut shared.lock().engine);
     shared.lock().engine.scripts.outside = Some(Arc::new(Arc::downgrade(&shared)));
     shutdown::on_signals(shared.clone());
     acceptor.spawn(listener::accept(listeners, shared.clone(), Arc::new(workers)));
@@ -316,6 +317,9 @@ async fn run(
     }
     if let Some(member) = member {
         member.data_loaded(&shared);
+    }
+    if is_empty || !shared.lock().engine.has_data() {
+        shared.lock().engine.replication.feed.note_empty_start();
     }
     shared.lock().recall_insync(stored.insync, stored.copy);
     shared.lock().engine.loading = Loading::No;

@@ -26,6 +26,7 @@ use crate::cluster::slot_map::SlotMap;
 use crate::cluster::slot_set::SlotSet;
 use crate::cluster::{self, Audience, Cluster, ConnId, Input, Ms, NEVER, Now};
 use crate::config::{Config, MasterAddress};
+use crate::replication::hold::Hold;
 use slot_stats::SlotStats;
 
 /// So many keys of lost slots are deleted in one turn with the lock.
@@ -77,6 +78,8 @@ pub struct Member {
     owes_offset: bool,
     /// The state machine was last told that a dataset is being loaded.
     loads: bool,
+    /// What the state machine was last told: that our master forgot, and that our data may differ from its own.
+    standing: (bool, bool),
     /// Messages of this batch for subscribers on other nodes.
     published: Vec<Published>,
 }
@@ -121,6 +124,7 @@ impl Engine {
             lost: SlotSet::default(),
             owes_offset: false,
             loads: false,
+            standing: (false, false),
             published: Vec::new(),
         }));
         self.take_orders();
@@ -170,13 +174,14 @@ impl Engine {
         let Some(member) = &mut self.cluster else { return };
         match order {
             cluster::Output::Route(map) => self.take_map(map),
-            cluster::Output::Follow { ip, port, .. } => {
+            cluster::Output::Follow { node, ip, port } => {
                 member.lost = SlotSet::default();
                 let master = MasterAddress { host: ip.to_string(), port };
                 if self.config.replicaof.as_ref() != Some(&master) {
                     self.follow(master.host, port);
                     self.output(Output::RoleChanged);
                 }
+                self.replication.set_master_node(node.to_string());
             }
             cluster::Output::Promote => {
                 if self.promote() {
@@ -277,11 +282,22 @@ impl Engine {
     pub fn settle_cluster(&mut self) {
         let Some(member) = &mut self.cluster else { return };
         let offset = self.effects.offset();
+        let forgot = matches!(self.replication.hold(), Some(Hold::MasterForgot { .. }));
         match self.replication.link().map(|link| link.in_sync_until()) {
             None => member.bus.set_progress(offset, NEVER),
             Some(Some(heard_at)) => member.bus.set_progress(offset, heard_at),
+            Some(None) if forgot => member.bus.set_progress(offset, NEVER),
             // What it holds is not its master's.
             Some(None) => member.bus.set_progress(0, NEVER),
+        }
+        let standing = (forgot, self.replication.may_differ());
+        if std::mem::replace(&mut member.standing, standing) != standing {
+            member.visit(|cluster, now| {
+                // The cluster may have chosen another master, in an order that still waits.
+                let master = cluster.master_id().map(|id| id.to_string());
+                cluster.set_master_forgot(now, forgot && master.as_deref() == self.replication.master_node());
+                cluster.set_may_differ(now, standing.1);
+            });
         }
         let loads = self.loading == Loading::Exclusive;
         if std::mem::replace(&mut member.loads, loads) != loads {
