@@ -14,6 +14,8 @@ use redoubt_lab::cluster::{Cluster, LIMIT, Shape};
 use redoubt_lab::server::Server;
 use redoubt_lab::wait;
 
+use crate::typing::load_library;
+
 /// The slot of the hash tag `{hello}`.
 const SLOT: u16 = 866;
 const KEYS: usize = 3000;
@@ -117,6 +119,7 @@ async fn slots_move_there_and_back_with_all_types_and_writes() {
         run(source, line).await;
     }
     let digest: String = ask(source, "DEBUG DIGEST").await;
+    load_library(source, "lib", 1).await;
     let blocked = tokio::spawn(client::ask::<()>(source.addr(), LIMIT, &["BLPOP", "{hello}empty", "0"]));
     let stop = Arc::new(AtomicBool::new(false));
     let writer = tokio::spawn(count_up(source.addr(), stop.clone()));
@@ -132,6 +135,7 @@ async fn slots_move_there_and_back_with_all_types_and_writes() {
     run(target, "DEL {hello}count {hello}log").await;
     cluster.synced_replicas(1).await.unwrap();
     assert_eq!(ask::<String>(new_replica, "DEBUG DIGEST").await, digest);
+    assert_eq!(ask::<Vec<redis::Value>>(new_replica, "FUNCTION LIST").await.len(), 1);
     stores(old_replica, 0).await;
 
     let id: String = ask(source, "CLUSTER MIGRATION IMPORT 0 499 500 999").await;
@@ -233,6 +237,38 @@ async fn a_target_that_returns_from_its_file_deletes_a_part_and_keeps_the_whole(
     stores(&cluster.nodes[0], 0).await;
 }
 
+#[tokio::test]
+async fn a_target_with_save_points_saves_keys_and_functions_before_the_source_gives_them_up() {
+    let mut cluster = filled(0, &["cluster-node-timeout 4000", "save 3600 1"]).await;
+    let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
+    load_library(source, "lib", 1).await;
+    load_library(target, "lib", 2).await;
+    begin(&cluster, 0, 1).await;
+    let job = reaches(source, "failed").await;
+    assert!(job["message"].contains("different code in the function library 'lib'"), "{job:?}");
+    assert_eq!(job["keys_done"], "0");
+    run(target, "FUNCTION FLUSH").await;
+
+    // No file can take the place of a folder.
+    let snapshot = target.dir().join("dump.rdb");
+    std::fs::create_dir_all(snapshot.join("obstacle")).unwrap();
+    begin(&cluster, 0, 1).await;
+    newest(source, |job| job["state"] == "failed" && job["message"].contains("cannot save the keys")).await;
+    assert_eq!(ask::<usize>(source, "DBSIZE").await, KEYS);
+    std::fs::remove_dir_all(snapshot).unwrap();
+    run(target, "FUNCTION FLUSH").await;
+
+    begin_and_pause(&cluster, 0, 1).await;
+    load_library(source, "lib", 3).await;
+    run(source, "CLUSTER MIGRATION RESUME ALL").await;
+    reaches(source, "success").await;
+    cluster.nodes[1].kill().unwrap();
+    cluster.nodes[1].revive().await.unwrap();
+    cluster.settled().await.unwrap();
+    assert_eq!(ask::<usize>(&cluster.nodes[1], "DBSIZE").await, KEYS);
+    assert_eq!(ask::<u8>(&cluster.nodes[1], "FCALL lib 1 {hello}1").await, 3);
+}
+
 /// `REDOUBT_MIGRATION_ROUNDS` asks for more kills. The simulator reaches each step on purpose; here the moment is left to chance.
 #[tokio::test]
 async fn a_kill_around_the_handover_leaves_one_owner_with_all_keys() {
@@ -281,12 +317,14 @@ async fn with_redis_server_as_replicas_slots_move_and_as_target_they_stay() {
     let cluster = Cluster::start(&shape, crate::scratch()).await.unwrap();
     run(&cluster.nodes[0], "SET {hello}text v").await;
     run(&cluster.nodes[0], "SADD {hello}set a b").await;
+    load_library(&cluster.nodes[0], "lib", 1).await;
     begin(&cluster, 0, 2).await;
     assert!(reaches(&cluster.nodes[0], "failed").await["message"].contains("key by key"));
     begin(&cluster, 0, 1).await;
     reaches(&cluster.nodes[0], "success").await;
     stores(&cluster.nodes[3], 0).await;
     stores(&cluster.nodes[4], 2).await;
+    assert_eq!(ask::<Vec<redis::Value>>(&cluster.nodes[4], "FUNCTION LIST").await.len(), 1);
     assert!(!cluster.nodes[4].log().contains("CRITICAL"));
 }
 

@@ -121,6 +121,13 @@ pub async fn tell(node: &Server, line: &str) {
     node.ask(&line.split(' ').collect::<Vec<_>>()).await.unwrap()
 }
 
+/// Loads a library with one function of the same name, which returns `result`.
+pub async fn load_library(node: &Server, name: &str, result: u8) {
+    let code =
+        format!("#!lua name={name}\nredis.register_function('{name}', function() return {result} end)");
+    node.ask(&["FUNCTION", "LOAD", "REPLACE", &code]).await.unwrap()
+}
+
 pub async fn logs(node: &Server, text: &str) {
     let probe = async || if node.log().contains(text) { Ok(()) } else { Err(node.log()) };
     wait::until(&format!("{} logs {text}", node.name()), LIMIT, probe).await.unwrap();

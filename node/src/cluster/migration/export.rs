@@ -86,7 +86,7 @@ impl Migrations {
         let Some(job) = self.jobs.iter_mut().find(|job| job.name == name && !job.progress.paused) else {
             return;
         };
-        if job.phase == Phase::Copying {
+        if job.phase == Phase::Copying && job.is_saved() {
             job.record(Stage::Offered, &mut self.records);
             job.enter(Phase::Offering(host.data.note(&self.records)), host.now);
         }

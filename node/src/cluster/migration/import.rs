@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{
-    Answer, Delay, FOR_REPLICAS, Host, Job, Migrations, Name, Next, Outcome, Phase, Record, Request, Side,
-    Stage, Verb,
+    Answer, Delay, FOR_REPLICAS, Host, Job, Migrations, Name, Next, Outcome, Phase, Record, Request, Saving,
+    Side, Stage, Verb,
 };
 use crate::cluster::mistakes::Mistake;
 use crate::cluster::slot_set::SlotSet;
@@ -73,6 +73,18 @@ impl Migrations {
             None => self.jobs.push(Job::new(name, Side::Target, from, slots, Phase::Receiving, host.now)),
         }
         Ok(Answer::Ok)
+    }
+
+    /// Answers [`Verb::Save`]. A snapshot may take minutes, in which the source goes on sending writes, so the answer does not wait.
+    pub(super) fn save(&mut self, name: Name) -> Answer {
+        match self.receiving(name) {
+            Ok(job) if job.is_saved() => Answer::Ok,
+            Ok(job) => {
+                job.saving = Saving::Asked;
+                Answer::Open
+            }
+            Err(refusal) => refusal,
+        }
     }
 
     /// Answers [`Verb::Take`].
@@ -149,6 +161,7 @@ pub(super) fn step(job: &mut Job, records: &mut Vec<Record>, host: &mut Host<'_>
             );
         }
         _ if !host.may_decide() => return Some(Next::Wait),
+        Phase::Receiving if job.saving == Saving::Asked => return Some(Next::Save),
         Phase::Inherited if successor.is_none() => answered(job, host, Answer::Foreign),
         Phase::Inherited => return Some(job.ask_again(host, Verb::Offer)),
         Phase::Taking(None) => {

@@ -81,6 +81,14 @@ pub enum Outcome {
     Failed,
 }
 
+/// Whether the target has the keys on its disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Saving {
+    NotAsked,
+    Asked,
+    Done,
+}
+
 /// Figures for operators, which the driver keeps.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Progress {
@@ -131,6 +139,7 @@ pub struct Job {
     pub(super) since: Ms,
     /// The source has said that it will ask nothing more.
     pub(super) released: bool,
+    pub(super) saving: Saving,
     ask_at: Ms,
 }
 
@@ -159,6 +168,7 @@ impl Job {
             progress: Progress::default(),
             since: now.ms,
             released: false,
+            saving: Saving::NotAsked,
             ask_at: now.ms,
         }
     }
@@ -183,6 +193,11 @@ impl Job {
     pub fn pause(&mut self, paused: bool) -> bool {
         let copies = matches!(self.phase, Phase::Waiting | Phase::Copying);
         copies && std::mem::replace(&mut self.progress.paused, paused) != paused
+    }
+
+    /// Whether the target has the keys on its disk, as far as its settings ask for that.
+    pub fn is_saved(&self) -> bool {
+        self.saving == Saving::Done
     }
 
     /// A request about this job, from the node `me`.

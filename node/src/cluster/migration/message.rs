@@ -9,6 +9,9 @@ use super::record::{parse_ranges, ranges_text};
 use crate::cluster::id::NodeId;
 use crate::cluster::slot_set::SlotSet;
 
+/// What every version replies to a verb that it does not know.
+const SYNTAX_ERROR: &str = "ERR syntax error";
+
 /// What is asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
@@ -28,10 +31,14 @@ pub enum Verb {
     Outcome,
     /// To the source's shard: does your offer stand?
     Offer,
+    /// To the target: do you take functions and [`Verb::Save`]? The first release knows neither, nor this verb.
+    Hello,
+    /// To the target: you have all keys; are they on your disk yet?
+    Save,
 }
 
 /// In the order of [`Verb`].
-const VERBS: [(Verb, &str); 8] = [
+const VERBS: [(Verb, &str); 10] = [
     (Verb::Export, "EXPORT"),
     (Verb::Begin, "BEGIN"),
     (Verb::Sync, "SYNC"),
@@ -40,6 +47,8 @@ const VERBS: [(Verb, &str); 8] = [
     (Verb::Cancel, "CANCEL"),
     (Verb::Outcome, "OUTCOME"),
     (Verb::Offer, "OFFER"),
+    (Verb::Hello, "HELLO"),
+    (Verb::Save, "SAVE"),
 ];
 
 /// A request.
@@ -92,12 +101,14 @@ pub enum Answer {
     Taken,
     /// It has not, and will not get them by this migration.
     NotTaken,
-    /// The sender has not settled the migration yet. From the source: its offer stands.
+    /// The sender has not settled the migration yet. From the source: its offer stands. To SAVE: ask again.
     Open,
     /// As `NotTaken`, because an operator has cancelled the migration.
     Cancelled,
     /// The node is another program, which knows nothing of all this.
     Foreign,
+    /// The node is an older version, which does not know the verb.
+    UnknownVerb,
     /// The request failed, for this reason. That says nothing about the slots.
     Refused(String),
 }
@@ -111,6 +122,7 @@ impl Answer {
             Answer::NotTaken | Answer::Foreign => Ok("NOTTAKEN"),
             Answer::Open => Ok("OPEN"),
             Answer::Cancelled => Ok("CANCELLED"),
+            Answer::UnknownVerb => Err(SYNTAX_ERROR.into()),
             Answer::Refused(why) => Err(format!("ERR {why}")),
         }
     }
@@ -125,6 +137,7 @@ impl Answer {
                 known.into_iter().find(|answer| answer.line() == Ok(&word)).unwrap_or_else(|| refused(&word))
             }
             Err(text) if text.to_ascii_lowercase().starts_with("err unknown subcommand") => Answer::Foreign,
+            Err(text) if text == SYNTAX_ERROR => Answer::UnknownVerb,
             Err(text) if ["NOAUTH", "WRONGPASS", "NOPERM"].iter().any(|code| text.starts_with(code)) => {
                 refused(&format!("{text} (set masteruser and masterauth to a user with +cluster|handover)"))
             }

@@ -4,6 +4,7 @@
 //!  source                                      target
 //!  Waiting    ── BEGIN ──────────────────────► Receiving   records "receiving": the slots' keys are hidden
 //!  Copying    ── keys, and writes to them ───►
+//!             ── functions, SAVE ────────────►             writes them to its disk, as its settings ask
 //!  Offering   records "offered", and waits for its replicas
 //!  Holding    ── the last writes, TAKE ──────► Taking      records "taken", and waits for its replicas
 //!  Given      ◄────────────────────── taken ── Serving     claims the slots on the bus
@@ -22,6 +23,8 @@
 //! 3. **An answer counts when the replicas of its sender have acknowledged a later write.** A replaced master cannot answer.
 //! 4. **The bus follows the records.** The target outbids claims of the source's shard. Each side keeps its record until its
 //!    `nodes.conf` and its replicas know the new owner, and the source keeps the keys for as long.
+//! 5. **The keys are on the target's disk before the source offers them.** A target that restarts from that state finds the record
+//!    "receiving". It keeps the keys if its `nodes.conf` claims the slots; otherwise nobody has heard a claim, and the source has them.
 //!
 //! A driver runs each job by itself: it calls [`Migrations::step`], does what that says, and reports back.
 
@@ -41,6 +44,7 @@ use super::mistakes::Mistake;
 use super::slot_set::SlotSet;
 use super::{Cluster, Ms, Now};
 
+use job::Saving;
 pub use job::{Job, Outcome, Phase, Progress, Side};
 pub use message::{Answer, Request, Verb};
 pub use record::{Record, Stage, ranges_text};
@@ -83,6 +87,8 @@ pub enum Next {
     Ask(NodeId, Request),
     /// Send keys and writes; call [`Migrations::caught_up`] when the target has nearly all.
     Copy,
+    /// Write the dataset to disk, if the node's settings ask for persistence; then call [`Migrations::saved`].
+    Save,
     /// Delete some keys of these slots.
     Delete(Arc<SlotSet>),
     /// Step again in a moment.
@@ -247,6 +253,15 @@ impl Migrations {
         }
     }
 
+    /// On either side: the target has written the keys to its disk, or has failed to for this reason.
+    pub fn saved(&mut self, host: &Host<'_>, name: Name, result: Result<(), String>) {
+        let Some(job) = self.job(name) else { return };
+        match result {
+            Ok(()) => job.saving = Saving::Done,
+            Err(why) => job.fail(host.now, &why),
+        }
+    }
+
     /// Answers a request of the other side.
     ///
     /// # Errors
@@ -264,6 +279,8 @@ impl Migrations {
             Some(decided) => decided,
             None => {
                 let answer = match request.verb {
+                    Verb::Hello => return Ok(Answer::Ok),
+                    Verb::Save => return Ok(self.save(request.name)),
                     Verb::Take => return self.take(host, request),
                     Verb::Export => return Ok(self.export_on_request(host, request)),
                     Verb::Done | Verb::Cancel => return Ok(self.close(host, request)),

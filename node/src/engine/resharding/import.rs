@@ -3,9 +3,12 @@
 //! They are replayed as those of an append-only file are, and enter the target's own stream unchanged. Nothing expires on the way,
 //! since the source decides that until the handover.
 
+use std::collections::BTreeSet;
+
 use redoubt_wire::resp::request::{Limits, Parsed, RequestParser};
 use redoubt_wire::slots::key_slot;
 
+use super::libraries::Purpose;
 use crate::cluster::migration::{Answer, Name, Progress};
 use crate::cluster::slot_set::SlotSet;
 use crate::engine::Engine;
@@ -41,6 +44,8 @@ pub(super) struct Import {
     memory_bytes: usize,
     /// The count of evicted keys at its start.
     evicted_before: u64,
+    /// The names of the function libraries that it has loaded.
+    libraries: BTreeSet<String>,
 }
 
 impl Import {
@@ -52,6 +57,7 @@ impl Import {
             replayer: engine.replayer(),
             memory_bytes: 0,
             evicted_before: engine.stats.evicted_keys,
+            libraries: BTreeSet::new(),
         }
     }
 }
@@ -129,7 +135,7 @@ impl Engine {
     }
 
     fn store_commands(&mut self, import: &mut Import, slots: &SlotSet) -> Result<(), String> {
-        let Import { rest, parser, replayer, .. } = import;
+        let Import { rest, parser, replayer, libraries, .. } = import;
         let limits =
             Limits { max_bulk_len: self.config.client_query_buffer_limit as usize, ..Limits::default() };
         let mut at = 0;
@@ -139,11 +145,20 @@ impl Engine {
                 Parsed::Empty { len } => len,
                 Parsed::Complete { len } => {
                     let args = parser.args(&rest[at..]);
-                    self.store_command(replayer, slots, &args).map_err(|why| {
-                        format!("The target cannot replay {:.40}: {why}", String::from_utf8_lossy(args[0]))
-                    })?;
-                    self.effects.append(0, &args);
-                    self.effects.end_unit();
+                    match args[..] {
+                        [b"LIBRARY", b"CHECK", code] => {
+                            self.import_library(Purpose::Check, code, libraries)?
+                        }
+                        [b"LIBRARY", b"LOAD", code] => self.import_library(Purpose::Load, code, libraries)?,
+                        _ => {
+                            self.store_command(replayer, slots, &args).map_err(|why| {
+                                let command = String::from_utf8_lossy(args[0]);
+                                format!("The target cannot replay {command:.40}: {why}")
+                            })?;
+                            self.effects.append(0, &args);
+                            self.effects.end_unit();
+                        }
+                    }
                     len
                 }
             };

@@ -2,10 +2,11 @@
 //!
 //! After each call of the state machine the engine derives three things from its jobs and records: which slots are held back
 //! (`holds.rs`), which are served otherwise than the bus says, and whose keys are hidden. `export.rs` reads keys and writes for the
-//! target, and `import.rs` stores them there.
+//! target, and `import.rs` stores them there. `libraries.rs` does both for functions.
 
 pub mod export;
 pub mod import;
+pub mod libraries;
 #[cfg(test)]
 mod tests;
 

@@ -131,3 +131,39 @@ fn hidden_keys_are_not_listed_and_do_not_expire() {
     assert_eq!(h.run("DBSIZE"), ":4\r\n");
     assert_eq!(h.engine.expire_step(0, 100).1, 2);
 }
+
+#[test]
+fn libraries_are_checked_before_they_are_loaded_and_never_replace_those_of_the_target() {
+    use libraries::Purpose::{Check, Load};
+    let load = |h: &mut Harness, library: &str, function: &str, result: u8| {
+        let code = format!(
+            "#!lua name={library}\\nredis.register_function('{function}', function() return {result} end)"
+        );
+        assert!(h.run(&format!("FUNCTION LOAD REPLACE \"{code}\"")).contains(library));
+    };
+    let (mut source, mut target) = (by_slot(), by_slot());
+    let send = |source: &Harness, target: &mut Harness, import: &mut Import, purpose| {
+        target.engine.store(import, &slots_of(&["a"]), source.engine.export_libraries(purpose))
+    };
+    let mut import = Import::new(target.client, &target.engine);
+    load(&mut source, "moved", "f", 1);
+    load(&mut target, "own", "g", 7);
+    send(&source, &mut target, &mut import, Check).unwrap();
+    assert_eq!(target.run("FCALL f 0"), "-ERR Function not found\r\n");
+    for version in [1, 2] {
+        load(&mut source, "moved", "f", version);
+        send(&source, &mut target, &mut import, Load).unwrap();
+        assert_eq!(target.run("FCALL f 0"), format!(":{version}\r\n"));
+    }
+    for (library, purpose, text) in [
+        ("own", Check, "different code in the function library 'own'"),
+        ("own", Load, "different code in the function library 'own'"),
+        ("other", Load, "Function g already exists"),
+    ] {
+        source.run("FUNCTION FLUSH");
+        load(&mut source, library, "g", 8);
+        let mut import = Import::new(target.client, &target.engine);
+        assert!(send(&source, &mut target, &mut import, purpose).unwrap_err().contains(text), "{text}");
+        assert_eq!(target.run("FCALL g 0"), ":7\r\n");
+    }
+}

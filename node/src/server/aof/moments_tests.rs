@@ -148,6 +148,24 @@ fn after_a_failed_sync_a_new_base_lets_clients_write_again() {
 }
 
 #[test]
+fn a_sync_that_fails_for_an_import_ends_it_and_has_the_file_rewritten() {
+    let mut node = Node::new(AppendFsync::No);
+    let (_reader, pipe) = io::pipe().expect("a pipe");
+    node.write_to(OwnedFd::from(pipe).into());
+    node.run("INCR n");
+    assert!(node.stage.shared.sync_imports().is_err());
+    assert!(node.run("INCR n").starts_with("-MISCONF"));
+    assert!(node.run("INFO persistence").contains("aof_rewrite_scheduled:1"));
+    // A later sync succeeds, but does not write what the first one has lost.
+    node.write_to(tempfile::tempfile().expect("a file"));
+    assert!(node.stage.shared.sync_imports().is_err());
+    node.rewrite();
+    node.step();
+    assert_eq!(node.stage.shared.sync_imports(), Ok(()));
+    assert_eq!(node.restarted("GET n"), "$1\r\n1\r\n");
+}
+
+#[test]
 fn waitaof_is_woken_when_the_first_base_is_in_force() {
     let mut node = Node::new(AppendFsync::EverySec);
     node.set_appendonly(false);

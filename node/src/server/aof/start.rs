@@ -110,7 +110,7 @@ impl Shared {
             match file.sync_data() {
                 Ok(()) => self.on_disk.raise(written),
                 Err(error) => {
-                    warning!("Fail to fsync the AOF file: {error}.");
+                    super::thread::sync_failed(self, written, &error, !ends && self.aof.is_always());
                     return false;
                 }
             }

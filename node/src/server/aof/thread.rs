@@ -92,20 +92,7 @@ impl State {
             self.synced = written;
             match result {
                 Ok(()) => synced(shared, written, place, self.last_sync.elapsed()),
-                Err(error) if always => {
-                    let text = format!(
-                        "Can't persist AOF for fsync error when the AOF fsync policy is 'always': {error}. Exiting..."
-                    );
-                    die(shared, &text);
-                }
-                Err(error) => {
-                    warning!(
-                        "Fail to fsync the AOF file: {error}. What it held back may be lost, so the file will be rewritten."
-                    );
-                    aof.suspect.store(written, Ordering::Release);
-                    aof.set_error(&aof.sync_error, Some(&error));
-                    shared.lock().engine.facts.persistence.file.rewrite_waits = true;
-                }
+                Err(error) => sync_failed(shared, written, &error, always),
             }
         }
         if at_turn {
@@ -136,6 +123,23 @@ fn synced(shared: &Shared, written: u64, place: Option<At>, took: Duration) {
         shared.replication.notify_one();
     }
     shared.on_disk.raise_and_gather(written, LONGEST_GATHERING.min(2 * took));
+}
+
+/// A sync up to position `written` has failed. The system reports that once, and no later sync writes those pages: only a new base
+/// makes the file whole. It `is_fatal` if replies wait for the sync.
+pub(super) fn sync_failed(shared: &Shared, written: u64, error: &std::io::Error, is_fatal: bool) {
+    if is_fatal {
+        let text = format!(
+            "Can't persist AOF for fsync error when the AOF fsync policy is 'always': {error}. Exiting..."
+        );
+        die(shared, &text);
+    }
+    warning!(
+        "Fail to fsync the AOF file: {error}. What it held back may be lost, so the file will be rewritten."
+    );
+    shared.aof.suspect.fetch_max(written, Ordering::AcqRel);
+    shared.aof.set_error(&shared.aof.sync_error, Some(error));
+    shared.visit().engine.facts.persistence.file.rewrite_waits = true;
 }
 
 /// Ends the process, since it can't keep what it promised.

@@ -4,10 +4,13 @@ use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use redoubt_wire::warning;
+
 use super::link::{Link, Sent};
 use super::{decide, growing_pause};
-use crate::cluster::migration::{Answer, Phase, Progress, Request};
+use crate::cluster::migration::{Answer, Phase, Progress, Request, Verb};
 use crate::engine::Engine;
+use crate::engine::resharding::libraries::Purpose;
 use crate::server::pace::{Courtesy, nap};
 use crate::server::shared::Shared;
 
@@ -35,6 +38,10 @@ pub(super) struct Copier {
     courtesy: Courtesy,
     /// How often the handover was tried, and when first.
     attempts: Option<(u32, Instant)>,
+    /// The target is of the first release, which takes no functions and cannot be asked to save.
+    target_is_old: bool,
+    /// The commands that carried the function libraries, and when they were sent: the last step of the copy.
+    libraries: Option<(Vec<u8>, Instant)>,
 }
 
 impl Copier {
@@ -50,6 +57,28 @@ impl Copier {
             synced_bytes: 0,
             courtesy: Courtesy::PRESSED,
             attempts: None,
+            target_is_old: false,
+            libraries: None,
+        }
+    }
+
+    /// The first turn: learns what the target can do, and lets it refuse our function libraries before any key is sent.
+    pub fn greet(&mut self, link: &mut Link) -> Sent {
+        match link.ask(&Request { verb: Verb::Hello, ..self.sync.clone() })? {
+            Answer::Ok => {
+                let libraries = self.shared.lock().engine.export_libraries(Purpose::Check);
+                self.send(link, &libraries)?;
+                link.drain()
+            }
+            Answer::UnknownVerb => {
+                warning!(
+                    "Slot migration {}: the target runs an older version. It gets no functions, and takes no snapshot before the handover.",
+                    self.sync.name
+                );
+                self.target_is_old = true;
+                Ok(())
+            }
+            other => Err(other),
         }
     }
 
@@ -71,7 +100,9 @@ impl Copier {
             sleep(PAUSED_TURN);
             link.send(&self.progress, b"")?;
         } else if is_through {
-            self.approach(link)?;
+            if self.is_saved(link)? {
+                self.approach(link)?;
+            }
         } else if self.rate.is_none() {
             self.courtesy.after(began.elapsed().as_nanos() as u64, commands, nap);
         }
@@ -85,13 +116,44 @@ impl Copier {
     /// Sends all that is left, while commands are held back.
     pub fn finish(mut self, link: &mut Link) -> Sent {
         let shared = self.shared.clone();
-        let (writes, batch) = {
+        let ((writes, batch), libraries) = {
             let engine = &mut shared.lock().engine;
             self.report(engine)?;
-            engine.read_export(self.sync.name, usize::MAX)
+            (engine.read_export(self.sync.name, usize::MAX), engine.export_libraries(Purpose::Load))
         };
+        if self.libraries.take().is_some_and(|(sent, _)| sent != libraries) {
+            self.send(link, &libraries)?;
+        }
         self.send(link, &writes)?;
         batch.encode(|bytes| self.send(link, bytes))
+    }
+
+    /// Sends the function libraries, and from the next turn on asks the target whether it has everything on its disk. That turn has
+    /// also sent the keys that were spoiled during the walk.
+    fn is_saved(&mut self, link: &mut Link) -> Sent<bool> {
+        let name = self.sync.name;
+        if self.shared.lock().engine.resharding.migrations.job(name).is_some_and(|job| job.is_saved()) {
+            return Ok(true);
+        }
+        match &self.libraries {
+            _ if self.target_is_old => {}
+            None => {
+                let libraries = self.shared.lock().engine.export_libraries(Purpose::Load);
+                self.send(link, &libraries)?;
+                self.libraries = Some((libraries, Instant::now()));
+                return Ok(false);
+            }
+            Some((_, since)) => match link.ask(&Request { verb: Verb::Save, ..self.sync.clone() })? {
+                Answer::Ok => {}
+                Answer::Open => {
+                    sleep(growing_pause(*since));
+                    return Ok(false);
+                }
+                other => return Err(other),
+            },
+        }
+        self.shared.migration_turn(|engine| decide(engine, |all, host| all.saved(host, name, Ok(()))));
+        Ok(true)
     }
 
     fn approach(&mut self, link: &mut Link) -> Sent {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use redoubt_wire::{notice, warning};
 
 use super::copy::Copier;
+use super::disk::Saver;
 use super::link::{Link, Sent};
 use super::{decide, growing_pause};
 use crate::cluster::id::NodeId;
@@ -50,6 +51,7 @@ struct Driver {
 
 impl Driver {
     fn run(&mut self) {
+        let mut saver = Saver::default();
         while let Some((next, job, me)) = self.step() {
             if self.phase.is_none() {
                 let direction = if job.side == Side::Source { "to" } else { "from" };
@@ -77,6 +79,12 @@ impl Driver {
                 Next::Copy => {
                     self.copy(job.request(Verb::Sync, me)).unwrap_or_else(|answer| self.report(answer))
                 }
+                Next::Save => match saver.turn(&self.shared) {
+                    Ok(false) => sleep(growing_pause(self.since)),
+                    done => self.shared.migration_turn(|engine| {
+                        decide(engine, |all, host| all.saved(host, self.name, done.map(drop)))
+                    }),
+                },
                 Next::Delete(_) => sleep(DELETE_PAUSE),
                 Next::Wait => sleep(growing_pause(self.since)),
                 Next::End => break,
@@ -103,7 +111,10 @@ impl Driver {
 
     fn copy(&mut self, sync: Request) -> Sent {
         let link = self.link.as_mut().expect("the copy follows BEGIN, and ends with its connection");
-        self.copier.get_or_insert_with(|| Copier::begin(&self.shared, sync)).turn(link)
+        match &mut self.copier {
+            Some(copier) => copier.turn(link),
+            None => self.copier.insert(Copier::begin(&self.shared, sync)).greet(link),
+        }
     }
 
     fn ask(&mut self, to: NodeId, request: &Request) -> Sent<Answer> {

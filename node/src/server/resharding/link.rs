@@ -101,7 +101,7 @@ impl Link {
 
     /// Sends a request, and waits for its answer.
     pub fn ask(&mut self, request: &Request) -> Sent<Answer> {
-        if !matches!(request.verb, Verb::Begin | Verb::Sync) {
+        if !matches!(request.verb, Verb::Begin | Verb::Hello | Verb::Save | Verb::Sync) {
             self.timeout = self.urgent_timeout;
         }
         let [verb, name, from, slots, sent] =

@@ -1,7 +1,8 @@
 //! Drives atomic slot migrations. Each job has a thread (`driver.rs`, `copy.rs`) with a connection to the other node (`link.rs`).
-//! What arrives from the other node is a client's command, and is answered here.
+//! What arrives from the other node is a client's command, and is answered here. `disk.rs` brings imported keys to disk.
 
 mod copy;
+mod disk;
 mod driver;
 mod link;
 
@@ -68,12 +69,18 @@ impl Shared {
         if verb == Verb::Sync && self.lock().engine.config.appendonly {
             // Old keys must not depend on the next second of power, as new writes may.
             let shared = self.clone();
-            blocking(move || shared.sync_file(false)).await;
+            if let Err(why) = blocking(move || shared.sync_imports()).await {
+                self.migration_turn(|engine| engine.fail_migration(name, &why));
+            }
         }
         let mut pending = Pending::from(request);
         loop {
             let acknowledged = self.acknowledged.notified();
             let answer = self.migration_turn(|engine| {
+                // The system reports a failed sync once, and the file's own thread may have been the one to hear it.
+                if let Some(why) = engine.facts.persistence.file.refusal().filter(|_| verb == Verb::Take) {
+                    engine.fail_migration(name, &why);
+                }
                 let answer = decide(engine, |all, host| all.answer(host, &mut pending));
                 if verb == Verb::Begin && pending.is_accepted() {
                     engine.begin_import(name, client);

@@ -8,7 +8,8 @@
 //! - In the end one master serves the slot, all nodes name it, no other shard has its keys, and no job or record is left.
 //!
 //! Replication is asynchronous. So in runs in which a master may be replaced, a write counts as acknowledged when the replica has
-//! it (WAIT); in the others, at once.
+//! it (WAIT); in the others, at once. A master without a replica that returns with an older snapshot loses recent writes, with or
+//! without a migration. There only those count that the source had saved before the migration.
 //!
 //! ```text
 //! REDOUBT_MIGRATION_SEEDS=10000 cargo test --release -p redoubt-node --lib migration::sim::no_fault
@@ -25,13 +26,18 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use super::Phase;
 use crate::cluster::Ms;
 use crate::cluster::mistakes::Mistake;
-use world::{Channel, SOURCE, TARGET, World};
+use world::{Channel, DiskMistake, SOURCE, TARGET, World};
 
 /// What goes wrong with a master.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
-    /// It is killed, and started again from its disk after so long. What it had sent and has not arrived is lost.
+    /// It is killed, and started again after so long with all its data (`appendfsync always`). What it had sent and has not
+    /// arrived is lost.
     Crash(Ms),
+    /// The same, but it returns with what it has saved last.
+    OldSnapshot(Ms),
+    /// Its syncs fail from now on.
+    FailedSync,
     /// It stands still.
     Freeze(Ms),
     /// What it sends on a channel is late.
@@ -52,14 +58,17 @@ type Blow = (Phase, Ms, usize, Fault);
 const OFFERING: Phase = Phase::Offering(0);
 const TAKING: Phase = Phase::Taking(None);
 
-fn random_blows(rng: &mut Xoshiro256PlusPlus) -> Vec<Blow> {
+fn random_blows(rng: &mut Xoshiro256PlusPlus, replicas: usize) -> Vec<Blow> {
     use Phase::{Clearing, Closing, Copying, Given, Holding, Receiving, Serving};
     let phases =
         [Receiving, Copying, OFFERING, Holding, Holding, TAKING, TAKING, Serving, Given, Closing, Clearing];
     let mut blows = Vec::new();
     for host in [SOURCE, TARGET] {
         let long = *[30, 400, 3000].choose(rng).unwrap();
-        let grave = [Fault::Crash(long), Fault::Crash(long), Fault::Freeze(long), Fault::Failover];
+        // Replication is a model here, and lacks the hold of a replica whose master returns before the failover.
+        let old_snapshot = Fault::OldSnapshot(if replicas == 0 { long } else { 3000 });
+        let grave =
+            [Fault::Crash(long), Fault::Crash(long), old_snapshot, Fault::Freeze(long), Fault::Failover];
         let slight = [
             Fault::Delay(Channel::Bus, 200),
             Fault::Delay(Channel::Stream, 200),
@@ -68,6 +77,7 @@ fn random_blows(rng: &mut Xoshiro256PlusPlus) -> Vec<Blow> {
             Fault::Break,
             Fault::Bump,
             Fault::Cancel,
+            Fault::FailedSync,
         ];
         for faults in [&grave[..], &slight, &slight] {
             if rng.random_bool(0.55) {
@@ -91,7 +101,8 @@ fn no_fault_loses_a_write_or_leaves_two_owners() {
     let (mut moved, mut stayed, mut broken) = (0, 0, Vec::new());
     for seed in seeds {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let (replicas, blows) = (usize::from(rng.random_bool(0.8)), random_blows(&mut rng));
+        let replicas = usize::from(rng.random_bool(0.7));
+        let blows = random_blows(&mut rng, replicas);
         let mut world = World::new(rng, replicas, &blows, None);
         world.traces = one.is_some();
         match world.run() {
@@ -129,5 +140,30 @@ fn each_rule_is_needed() {
         let run = |planted| World::new(Xoshiro256PlusPlus::seed_from_u64(1), 1, blows, planted).run();
         assert_eq!(run(None).err(), None, "the story of {mistake:?}");
         assert!(run(Some(mistake)).is_err(), "{mistake:?} went unnoticed");
+    }
+}
+
+#[test]
+fn a_target_without_a_replica_has_the_keys_on_disk_before_the_source_gives_them_up() {
+    let restart = (Phase::Clearing, 0, TARGET, Fault::OldSnapshot(30));
+    let stories: [(DiskMistake, &[Blow], usize); 2] = [
+        (DiskMistake::NoSnapshot, &[restart], TARGET),
+        (
+            DiskMistake::FailedSyncIgnored,
+            &[(Phase::Receiving, 0, TARGET, Fault::FailedSync), restart],
+            SOURCE,
+        ),
+    ];
+    for (mistake, blows, owner) in stories {
+        let run = |planted| {
+            let mut world = World::new(Xoshiro256PlusPlus::seed_from_u64(1), 0, blows, None);
+            world.disk_mistake = planted;
+            world.run()
+        };
+        assert_eq!(run(None), Ok(owner), "the story of {mistake:?}");
+        assert!(
+            run(Some(mistake)).is_err_and(|rule| rule.contains("without write")),
+            "{mistake:?} went unnoticed"
+        );
     }
 }

@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, Ms, Now};
 /// The slot that moves.
 pub const SLOT: u16 = 7;
 
-/// What replication and the disk carry. The disk has every change at once (`appendfsync always`).
+/// What replication and the disk carry.
 #[derive(Clone, Debug, Default)]
 pub struct Dataset {
     /// The numbers of the writes to the slot.
@@ -59,6 +59,12 @@ pub struct Node {
     pub map: Option<Arc<SlotMap>>,
     /// Its `nodes.conf`.
     pub file: String,
+    /// What it has saved last.
+    pub snapshot: Dataset,
+    /// Its disk loses what it is asked to sync, and says so.
+    pub fails_to_sync: bool,
+    /// The dataset is on its way to the disk.
+    pub is_saving: bool,
     pub is_up: bool,
     pub frozen_until: Ms,
     /// The request that its job waits for: number, verb, and when the wait ends.
@@ -73,11 +79,13 @@ impl Node {
     pub fn new(bus: Cluster, file: String, dataset: Dataset) -> Node {
         let mut migrations = Migrations::default();
         migrations.load(dataset.records.clone());
-        let store = Store { dataset, ..Store::default() };
         Node {
+            snapshot: dataset.clone(),
+            fails_to_sync: false,
+            is_saving: false,
             bus,
             migrations,
-            store,
+            store: Store { dataset, ..Store::default() },
             map: None,
             file,
             is_up: true,

@@ -9,7 +9,7 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use super::node::{Dataset, Node, SLOT};
 use super::{Blow, Fault};
 use crate::cluster::id::NodeId;
-use crate::cluster::migration::{Answer, Mark, Next, Phase, Request, Verb};
+use crate::cluster::migration::{Answer, Mark, Name, Next, Phase, Request, Verb};
 use crate::cluster::mistakes::{Mistake, Planted};
 use crate::cluster::nodes_conf::NodesConf;
 use crate::cluster::sim::plan::{Plan, id, ip};
@@ -36,20 +36,29 @@ pub enum Channel {
     Disk,
 }
 
+/// A mistake of the target's driver, which the simulator must notice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskMistake {
+    NoSnapshot,
+    FailedSyncIgnored,
+}
+
 enum Event {
     Bus(Input),
     Written(u64, String),
+    Saved(Name, Dataset),
     Stream(Dataset),
     Ack(Mark),
     /// With its number, and the writes that stand before it on its connection.
     Request(u64, Request, BTreeSet<u32>),
     Answer(u64, Answer),
     Fault(Fault),
-    Start,
+    Start(Dataset),
 }
 
 pub struct World {
     pub traces: bool,
+    pub disk_mistake: Option<DiskMistake>,
     rng: Xoshiro256PlusPlus,
     plan: Plan,
     planted: Option<Mistake>,
@@ -65,14 +74,18 @@ pub struct World {
     /// Until then a fault is at work.
     troubled_until: Ms,
     waits_for_replicas: bool,
+    /// A master without a replica may return with an older snapshot.
+    loses_recent_writes: bool,
     acknowledged: BTreeSet<u32>,
 }
 
 impl World {
     pub fn new(rng: Xoshiro256PlusPlus, replicas: usize, blows: &[Blow], planted: Option<Mistake>) -> World {
-        let replaces = |blow: &Blow| matches!(blow.3, Fault::Crash(_) | Fault::Freeze(_));
+        let forgets = |blow: &Blow| matches!(blow.3, Fault::OldSnapshot(_));
+        let replaces = |blow: &Blow| forgets(blow) || matches!(blow.3, Fault::Crash(_) | Fault::Freeze(_));
         let mut world = World {
             traces: false,
+            disk_mistake: None,
             rng,
             plan: Plan::small(SHARDS, replicas),
             planted,
@@ -85,6 +98,7 @@ impl World {
             blows: blows.to_vec(),
             troubled_until: BEGIN_MS,
             waits_for_replicas: replicas > 0 && blows.iter().any(replaces),
+            loses_recent_writes: replicas == 0 && blows.iter().any(forgets),
             acknowledged: BTreeSet::new(),
         };
         for (host, file) in world.plan.files().into_iter().enumerate() {
@@ -94,10 +108,15 @@ impl World {
         world
     }
 
-    fn start(&mut self, host: usize, file: String, dataset: Dataset) -> Node {
+    fn start(&mut self, host: usize, file: String, mut dataset: Dataset) -> Node {
         let conf = NodesConf::parse(&file, false).unwrap();
         let mut bus = Cluster::new(self.plan.config(host), Some(conf), self.rng.random(), self.now);
         bus.planted = Planted(self.planted);
+        let has_visible_keys = !dataset.writes.is_empty() && dataset.records.is_empty();
+        if has_visible_keys && !bus.data_loaded(self.now, &[SLOT].into_iter().collect()).is_empty() {
+            dataset.writes.clear();
+            dataset.offset += 1;
+        }
         Node::new(bus, file, dataset)
     }
 
@@ -106,6 +125,7 @@ impl World {
         for ms in 0..END_MS {
             self.now = Now { ms, unix_ms: 1_700_000_000_000 + ms };
             if ms == BEGIN_MS {
+                self.nodes.iter_mut().for_each(|node| node.snapshot = node.store.dataset.clone());
                 let slots = [SLOT].into_iter().collect();
                 match self.rng.random() {
                     true => {
@@ -152,7 +172,7 @@ impl World {
             _ => return Err(format!("hosts {serving:?} serve the slot")),
         };
         // Often around the handover, seldom later.
-        if self.now.ms.abs_diff(BEGIN_MS + 30) > 50 && !self.now.ms.is_multiple_of(25) {
+        if self.now.ms.abs_diff(BEGIN_MS + 40) > 60 && !self.now.ms.is_multiple_of(25) {
             return Ok(());
         }
         let Node { store, unconfirmed, .. } = &mut self.nodes[host];
@@ -164,6 +184,7 @@ impl World {
         store.dataset.offset += 1;
         match self.waits_for_replicas {
             true => unconfirmed.push((store.dataset.offset, write)),
+            false if self.loses_recent_writes && self.now.ms >= BEGIN_MS => {}
             false => _ = self.acknowledged.insert(write),
         }
         Ok(())
@@ -211,8 +232,8 @@ impl World {
     fn arrive(&mut self, from: usize, host: usize, event: Event) {
         let (now, node) = (self.now, &mut self.nodes[host]);
         match event {
-            Event::Start => {
-                let (file, dataset) = (node.file.clone(), node.store.dataset.clone());
+            Event::Start(dataset) => {
+                let file = node.file.clone();
                 self.nodes[host] = self.start(host, file, dataset);
             }
             _ if !node.is_up => return,
@@ -223,6 +244,15 @@ impl World {
             Event::Written(seq, text) => {
                 node.file = text;
                 node.bus.handle(now, Input::Persisted { seq, result: Ok(()) });
+            }
+            Event::Saved(name, dataset) => {
+                node.is_saving = false;
+                if !node.fails_to_sync && self.disk_mistake != Some(DiskMistake::NoSnapshot) {
+                    node.snapshot = dataset;
+                }
+                let reports = node.fails_to_sync && self.disk_mistake != Some(DiskMistake::FailedSyncIgnored);
+                let result = if reports { Err("the sync failed".into()) } else { Ok(()) };
+                node.with(now, |all, host| all.saved(host, name, result));
             }
             Event::Stream(dataset) if node.store.master == Some(from) => {
                 let offset = dataset.offset;
@@ -261,7 +291,11 @@ impl World {
         self.trace(host, || format!("{verb:?} is answered {answer:?}"));
         self.nodes[host].with(self.now, |all, host| {
             let Some(name) = all.jobs().first().map(|job| job.name) else { return };
-            all.answered(host, name, answer);
+            match (verb, answer) {
+                (Verb::Save, Answer::Ok) => all.saved(host, name, Ok(())),
+                (Verb::Save, Answer::Open) => {}
+                (_, answer) => all.answered(host, name, answer),
+            }
             if verb == Verb::Sync {
                 all.caught_up(host, name);
             }
@@ -281,18 +315,21 @@ impl World {
     fn strike(&mut self, host: usize, fault: Fault) {
         self.trace(host, || format!("{fault:?}"));
         let (now, node) = (self.now, &mut self.nodes[host]);
-        if let Fault::Crash(ms) | Fault::Freeze(ms) | Fault::Delay(_, ms) = fault {
+        if let Fault::Crash(ms) | Fault::OldSnapshot(ms) | Fault::Freeze(ms) | Fault::Delay(_, ms) = fault {
             self.troubled_until = self.troubled_until.max(now.ms + ms);
         }
         match fault {
-            Fault::Crash(ms) => {
+            Fault::Crash(ms) | Fault::OldSnapshot(ms) => {
                 node.is_up = false;
+                let dataset = if let Fault::Crash(_) = fault { &node.store.dataset } else { &node.snapshot };
+                let start = Event::Start(dataset.clone());
                 self.events.retain(|_, (from, to, _)| *from != host && *to != host);
                 for (_, conn) in self.ends.keys().copied().filter(|end| end.0 == host).collect::<Vec<_>>() {
                     self.close(host, conn);
                 }
-                self.schedule(now.ms + ms, host, host, Event::Start);
+                self.schedule(now.ms + ms, host, host, start);
             }
+            Fault::FailedSync => node.fails_to_sync = true,
             Fault::Freeze(ms) => node.frozen_until = now.ms + ms,
             Fault::Delay(channel, ms) => {
                 let busy = self.busy_until.entry((host, channel)).or_default();
@@ -358,16 +395,24 @@ impl World {
         let Some(name) = node.migrations.jobs().first().map(|job| job.name) else { return };
         let (to, request) = match node.with(self.now, |all, host| all.step(host, name)) {
             Next::Ask(to, request) => (to, request),
-            Next::Copy => (id(TARGET), node.migrations.jobs[0].request(Verb::Sync, id(host))),
+            Next::Copy => {
+                let job = &node.migrations.jobs[0];
+                (id(TARGET), job.request(if job.is_saved() { Verb::Sync } else { Verb::Save }, id(host)))
+            }
+            Next::Save if !node.is_saving => {
+                node.is_saving = true;
+                let saved = Event::Saved(name, node.store.dataset.clone());
+                return self.send(host, host, Channel::Disk, saved);
+            }
             Next::Delete(_) => {
                 node.store.dataset.offset += 1;
                 return node.store.dataset.writes.clear();
             }
-            Next::Wait | Next::End => return,
+            Next::Save | Next::Wait | Next::End => return,
         };
         let (number, verb) = (self.count, request.verb);
         node.asked = Some((number, verb, self.now.ms + self.plan.node_timeout_ms));
-        let writes = if matches!(verb, Verb::Sync | Verb::Take) {
+        let writes = if matches!(verb, Verb::Save | Verb::Sync | Verb::Take) {
             node.store.dataset.writes.clone()
         } else {
             BTreeSet::new()

@@ -253,6 +253,7 @@ fn states(job: &Job) -> (&'static str, &'static str) {
         Phase::Waiting => ("connecting", "connecting"),
         Phase::Copying => ("snapshotting", "send-bulk-and-stream"),
         Phase::Offering(_) => ("waiting-to-pause", "handoff-prep"),
+        Phase::Holding if job.overdue => ("in-doubt", "in-doubt"),
         Phase::Holding => ("failover-paused", "handoff"),
         Phase::InDoubt | Phase::Inherited => ("in-doubt", "in-doubt"),
         Phase::Given | Phase::Closing => ("failover-granted", "stream-eof"),
