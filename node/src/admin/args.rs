@@ -94,7 +94,7 @@ pub(super) struct Common {
 pub(super) enum Verb {
     /// Make a cluster of empty nodes, with masters and replicas on different hosts
     Create(Create),
-    /// Check that the nodes agree and that every slot is served; name hosts that the cluster cannot lose
+    /// Check that the nodes agree, every slot is served and the replicas are attached; name what the cluster cannot lose
     Check(Check),
     /// Show keys, slots and replicas of each master
     Info(Entry),
@@ -112,7 +112,7 @@ pub(super) enum Verb {
     Call(Call),
     /// Set cluster-node-timeout on every node, and in its file
     SetTimeout(SetTimeout),
-    /// Move or copy the keys of a stand-alone server into the cluster
+    /// Move the keys of a stand-alone server into the cluster, or copy them, with its functions
     Import(Import),
     /// Save all shards at one moment, with the slot table, into a directory
     Backup(Backup),
@@ -143,7 +143,7 @@ pub(super) struct Keys {
     #[arg(long = "cluster-pipeline", alias = "pipeline", value_name = "KEYS")]
     #[arg(default_value_t = 10, value_parser = value_parser!(u32).range(1..))]
     pub pipeline: u32,
-    /// Overwrite keys that the receiving node holds with another value
+    /// Overwrite keys that the receiving node holds with another value; for `import`, function libraries too
     #[arg(long = "cluster-replace", alias = "replace")]
     pub replace: bool,
 }
@@ -186,6 +186,9 @@ pub(super) struct Fix {
     /// Take half-moved slots back to their sources; stop their clients first
     #[arg(long = "cluster-undo", alias = "undo")]
     pub undo: bool,
+    /// Give a slot's owner the keys that other masters hold of it, also if they may be old; this can bring deleted keys back
+    #[arg(long = "cluster-merge-stray-keys", alias = "merge-stray-keys")]
+    pub merge_strays: bool,
     #[command(flatten)]
     pub keys: Keys,
 }
@@ -295,7 +298,7 @@ pub(super) struct Import {
     /// Ask for that password
     #[arg(long = "cluster-from-askpass", alias = "from-askpass")]
     pub from_askpass: bool,
-    /// Leave the keys on that server too
+    /// Leave the keys on that server too; without this they are deleted there
     #[arg(long = "cluster-copy", alias = "copy")]
     pub copy: bool,
     #[command(flatten)]
@@ -324,6 +327,9 @@ pub(super) struct Restore {
     /// Overwrite keys and function libraries that exist; without this they stay as they are
     #[arg(long = "cluster-replace", alias = "replace")]
     pub replace: bool,
+    /// Also restore keys of slots that a master was importing although their owner was not moving them
+    #[arg(long = "cluster-merge-stray-keys", alias = "merge-stray-keys")]
+    pub merge_strays: bool,
 }
 
 #[derive(Debug, Args)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::link::{is_error, text};
-use super::survey::Node;
+use super::survey::{Node, Survey};
 use super::terminal::joined;
 use super::{Admin, Result};
 use crate::cluster::slot_set::SlotSet;
@@ -23,6 +23,29 @@ impl Job {
 
     fn has_ended(&self) -> bool {
         matches!(self.get("state"), "success" | "failed" | "cancelled")
+    }
+
+    fn has_sent_all_keys(&self) -> bool {
+        self.get("state") == "snapshotting"
+            && !self.get("keys_done").is_empty()
+            && self.get("keys_done") == self.get("keys_total")
+    }
+
+    /// Whether the handover was interrupted, so that nobody serves the slots.
+    fn is_in_doubt(&self) -> bool {
+        self.get("state") == "in-doubt"
+    }
+
+    /// What an operator can do about a job that does not get on.
+    fn advice(&self) -> String {
+        match self.get("state") {
+            "in-doubt" | "failover-paused" | "failover-granted" => format!(
+                "The handover waits for a master of each shard. Start the missing node, or send CLUSTER FAILOVER FORCE to its \
+                 replica. If the target's shard is gone for good, send CLUSTER FORGET {} to the source.",
+                self.target()
+            ),
+            _ => "CLUSTER CANCELSLOTMIGRATIONS there undoes it.".into(),
+        }
     }
 
     /// How much is done, from 0 to 1. Valkey does not tell.
@@ -70,7 +93,7 @@ pub(super) fn move_slots(
     let ranges = joined(slots.ranges().into_iter().flat_map(<[u16; 2]>::from), " ");
     begin(admin, source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {ranges} NODE {}", target.me.id))?;
     let is_new = |job: &Job| earlier.iter().all(|old| old.get("name") != job.get("name"));
-    match follow(admin, source, is_new, watch)? {
+    match follow(admin, source, Some(target), is_new, watch)? {
         Some(job) if job.get("state") != "success" => {
             Err(format!("{source} did not move {job}: {}", job.get("message")))
         }
@@ -96,12 +119,28 @@ pub(super) fn running(node: &Node) -> Result<Vec<Job>> {
     Ok(exports(node)?.into_iter().flatten().filter(|job| !job.has_ended()).collect())
 }
 
+/// A sentence for each job of the node that keeps slots from being served.
+pub(super) fn interrupted(survey: &Survey, node: &Node) -> Result<Vec<String>> {
+    let lacks_target = |job: &Job| {
+        matches!(job.get("state"), "failover-paused" | "failover-granted")
+            && survey.named(job.target()).is_none()
+    };
+    let jobs = list(node)?.into_iter().flatten().filter(|job| job.is_in_doubt() || lacks_target(job));
+    Ok(jobs.map(|job| format!("Node {node} does not serve the {job}. {}", job.advice())).collect())
+}
+
 /// Waits until the node's jobs have ended, well or not. Says whether there was one.
-pub(super) fn wait_for_all(admin: &Admin, node: &Node) -> Result<bool> {
+pub(super) fn wait_for_all(admin: &Admin, survey: &Survey, node: &Node) -> Result<bool> {
     let jobs = running(node)?;
     for job in &jobs {
         admin.out.say(format_args!(">>> Waiting for {node}, which is moving {job}"));
-        follow(admin, node, |other| other.get("name") == job.get("name"), |_| {})?;
+        follow(
+            admin,
+            node,
+            survey.named(job.target()),
+            |other| other.get("name") == job.get("name"),
+            |_| {},
+        )?;
     }
     Ok(!jobs.is_empty())
 }
@@ -110,6 +149,7 @@ pub(super) fn wait_for_all(admin: &Admin, node: &Node) -> Result<bool> {
 fn follow(
     admin: &Admin,
     node: &Node,
+    target: Option<&Node>,
     is_meant: impl Fn(&Job) -> bool,
     watch: impl Fn(&Job),
 ) -> Result<Option<Job>> {
@@ -118,22 +158,32 @@ fn follow(
         job = exports(node)?.into_iter().flatten().find(&is_meant);
         Ok(job.as_ref().filter(|job| !job.has_ended()).map(|job| {
             watch(job);
-            format!(
-                "{node} is still moving {job}, {}. CLUSTER CANCELSLOTMIGRATIONS there undoes it.",
-                job.progress()
-            )
+            // No byte moves while the target takes its snapshot before the handover.
+            let info = target
+                .filter(|_| job.has_sent_all_keys())
+                .and_then(|target| target.link.info("INFO persistence").ok());
+            let saved = match info.as_ref().map(|info| info.get("current_save_keys_processed")) {
+                None | Some("" | "0") => String::new(),
+                Some(keys) => format!(", {keys} keys saved by the target"),
+            };
+            format!("{node} is still moving {job}, {}{saved}. {}", job.progress(), job.advice())
         }))
     })?;
     Ok(job)
 }
 
-/// Nothing if the node refuses the command.
+/// The jobs in which the node is the source, ended or not.
 fn exports(node: &Node) -> Result<Option<Vec<Job>>> {
+    Ok(list(node)?.map(|jobs| jobs.into_iter().filter(|job| job.get("operation") == "EXPORT").collect()))
+}
+
+/// Nothing if the node refuses the command.
+fn list(node: &Node) -> Result<Option<Vec<Job>>> {
     let reply = node.link.try_call("CLUSTER GETSLOTMIGRATIONS")?;
     Ok(reply.as_slice().map(|entries| {
         let fields = entries.iter().map(|entry| entry.as_slice().unwrap_or_default().as_chunks().0);
-        let jobs =
-            fields.map(|pairs| Job(pairs.iter().map(|[name, value]| (text(name), text(value))).collect()));
-        jobs.filter(|job| job.get("operation") == "EXPORT").collect()
+        fields
+            .map(|pairs| Job(pairs.iter().map(|[name, value]| (text(name), text(value))).collect()))
+            .collect()
     }))
 }

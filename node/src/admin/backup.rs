@@ -16,10 +16,12 @@ use indicatif::ProgressBar;
 use serde::{Deserialize, Serialize};
 
 use super::args::Backup;
+use super::check::Demand;
 use super::link::{Batch, Link};
 use super::survey::{Node, Survey};
 use super::{Admin, Result, check};
 use crate::cluster::id::NodeId;
+use crate::cluster::slot_set::SlotSet;
 
 pub(super) const TABLE: &str = "nodes.json";
 const CHUNK_BYTES: u64 = 1 << 16;
@@ -28,7 +30,7 @@ const MAX_LINE_BYTES: u64 = 1024;
 /// A node in `nodes.json`.
 #[derive(PartialEq, Serialize, Deserialize)]
 pub(super) struct Entry {
-    name: String,
+    pub name: String,
     host: String,
     port: u16,
     pub replicate: Option<String>,
@@ -38,7 +40,7 @@ pub(super) struct Entry {
     flags: String,
     current_epoch: u64,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    migrating: BTreeMap<u16, String>,
+    pub migrating: BTreeMap<u16, String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub importing: BTreeMap<u16, String>,
 }
@@ -47,16 +49,25 @@ impl Entry {
     fn of(node: &Node) -> Entry {
         let open = |slots: &[(u16, NodeId)]| slots.iter().map(|(slot, id)| (*slot, id.to_string())).collect();
         Entry {
+            migrating: open(&node.me.migrating),
+            importing: open(&node.me.importing),
+            ..Entry::holding(node, &node.me.slots)
+        }
+    }
+
+    /// A node whose file counts for these slots.
+    pub fn holding(node: &Node, slots: &SlotSet) -> Entry {
+        Entry {
             name: node.me.id.to_string(),
             host: node.link.address.host.clone(),
             port: node.link.address.port,
             replicate: node.me.master.map(|id| id.to_string()),
-            slots: node.me.slots.ranges().into_iter().map(|(first, last)| vec![first, last]).collect(),
-            slots_count: node.me.slots.len(),
+            slots: slots.ranges().into_iter().map(|(first, last)| vec![first, last]).collect(),
+            slots_count: slots.len(),
             flags: if node.is_master() { "master" } else { "slave" }.into(),
             current_epoch: node.me.config_epoch,
-            migrating: open(&node.me.migrating),
-            importing: open(&node.me.importing),
+            migrating: BTreeMap::new(),
+            importing: BTreeMap::new(),
         }
     }
 
@@ -69,7 +80,7 @@ impl Entry {
 pub(super) fn run(admin: &Admin, args: &Backup) -> Result {
     let (out, directory) = (&admin.out, &args.directory);
     let mut survey = admin.survey(&args.entry)?;
-    let healthy = check::is_healthy(admin, &survey, false)?;
+    let healthy = check::first_unmet(admin, &survey, Demand::Slots, false)?.is_none();
     if let Some(node) = survey.absent_with_keys().next() {
         return Err(format!(
             "The backup would lack the keys of {}. Start that master, or fail it over.",
@@ -213,7 +224,7 @@ fn download(link: &Link, path: &Path, bar: &ProgressBar) -> Result {
 }
 
 /// Gives the files their names. The table of an earlier backup goes first, so that it never stands beside a mix of snapshots.
-fn publish(directory: &Path, files: &[PathBuf], table: &[Entry]) -> io::Result<()> {
+pub(super) fn publish(directory: &Path, files: &[PathBuf], table: &[Entry]) -> io::Result<()> {
     let (path, folder) = (directory.join(TABLE), File::open(directory)?);
     let mut file = File::create(partial(&path))?;
     file.write_all(&serde_json::to_vec_pretty(table)?)?;
@@ -243,7 +254,7 @@ fn read_line(link: &Link, patience: Duration) -> Result<String> {
     Err(no_snapshot(link, &format!("it has begun none within {patience:?}")))
 }
 
-fn partial(file: &Path) -> PathBuf {
+pub(super) fn partial(file: &Path) -> PathBuf {
     file.with_extension("partial")
 }
 
@@ -251,6 +262,6 @@ fn no_snapshot(link: &Link, why: &str) -> String {
     format!("Node {} sends no snapshot: {}. See its log.", link.address, why.trim_start_matches('-'))
 }
 
-fn cannot_write(path: &Path) -> impl Fn(io::Error) -> String {
+pub(super) fn cannot_write(path: &Path) -> impl Fn(io::Error) -> String {
     move |error| format!("Cannot write to {}: {error}", path.display())
 }

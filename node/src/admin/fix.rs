@@ -1,17 +1,19 @@
 //! `fix`: afterwards every slot has one owner, that owner holds all of its keys, and no slot is open.
 //!
-//! A move on which both ends agree is finished. Everything else has one cure: choose a keeper, carry the keys of all other masters to it,
-//! and tell everybody. That also undoes a move, if the user asks for it. Slots without an owner come first, because no key can move while
-//! the cluster is down.
+//! A move that its source still knows of is finished, also if the target has failed over. Everything else has one cure: choose a keeper,
+//! carry the keys of all other masters to it, and tell everybody. That also undoes a move, if the user asks for it. Keys that may be out of
+//! date are not carried (`strays.rs`). No key can move while the cluster is down, so first every slot gets an owner that all masters know.
 
 use std::collections::BTreeMap;
 
 use super::args::{Fix, Keys};
 use super::by_keys::{Carrier, hand_over, tell_master};
+use super::check::Demand;
+use super::functions::Delivery;
 use super::note::Note;
 use super::survey::{Node, Survey, ranges_text};
 use super::terminal::joined;
-use super::{Admin, Result, atomic, check};
+use super::{Admin, Result, atomic, check, strays};
 use crate::cluster::slot_set::SlotSet;
 
 /// For slots without an owner whose keys are on no, one, or several masters: what is said of them, and how they are mended.
@@ -21,6 +23,15 @@ const UNCOVERED: [(&str, &str); 3] = [
     ("keys in multiple nodes", "moving keys into a single node"),
 ];
 
+/// What the user has decided about open slots.
+pub(super) struct Choices<'a> {
+    pub keys: &'a Keys,
+    /// Half-moved slots go back to their sources.
+    pub undo: bool,
+    /// The slots whose stray keys go to the owner, whatever their age.
+    pub merged: SlotSet,
+}
+
 pub(super) fn run(admin: &Admin, args: &Fix) -> Result {
     let mut survey = admin.survey(&args.check.entry.address()?)?;
     // The slots that a running reshard has open are not broken.
@@ -29,7 +40,7 @@ pub(super) fn run(admin: &Admin, args: &Fix) -> Result {
         wait_for_migrations(admin, &mut survey)?;
     }
     check::info(admin, &survey)?;
-    if check::is_healthy(admin, &survey, args.check.search_owners)? {
+    if check::first_unmet(admin, &survey, Demand::Service, args.check.search_owners)?.is_none() {
         return Ok(());
     }
     refuse_without_masters(&survey, args)?;
@@ -38,24 +49,30 @@ pub(super) fn run(admin: &Admin, args: &Fix) -> Result {
         admin.out.say("*** Keys that have moved seem to be missing until they are back. Stop the clients of the open slots.");
         admin.out.confirm("Undo the moves? (type 'yes' to accept): ")?;
     }
-    broken.extend(&cover(admin, &mut survey)?);
+    let scattered = cover(admin, &mut survey)?;
+    broken.extend(&scattered);
     if args.check.search_owners {
         broken.extend(&check::shared_slots(&survey)?.into_keys().collect());
     }
-    close_slots(admin, &mut survey, &broken, &args.keys, args.undo)?;
+    let merged = if args.merge_strays { SlotSet::full() } else { scattered };
+    close_slots(admin, &mut survey, &broken, &Choices { keys: &args.keys, undo: args.undo, merged })?;
     if admin.stops_here() {
         return Ok(());
     }
     correct_views(admin, &survey)?;
     admin.settle(&mut survey)?;
-    check::demand_health(admin, &survey, args.check.search_owners, "by hand: these are left")
+    admin.until_up(&survey)?;
+    let unmet = check::first_unmet(admin, &survey, Demand::Service, args.check.search_owners)?;
+    unmet.map_or(Ok(()), |_| Err(check::please_fix("by hand: these are left")))
 }
 
 /// An atomic migration ends by itself, with one owner.
 pub(super) fn wait_for_migrations(admin: &Admin, survey: &mut Survey) -> Result {
     let waited =
-        survey.masters().map(|node| atomic::wait_for_all(admin, node)).collect::<Result<Vec<_>>>()?;
-    if waited.contains(&true) { admin.settle(survey) } else { survey.refresh() }
+        survey.masters().map(|node| atomic::wait_for_all(admin, survey, node)).collect::<Result<Vec<_>>>()?;
+    survey.refresh()?;
+    // Nodes with open slots may disagree until those are closed.
+    if waited.contains(&true) && survey.open_slots().is_empty() { admin.settle(survey) } else { Ok(()) }
 }
 
 fn refuse_without_masters(survey: &Survey, args: &Fix) -> Result {
@@ -100,6 +117,11 @@ fn cover(admin: &Admin, survey: &mut Survey) -> Result<SlotSet> {
     for (at, slots) in &gains {
         admin.out.say(format_args!(">>> Covering slots {} with {}", ranges_text(slots), masters[*at]));
         if !admin.dry_run {
+            bring_functions(
+                admin,
+                masters.iter().copied().filter(|node| !node.me.slots.is_empty()),
+                masters[*at],
+            );
             claim(survey, masters[*at], slots, &kinds[2])?;
         }
     }
@@ -144,17 +166,28 @@ fn claim(survey: &Survey, owner: &Node, slots: &SlotSet, scattered: &SlotSet) ->
     results.try_for_each(|reply| owner.link.accept(reply.clone()).map(drop))
 }
 
+/// A conflict of libraries must not keep a repair from going on, so it is only told.
+fn bring_functions<'a>(admin: &Admin, sources: impl IntoIterator<Item = &'a Node>, target: &'a Node) {
+    let plan = Delivery::plan(admin, sources.into_iter().map(|node| &node.link), &target.link, false);
+    if let Err(error) = plan.and_then(|delivery| delivery.carry_out(admin)) {
+        admin.out.say(format_args!("[WARNING] {target} may lack functions that clients call. {error}"));
+    }
+}
+
 /// Leaves each of the slots closed, with one owner that holds all of its keys.
 pub(super) fn close_slots(
     admin: &Admin,
     survey: &mut Survey,
     slots: &SlotSet,
-    keys: &Keys,
-    undo: bool,
+    choices: &Choices<'_>,
 ) -> Result {
+    let &Choices { keys, undo, ref merged } = choices;
     if !slots.is_empty() && !admin.dry_run {
-        admin.until_up(survey)?;
+        tell_owners(survey)?;
+        survey.masters().try_for_each(|node| admin.until_serving(node))?;
     }
+    // This comes before any key moves: the count of keys that a node has received tells whether its strays are current.
+    strays::set_aside(admin, survey, &slots.without(merged))?;
     for slot in slots.iter() {
         admin.out.say(format_args!(">>> Fixing open slot {slot}"));
         Repair { admin, survey, keys, slot, undo }.run()?;
@@ -163,10 +196,28 @@ pub(super) fn close_slots(
     survey.refresh()
 }
 
-/// Tells each master the owners of the slots about which it errs. Gossip does not, where the wrong owner has the higher epoch.
-fn correct_views(admin: &Admin, survey: &Survey) -> Result {
+/// Tells each master the owners of the slots about which it errs, except of those that two masters claim. Gossip does not, where the
+/// wrong owner has the higher epoch. Nor does it reach a node of Redis about a slot that this node imports: after a failover of the
+/// source, the cluster stays down for the target.
+fn tell_owners(survey: &Survey) -> Result {
+    let (mut claimed, mut contested) = (SlotSet::default(), SlotSet::default());
     for owner in survey.masters() {
-        let mut disputed = false;
+        contested.extend(&claimed.common(&owner.me.slots));
+        claimed.extend(&owner.me.slots);
+    }
+    for owner in survey.masters() {
+        for node in survey.masters() {
+            let unknown: Vec<u16> = node.unknown_slots(owner).without(&contested).iter().collect();
+            tell_master(node, &unknown, &format!("NODE {}", owner.me.id))?;
+        }
+    }
+    Ok(())
+}
+
+/// Makes all nodes agree on the owners of the slots.
+fn correct_views(admin: &Admin, survey: &Survey) -> Result {
+    tell_owners(survey)?;
+    for owner in survey.masters() {
         for node in &survey.nodes {
             // A node that claims the slot itself would drop its keys when it gives way.
             if let Some(slot) = node.me.slots.common(&owner.me.slots).iter().next().filter(|_| node != owner)
@@ -175,13 +226,8 @@ fn correct_views(admin: &Admin, survey: &Survey) -> Result {
                     "{node} and {owner} both claim slot {slot}. Pass --cluster-search-multiple-owners."
                 ));
             }
-            let unknown: Vec<u16> = node.unknown_slots(owner).iter().collect();
-            disputed |= !unknown.is_empty();
-            if node.is_master() {
-                tell_master(node, &unknown, &format!("NODE {}", owner.me.id))?;
-            }
         }
-        if disputed {
+        if survey.nodes.iter().any(|node| !node.unknown_slots(owner).is_empty()) {
             // Replicas take no SETSLOT, and believe the higher epoch.
             admin.out.say(format_args!(">>> Telling all nodes the slots of {owner}"));
             owner.link.call("CLUSTER BUMPEPOCH")?;
@@ -209,10 +255,11 @@ impl Repair<'_> {
         else {
             return Ok(());
         };
-        let target =
-            keeper.me.migrating.iter().find(|open| open.0 == slot).and_then(|open| self.survey.get(open.1));
-        let agreed =
-            target.filter(|target| ranked.len() == 1 && target.me.importing.contains(&(slot, keeper.me.id)));
+        let agreed = match self.survey.target_of(keeper, slot).filter(|_| ranked.len() == 1) {
+            // A promoted replica of Redis has the keys that its master had imported, but not the mark.
+            Some(target) if self.imports_from(target, keeper) || self.count(target)? > 0 => Some(target),
+            _ => None,
+        };
         match agreed {
             Some(_) if self.undo => {
                 out.say(format_args!(">>> Undoing the move: slot {slot} stays on {keeper}"))
@@ -228,6 +275,15 @@ impl Repair<'_> {
         if self.admin.dry_run {
             return Ok(());
         }
+        if let Some(target) = agreed {
+            // After a failover the marks are missing or name the replaced master, and clients do not reach the keys that have moved.
+            if !target.me.importing.contains(&(slot, keeper.me.id)) {
+                target.set_slots(&[slot], &format!("IMPORTING {}", keeper.me.id))?;
+            }
+            if !keeper.me.migrating.contains(&(slot, target.me.id)) {
+                keeper.set_slots(&[slot], &format!("MIGRATING {}", target.me.id))?;
+            }
+        }
         match agreed {
             Some(target) if self.undo => {
                 // If the keys cannot come back, clients must be sent after them again.
@@ -236,6 +292,7 @@ impl Repair<'_> {
                 return self.gather(keeper).or_else(reopen);
             }
             Some(target) => {
+                bring_functions(self.admin, [keeper], target);
                 // Clients use the source's copy of a key as long as there is one. So that copy wins.
                 let keys = Keys { replace: true, ..*self.keys };
                 Carrier::between(self.admin, &keys, keeper, target)?.empty(&[slot]).map_err(|error| {
@@ -268,6 +325,11 @@ impl Repair<'_> {
             tell_master(node, &slots, "STABLE")?;
         }
         Ok(())
+    }
+
+    fn imports_from(&self, target: &Node, source: &Node) -> bool {
+        let mut marks = target.me.importing.iter().filter(|open| open.0 == self.slot);
+        marks.any(|open| self.survey.master_for(open.1) == Some(source))
     }
 
     fn count(&self, node: &Node) -> Result<u64> {

@@ -1,10 +1,14 @@
-//! `import`: a stand-alone server sends its keys to their masters, with MIGRATE.
+//! `import`: a stand-alone server sends its keys to their masters, with MIGRATE. Every master gets its functions first.
+
+use std::collections::BTreeSet;
 
 use redoubt_wire::slots::key_slot;
 
 use super::args::Import;
 use super::by_keys::Carrier;
+use super::functions::Delivery;
 use super::link::{Link, strings};
+use super::terminal::joined;
 use super::{Admin, Result, check};
 
 const SCAN_COUNT: usize = 1000;
@@ -13,7 +17,7 @@ pub(super) fn run(admin: &Admin, args: &Import) -> Result {
     let (out, entry) = (&admin.out, args.entry.address()?);
     out.say(format_args!(">>> Importing data from {} to cluster {entry}", args.from));
     let survey = admin.survey(&entry)?;
-    check::demand_health(admin, &survey, false, "before importing")?;
+    check::demand_health(admin, &survey, "before importing")?;
     let login = out.login(args.from_user.clone(), args.from_pass.clone(), args.from_askpass)?;
     let source = &Link::open(&args.from, &login, admin.timeout)?;
     let info = source.info("INFO")?;
@@ -28,9 +32,29 @@ pub(super) fn run(admin: &Admin, args: &Import) -> Result {
     let total = source.count("DBSIZE")?;
     out.say(format_args!("*** Importing {total} keys from DB 0"));
     out.record("keys", total);
+    let plan = |node| Delivery::plan(admin, [source], node, args.keys.replace);
+    let functions = survey.masters().map(|node| plan(&node.link)).collect::<Result<Vec<_>>>()?;
+    let libraries: BTreeSet<&str> = functions.iter().flat_map(Delivery::names).collect();
+    if !libraries.is_empty() {
+        out.say(format_args!(
+            "*** Copying these function libraries to every master: {}",
+            joined(&libraries, ", ")
+        ));
+    }
+    out.record("libraries", libraries);
+    out.record("empties_source", !args.copy);
+    match args.copy {
+        true => out.say(format_args!("*** {} keeps its keys. Later writes to it do not reach the cluster.", args.from)),
+        false => out.say(format_args!(
+            "[WARNING] Each key is deleted from {} and its replicas when the cluster has it. --cluster-copy keeps the keys there.",
+            args.from
+        )),
+    }
     if admin.stops_here() {
         return Ok(());
     }
+    admin.until_up(&survey)?;
+    functions.iter().try_for_each(|functions| functions.carry_out(admin))?;
     let bar = out.progress(total, "keys");
     let mut cursor = b"0".to_vec();
     loop {
@@ -64,6 +88,7 @@ pub(super) fn run(admin: &Admin, args: &Import) -> Result {
             Some(next) => cursor = next.to_vec(),
         }
     }
+    out.say(format_args!("*** {} now holds {} keys in DB 0.", args.from, source.count("DBSIZE")?));
     out.say(format_args!("[OK] Imported the keys of {}.", args.from));
     Ok(())
 }

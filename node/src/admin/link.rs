@@ -185,6 +185,11 @@ impl Info {
         self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap_or_default()
     }
 
+    /// Whether the value of any field contains `part`.
+    pub fn mentions(&self, part: &str) -> bool {
+        self.0.contains(part)
+    }
+
     /// A database other than 0 that holds keys.
     pub fn other_database(&self) -> Option<u32> {
         let numbers =

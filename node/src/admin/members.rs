@@ -1,6 +1,7 @@
 //! `add-node` and `del-node`.
 
 use super::args::{AddNode, DelNode};
+use super::functions::Delivery;
 use super::link::is_error;
 use super::survey::{Node, Survey};
 use super::{Admin, Result, atomic, check};
@@ -16,7 +17,7 @@ pub(super) fn add(admin: &Admin, args: &AddNode) -> Result {
     }
     // An earlier run may have brought the node in already.
     survey.nodes.retain(|node| *node != new);
-    check::demand_health(admin, &survey, false, "before adding a node")?;
+    check::demand_health(admin, &survey, "before adding a node")?;
     let master =
         args.replica.then(|| choose_master(admin, &survey, &new, args.master.as_deref())).transpose()?;
     let knows_strangers =
@@ -28,13 +29,12 @@ pub(super) fn add(admin: &Admin, args: &AddNode) -> Result {
     if knows_strangers || !fits {
         return Err(new.not_empty());
     }
+    let functions = master.is_none().then(|| plan_functions(admin, &survey, &new)).transpose()?;
     out.record("added", new.me.id.as_str());
     if admin.stops_here() {
         return Ok(());
     }
-    if master.is_none() {
-        copy_functions(admin, &survey.nodes[0], &new)?;
-    }
+    functions.map_or(Ok(()), |functions| functions.carry_out(admin))?;
     out.say(format_args!(">>> Send CLUSTER MEET to node {new} to make it join the cluster."));
     let place = survey.nodes.len();
     survey.nodes.push(new);
@@ -70,25 +70,15 @@ fn neediest_master<'a>(survey: &'a Survey, replica: &Node, except: Option<NodeId
         .ok_or_else(|| format!("No master is left for {replica}. Remove that node first."))
 }
 
-/// Functions do not travel with slots, so a new master gets them here.
-fn copy_functions(admin: &Admin, from: &Node, to: &Node) -> Result {
+/// The libraries of all shards, which a new master gets before any slot.
+fn plan_functions<'a>(admin: &Admin, survey: &'a Survey, new: &'a Node) -> Result<Delivery<'a>> {
     admin.out.say(">>> Getting functions from cluster");
-    let libraries = |node: &Node| -> Result<Vec<Vec<u8>>> {
-        let reply = node.link.try_call("FUNCTION LIST WITHCODE")?;
-        if is_error(&reply, "unknown command") {
-            return Ok(Vec::new());
-        }
-        let reply = node.link.accept(reply)?;
-        // The code is a library's last field. Unlike a dump, servers of all versions read it.
-        let all = reply.as_slice().unwrap_or_default().iter();
-        Ok(all.filter_map(|library| Some(library.as_slice()?.last()?.as_bytes()?.to_vec())).collect())
-    };
-    let (wanted, present) = (libraries(from)?, libraries(to)?);
-    if present.iter().any(|code| !wanted.contains(code)) {
-        return Err("New node already contains functions and can not be added to the cluster. Use FUNCTION FLUSH and try again.".into());
+    let owners = survey.masters().filter(|node| !node.me.slots.is_empty());
+    let delivery = Delivery::plan(admin, owners.map(|node| &node.link), &new.link, true)?;
+    match delivery.target_has_others {
+        true => Err("New node already contains functions and can not be added to the cluster. Use FUNCTION FLUSH and try again.".into()),
+        false => Ok(delivery),
     }
-    let mut missing = wanted.iter().filter(|code| !present.contains(code));
-    missing.try_for_each(|code| to.link.call_words(&[b"FUNCTION", b"LOAD", code]).map(drop))
 }
 
 pub(super) fn delete(admin: &Admin, args: &DelNode) -> Result {

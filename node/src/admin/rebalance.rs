@@ -85,8 +85,10 @@ fn spread(admin: &Admin, survey: &mut Survey) -> Result {
         } else if let Some(promotions) = layout.part_masters() {
             for replica in promotions {
                 if announce(format!("Failing over to {}", survey.nodes[replica])) {
+                    let former = survey.nodes[replica].me.master;
                     promote(admin, &mut survey.nodes[replica])?;
                     admin.settle(survey)?;
+                    former.and_then(|id| survey.get(id)).map_or(Ok(()), |node| until_in_sync(admin, node))?;
                 }
             }
         } else {

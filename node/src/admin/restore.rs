@@ -26,14 +26,33 @@ struct Part {
 
 pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
     let out = &admin.out;
-    let parts = parts(&args.directory, args.replace)?;
+    let (mut parts, mut strays) = parts(&args.directory)?;
+    if args.merge_strays {
+        parts.append(&mut strays);
+    }
+    // A key of an open slot may stand in two files. The owner's copy must win: it comes last if keys are replaced, else first.
+    if args.replace {
+        parts.reverse();
+    }
     let survey = admin.survey(&args.entry)?;
-    check::demand_health(admin, &survey, false, "before restoring")?;
+    check::demand_health(admin, &survey, "before restoring")?;
     out.say(format_args!(">>> Reading the backup in {}", args.directory.display()));
     let missing = parts.iter().fold(SlotSet::full(), |rest, part| rest.without(&part.slots));
     if !missing.is_empty() {
         out.say(format_args!("[WARNING] The backup lacks the slots {}.", ranges_text(&missing)));
     }
+    let mut left_out = 0;
+    read(&strays, |item| {
+        left_out += u64::from(matches!(item, Item::Key(_)));
+        Ok(())
+    })?;
+    if left_out > 0 {
+        out.say(format_args!(
+            "[WARNING] {left_out} keys are left out: a master was importing their slots, but the owner was not moving them. They may \
+             be from an old snapshot. --cluster-merge-stray-keys restores them too."
+        ));
+    }
+    out.record("left_out", left_out);
     let (mut total, mut libraries) = (0, BTreeSet::new());
     read(&parts, |item| {
         match item {
@@ -76,8 +95,8 @@ pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
     Ok(())
 }
 
-/// A key of an open slot may stand in two files. The owner's copy must win: it comes last if keys are replaced, else first.
-fn parts(directory: &Path, replace: bool) -> Result<Vec<Part>> {
+/// The parts that clients could reach, those of the owners first; and the parts with stray keys (see `strays.rs`).
+fn parts(directory: &Path) -> Result<(Vec<Part>, Vec<Part>)> {
     let path = directory.join(TABLE);
     let bad = |why: &dyn std::fmt::Display| {
         format!("Cannot read {}: {why}. Name the directory of a finished backup.", path.display())
@@ -85,24 +104,31 @@ fn parts(directory: &Path, replace: bool) -> Result<Vec<Part>> {
     let text = std::fs::read(&path).map_err(|error| bad(&error))?;
     let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text);
     let table: Vec<Entry> = serde_json::from_slice(text).map_err(|error| bad(&error))?;
-    let (mut parts, mut imports) = (Vec::new(), Vec::new());
-    for entry in table.iter().filter(|entry| entry.replicate.is_none()) {
-        if let Some(slot) =
-            entry.slots.iter().flatten().chain(entry.importing.keys()).find(|slot| **slot >= SLOT_COUNT)
-        {
-            return Err(bad(&format_args!("there is no slot {slot}")));
-        }
-        let slots =
+    let open = table.iter().flat_map(|entry| entry.importing.keys().chain(entry.migrating.keys()));
+    let mut named = table.iter().flat_map(|entry| entry.slots.iter().flatten()).chain(open);
+    if let Some(slot) = named.find(|slot| **slot >= SLOT_COUNT) {
+        return Err(bad(&format_args!("there is no slot {slot}")));
+    }
+    let masters = || table.iter().filter(|entry| entry.replicate.is_none());
+    // A target that has failed over is a replica by now, or is missing: then any master may be its successor.
+    let leads_to = |target: &String, entry: &Entry| {
+        let target = table.iter().find(|other| other.name == *target);
+        target.is_none_or(|target| *target.replicate.as_ref().unwrap_or(&target.name) == entry.name)
+    };
+    let (mut parts, mut imports, mut strays) = (Vec::new(), Vec::new(), Vec::new());
+    for entry in masters() {
+        let slots: SlotSet =
             entry.slots.iter().filter_map(|range| Some(*range.first()?..=*range.last()?)).flatten().collect();
-        parts.push(Part { file: entry.file(directory), slots });
-        imports.push(Part { file: entry.file(directory), slots: entry.importing.keys().copied().collect() });
+        let moves =
+            masters().flat_map(|source| &source.migrating).filter(|(_, target)| leads_to(target, entry));
+        let imported = moves.map(|(slot, _)| *slot).collect::<SlotSet>().without(&slots);
+        let stray = entry.importing.keys().copied().collect::<SlotSet>().without(&imported).without(&slots);
+        for (list, slots) in [(&mut parts, slots), (&mut imports, imported), (&mut strays, stray)] {
+            list.extend((!slots.is_empty()).then(|| Part { file: entry.file(directory), slots }));
+        }
     }
     parts.append(&mut imports);
-    parts.retain(|part| !part.slots.is_empty());
-    if replace {
-        parts.reverse();
-    }
-    if parts.is_empty() { Err(bad(&"it names no master with slots")) } else { Ok(parts) }
+    if parts.is_empty() { Err(bad(&"it names no master with slots")) } else { Ok((parts, strays)) }
 }
 
 fn read(parts: &[Part], mut take: impl FnMut(Item) -> Result) -> Result {

@@ -47,6 +47,11 @@ impl Node {
         !self.me.flags.any(Flags::REPLICA)
     }
 
+    /// Whether it answers CLUSTERDOWN.
+    pub fn is_down(&self) -> Result<bool> {
+        Ok(self.link.info("CLUSTER INFO")?.get("cluster_state") != "ok")
+    }
+
     /// Where this node reaches `other`. The user may have named `other` by an address that only works on the user's host.
     pub fn way_to<'a>(&'a self, other: &'a Node) -> &'a Address {
         let known = self.view.get(&other.me.id).map(|seen| &seen.address);
@@ -89,6 +94,19 @@ impl Node {
         slots.iter().zip(replies).map(|(slot, reply)| Ok((slot, self.link.number(&reply)?))).collect()
     }
 
+    /// How many keys MIGRATE has brought to this node, or to its master, since this node started.
+    pub fn keys_received(&self) -> Result<u64> {
+        let info = self.link.info("INFO commandstats")?;
+        let calls =
+            info.get("cmdstat_restore-asking").split(',').find_map(|part| part.strip_prefix("calls="));
+        Ok(calls.and_then(|calls| calls.parse().ok()).unwrap_or(0))
+    }
+
+    /// Whether this master continues the history of another one, as a promoted replica does.
+    pub fn was_replica(&self) -> Result<bool> {
+        Ok(self.link.info("INFO replication")?.get("second_repl_offset") != "-1")
+    }
+
     /// The slots of `owner` that this node takes for another's or nobody's.
     pub fn unknown_slots(&self, owner: &Node) -> SlotSet {
         let ranges = self.view.get(&owner.me.id).into_iter().flat_map(|seen| &seen.ranges);
@@ -125,7 +143,10 @@ pub(super) struct Absent {
     pub id: NodeId,
     pub address: Address,
     pub is_master: bool,
+    /// It owns slots that no other master claims.
     pub has_slots: bool,
+    /// The master that has taken its place. It is looked for only if a slot was moving to this member.
+    pub successor: Option<NodeId>,
 }
 
 pub(super) struct Survey {
@@ -156,14 +177,26 @@ impl Admin {
                         id,
                         address,
                         is_master: seen.master.is_none(),
-                        has_slots: !seen.ranges.is_empty(),
+                        has_slots: false,
+                        successor: None,
                     });
                 }
             }
         }
         nodes.insert(0, entry);
         self.out.record("unreachable", absent.iter().map(|node| node.id.as_str()).collect::<Vec<_>>());
-        Ok(Survey { nodes, absent })
+        let mut survey = Survey { nodes, absent };
+        let uncovered = survey.uncovered_slots();
+        for at in 0..survey.absent.len() {
+            let id = survey.absent[at].id;
+            // A node that imports a slot ignores its new owner, and so may name a master that was replaced.
+            let mut slots = survey.nodes[0].view[&id].ranges.iter().flat_map(|&(first, last)| first..=last);
+            survey.absent[at].has_slots = slots.any(|slot| uncovered.contains(slot));
+            if survey.is_target(id) {
+                survey.absent[at].successor = survey.find_successor(id)?;
+            }
+        }
+        Ok(survey)
     }
 
     /// Waits until every node knows the role and the slots of every other one.
@@ -187,11 +220,12 @@ impl Admin {
 
     /// Waits until every node serves clients.
     pub(super) fn until_up(&self, survey: &Survey) -> Result {
-        survey.nodes.iter().try_for_each(|node| {
-            self.wait(|| {
-                let down = node.link.info("CLUSTER INFO")?.get("cluster_state") != "ok";
-                Ok(down.then(|| format!("the cluster is down for {node}. See its CLUSTER NODES.")))
-            })
+        survey.nodes.iter().try_for_each(|node| self.until_serving(node))
+    }
+
+    pub(super) fn until_serving(&self, node: &Node) -> Result {
+        self.wait(|| {
+            Ok(node.is_down()?.then(|| format!("the cluster is down for {node}. See its CLUSTER NODES.")))
         })
     }
 }
@@ -238,9 +272,50 @@ impl Survey {
         self.masters().any(|node| node.me.migrating.iter().any(|open| open.1 == id))
     }
 
+    /// The present master of a member's shard. The marks of open slots name nodes, and in Redis they outlast a failover.
+    pub fn master_for(&self, id: NodeId) -> Option<&Node> {
+        let node =
+            self.get(id).or_else(|| self.get(self.absent.iter().find(|node| node.id == id)?.successor?))?;
+        node.me.master.map_or(Some(node), |master| self.get(master)).filter(|node| node.is_master())
+    }
+
+    /// The master to whose shard `source` is moving a slot, key by key.
+    pub fn target_of(&self, source: &Node, slot: u16) -> Option<&Node> {
+        let (_, id) = source.me.migrating.iter().find(|open| open.0 == slot)?;
+        self.master_for(*id).filter(|target| *target != source)
+    }
+
+    /// The master that has replaced an absent target.
+    fn find_successor(&self, id: NodeId) -> Result<Option<NodeId>> {
+        let entry = &self.nodes[0];
+        let shards = entry.link.try_call("CLUSTER SHARDS")?;
+        let shard =
+            shards.as_slice().unwrap_or_default().iter().map(text).find(|shard| shard.contains(id.as_str()));
+        let is_in_shard = |node: &&Node| {
+            entry.view[&id].master == Some(node.me.id)
+                || shard.as_ref().is_some_and(|shard| shard.contains(node.me.id.as_str()))
+        };
+        if let Some(node) = self.masters().find(is_in_shard) {
+            return Ok(Some(node.me.id));
+        }
+        // Before Redis 7.2 a failed master belongs to no shard. Its successor has the keys that were moved to it.
+        let marks = self.masters().flat_map(|node| &node.me.migrating);
+        let slots: SlotSet = marks.filter(|open| open.1 == id).map(|open| open.0).collect();
+        for node in self.masters() {
+            let holds_keys =
+                node.count_keys(&slots.without(&node.me.slots))?.iter().any(|(_, keys)| *keys > 0);
+            if holds_keys && node.was_replica()? && node.keys_received()? > 0 {
+                return Ok(Some(node.me.id));
+            }
+        }
+        Ok(None)
+    }
+
     /// The masters that do not answer and may hold keys: of their own slots, or of one that they were importing.
     pub fn absent_with_keys(&self) -> impl Iterator<Item = &Absent> {
-        self.absent.iter().filter(|node| node.has_slots || self.is_target(node.id))
+        self.absent
+            .iter()
+            .filter(|node| node.has_slots || self.is_target(node.id) && node.successor.is_none())
     }
 
     pub fn agrees_on_slots(&self) -> bool {

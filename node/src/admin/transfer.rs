@@ -1,11 +1,13 @@
 //! What `reshard` and `rebalance` share: picking up after an interrupted run, and carrying out moves in the best way that both ends know.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use indicatif::ProgressBar;
 use serde_json::json;
 
 use super::args::{Entry, Moving};
+use super::functions::Delivery;
 use super::note::Note;
 use super::shares::Move;
 use super::survey::Survey;
@@ -21,11 +23,12 @@ pub(super) fn prepare(admin: &Admin, entry: &Entry, how: &Moving, when: &str) ->
         if !note.ranges.is_empty() {
             admin.out.say(format_args!(">>> An earlier run was interrupted: {}", note.request));
             let open = survey.open_slots().common(&note.slots());
-            fix::close_slots(admin, &mut survey, &open, &how.keys, false)?;
+            let choices = fix::Choices { keys: &how.keys, undo: false, merged: SlotSet::default() };
+            fix::close_slots(admin, &mut survey, &open, &choices)?;
             admin.settle(&mut survey)?;
         }
     }
-    check::demand_health(admin, &survey, false, when)?;
+    check::demand_health(admin, &survey, when)?;
     Ok((survey, note))
 }
 
@@ -36,11 +39,21 @@ pub(super) struct Plan<'a> {
 }
 
 impl<'a> Plan<'a> {
-    /// Chooses the way for each move, and prints it.
+    /// Chooses the way for each move, and prints it. Refuses the whole plan if a target cannot take its slots.
     pub fn new(admin: &Admin, survey: &Survey, moves: Vec<Move>, how: &'a Moving) -> Result<Plan<'a>> {
         let (mut plan, mut record) = (Plan { moves: Vec::new(), how }, Vec::new());
+        for to in moves.iter().map(|step| step.to).collect::<BTreeSet<_>>() {
+            let sources = moves.iter().filter(|step| step.to == to).map(|step| &survey.nodes[step.from].link);
+            Delivery::plan(admin, sources, &survey.nodes[to].link, false)?;
+        }
         for step in moves {
             let (source, target) = (&survey.nodes[step.from], &survey.nodes[step.to]);
+            // Clients would see such keys as soon as the slot has arrived, also those that were deleted long ago.
+            if let Some((slot, _)) = target.count_keys(&step.slots)?.into_iter().find(|(_, keys)| *keys > 0) {
+                return Err(format!(
+                    "{target} holds stray keys of slot {slot}. Run `redoubt-node cluster fix --cluster-search-multiple-owners` first."
+                ));
+            }
             let is_atomic = !how.key_by_key && atomic::is_possible(source, target)?;
             let way = if is_atomic { "atomically" } else { "key by key" };
             admin
@@ -90,6 +103,8 @@ impl<'a> Plan<'a> {
         let tell = |slot: u16| admin.out.detail(format_args!("Moving slot {slot} {way}: "));
         let (before, count) = (bar.position(), step.slots.len() as u64);
         bar.set_message(way.clone());
+        // An atomic migration carries functions only between two nodes of this version.
+        Delivery::plan(admin, [&ends.0.link], &ends.1.link, false)?.carry_out(admin)?;
         if is_atomic {
             atomic::move_slots(admin, ends, &step.slots, |job| {
                 bar.set_position(before + (job.fraction() * count as f64) as u64)

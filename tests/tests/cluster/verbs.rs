@@ -1,12 +1,14 @@
 //! `redoubt-node cluster` beyond the guides: interrupted runs, repairs, hosts, imports and backups.
 
+use std::path::Path;
+
 use redoubt_lab::cluster::{Cluster, LIMIT, Shape, key_in};
-use redoubt_lab::server::ServerSpec;
+use redoubt_lab::server::{Server, ServerSpec};
 use redoubt_lab::{client, wait};
 use serde_json::json;
 
 use crate::typing::Tool::{self, Trib, Verbs};
-use crate::typing::{calm, count_up, slot_counts, tell};
+use crate::typing::{calm, count_up, load_library, slot_counts, tell};
 
 async fn filled(shape: Shape) -> Cluster {
     let cluster = Cluster::start(&shape, crate::scratch()).await.unwrap();
@@ -223,6 +225,70 @@ async fn import_can_be_repeated_and_overwrites_only_when_told_to() {
     Verbs.run(&cluster, "call @0 acl setuser default nopass -a secret").await.has(&[]);
     count_up(&cluster, 2).await;
     assert_eq!(source.ask::<u64>(&["DBSIZE"]).await.unwrap(), 0);
+}
+
+#[tokio::test]
+async fn functions_reach_every_master_that_gets_keys_and_conflicts_stop_a_verb_before_it_begins() {
+    let mut cluster = filled(calm(2, 0)).await;
+    cluster.add(&crate::node()).await.unwrap();
+    let [first, second, new] = &cluster.nodes[..] else { panic!("three nodes") };
+    let calls = async |node: &Server, name| node.ask::<u8>(&["FCALL", name, "0"]).await.ok();
+    load_library(first, "one", 1).await;
+    load_library(second, "one", 9).await;
+    let reshard = "reshard @0 --from @0 --to @1 --slots 5 --yes --key-by-key";
+    for line in [reshard, "add-node @2 @0"] {
+        Verbs.run(&cluster, line).await.fails(&["different code in the function library 'one'"]);
+    }
+    assert_eq!(slot_counts(&cluster).await, [8192, 8192, 0]);
+    tell(second, "FUNCTION FLUSH").await;
+    load_library(second, "two", 2).await;
+    Verbs.run(&cluster, "add-node @2 @0").await.has(&[]);
+    assert_eq!((calls(new, "one").await, calls(new, "two").await), (Some(1), Some(2)));
+    Verbs.run(&cluster, reshard).await.has(&["Loading the function library 'one'"]);
+    assert_eq!(calls(second, "one").await, Some(1));
+
+    let source = ServerSpec::with_file("source", &crate::node(), &[]).start(cluster.scratch()).await.unwrap();
+    tell(&source, "SET imported 1").await;
+    load_library(&source, "two", 3).await;
+    let line = format!("import @0 --cluster-from {}", source.addr());
+    Verbs.run(&cluster, &line).await.fails(&["different code in the function library 'two'"]);
+    let announcement = ["libraries to every master: two", "Each key is deleted from", "--cluster-copy"];
+    Verbs.run(&cluster, &format!("{line} --cluster-replace --dry-run")).await.has(&announcement);
+    assert_eq!((calls(first, "two").await, source.ask::<u8>(&["DBSIZE"]).await.unwrap()), (None, 1));
+    Verbs
+        .run(&cluster, &format!("{line} --cluster-replace"))
+        .await
+        .has(&announcement)
+        .has(&["now holds 0 keys"]);
+    for node in &cluster.nodes {
+        assert_eq!(calls(node, "two").await, Some(3));
+    }
+}
+
+#[tokio::test]
+async fn a_backup_of_the_first_release_is_restored() {
+    let cluster = Cluster::start(&calm(1, 0), crate::scratch()).await.unwrap();
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/tests/stored/b05be80/backup");
+    std::os::unix::fs::symlink(stored, cluster.scratch().path().join("stored")).unwrap();
+    Verbs.run(&cluster, "restore @0 stored").await.has(&["1 function libraries", "[OK] Restored 9 keys."]);
+    for (line, expected) in [
+        ("FCALL peek 1 string", "value"),
+        ("PEXPIRETIME expiring", "4000000000000"),
+        ("LRANGE list 0 -1", "a b c"),
+        ("SMISMEMBER set a b", "1 1"),
+        ("ZRANGE zset 0 -1 WITHSCORES", "a 1.5 b 2"),
+        ("HPEXPIRETIME hash FIELDS 2 a b", "4000000000000 -1"),
+        ("XGROUP DESTROY stream group", "1"),
+        ("XDEL stream 1-1", "1"),
+        // Their slot was half moved.
+        ("MGET {b}moved {b}unmoved", "1 2"),
+    ] {
+        let reply: redis::Value = cluster.nodes[0].ask(&line.split(' ').collect::<Vec<_>>()).await.unwrap();
+        let items = reply.as_sequence().unwrap_or(std::slice::from_ref(&reply));
+        let words: Vec<String> =
+            items.iter().map(|item| redis::from_redis_value_ref(item).unwrap()).collect();
+        assert_eq!(words.join(" "), expected, "{line}");
+    }
 }
 
 /// `bar` lies on the first master of a cluster, and `foo` on the last.
