@@ -112,8 +112,9 @@ impl World {
         let conf = NodesConf::parse(&file, false).unwrap();
         let mut bus = Cluster::new(self.plan.config(host), Some(conf), self.rng.random(), self.now);
         bus.planted = Planted(self.planted);
-        let has_visible_keys = !dataset.writes.is_empty() && dataset.records.is_empty();
-        if has_visible_keys && !bus.data_loaded(self.now, &[SLOT].into_iter().collect()).is_empty() {
+        // A master drops the keys of another shard's slot at its start, unless a migration answers for them.
+        let is_foreign = bus.members[bus.me].is_master() && bus.table.owner(SLOT) != Some(bus.me);
+        if is_foreign && dataset.records.is_empty() && !dataset.writes.is_empty() {
             dataset.writes.clear();
             dataset.offset += 1;
         }
