@@ -46,6 +46,8 @@ const FORGOTTEN: u16 = 2;
 const SHARD: u16 = 3;
 /// Redoubt's own, far from the numbers that Redis and Valkey count up.
 const PRIORITY: u16 = 0x5201;
+const MIGRATING: u16 = 0x5202;
+const IMPORTING: u16 = 0x5203;
 
 /// Redoubt's own marks: the highest bits of the last of three bytes, of which Redis and Valkey use the first.
 const MASTER_FORGOT: u8 = 0x80;
@@ -231,6 +233,12 @@ fn read_extensions(fields: &mut Fields<'_>, count: u16) -> Result<Vec<Extension>
                 _ => Extension::Unknown(kind),
             },
             PRIORITY => data.u32().map_or(Extension::Unknown(kind), Extension::Priority),
+            MIGRATING | IMPORTING => match (data.id(), data.slots()) {
+                (Some(peer), Ok(slots)) => {
+                    Extension::OpenSlots { importing: kind == IMPORTING, peer, slots: Arc::new(slots) }
+                }
+                _ => Extension::Unknown(kind),
+            },
             other => Extension::Unknown(other),
         });
     }
@@ -358,6 +366,11 @@ fn write_extension(extension: &Extension, out: &mut Vec<u8>) {
             open(PRIORITY);
             out.extend_from_slice(&priority.to_be_bytes());
         }
+        Extension::OpenSlots { importing, peer, slots } => {
+            open(if *importing { IMPORTING } else { MIGRATING });
+            out.extend_from_slice(peer.as_bytes());
+            slots.write_to(out);
+        }
         Extension::Unknown(kind) => open(*kind),
     }
     let len = (out.len() - start).next_multiple_of(8);
@@ -379,7 +392,7 @@ pub fn is_address_char(byte: u8) -> bool {
 
 /// Whether a name that people gave a node may have this character: those that Redis takes and `nodes.conf` can hold.
 pub fn is_name_char(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_' | b'/')
+    byte.is_ascii_alphanumeric() || !byte.is_ascii() || matches!(byte, b'.' | b'-' | b'_' | b'/' | b'`')
 }
 
 /// The address in a field whose last byte is always the zero that ends the text.

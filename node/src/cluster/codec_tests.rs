@@ -147,7 +147,12 @@ fn extension() -> impl Strategy<Value = Extension> {
         name("[a-z0-9_/]{1,40}").prop_map(Extension::Nodename),
         (node_id(), any::<u64>()).prop_map(|(node, ttl_s)| Extension::Forgotten { node, ttl_s }),
         node_id().prop_map(Extension::Shard),
-        (10..u16::MAX).prop_map(Extension::Unknown),
+        (any::<bool>(), node_id(), slots()).prop_map(|(importing, peer, slots)| Extension::OpenSlots {
+            importing,
+            peer,
+            slots
+        }),
+        (10..0x5200u16).prop_map(Extension::Unknown),
     ]
 }
 

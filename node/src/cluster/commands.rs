@@ -8,6 +8,7 @@ use super::id::NodeId;
 use super::message::Text;
 use super::nodes_conf::BUS_PORT_OFFSET;
 use super::slot_set::SlotSet;
+use super::slots::Table;
 use super::{Cluster, Level, Now};
 
 /// A change that an operator wants.
@@ -196,6 +197,9 @@ impl Cluster {
         if self.members[self.me].is_replica() {
             return Err("Please use SETSLOT only with masters.".into());
         }
+        let marks =
+            |table: &Table| (table.migrating.get(&slot).copied(), table.importing.get(&slot).copied());
+        let before = marks(&self.table);
         let owner = self.table.owner(slot);
         let unknown = |id: &NodeId| format!("I don't know about node {id}");
         let find = |id: &NodeId, unknown: String| match self.members.find(id) {
@@ -249,6 +253,9 @@ impl Cluster {
                     self.follow(to);
                 }
             }
+        }
+        if marks(&self.table) != before {
+            self.tell_shard();
         }
         self.changed();
         Ok(())

@@ -5,14 +5,14 @@ use super::sim::plan::{id, ip};
 use super::tests::{node, outputs};
 use super::*;
 
-const INBOUND: ConnId = ConnId::In(1);
+pub(super) const INBOUND: ConnId = ConnId::In(1);
 
-fn at(ms: Ms) -> Now {
+pub(super) fn at(ms: Ms) -> Now {
     Now { ms, unix_ms: 0 }
 }
 
 /// A node whose file is written, and to which somebody has connected.
-fn started(host: usize) -> Cluster {
+pub(super) fn started(host: usize) -> Cluster {
     let mut cluster = node(host, at(0));
     cluster.handle_timeout(at(0));
     cluster.handle(
@@ -24,28 +24,28 @@ fn started(host: usize) -> Cluster {
     cluster
 }
 
-fn save(cluster: &mut Cluster) {
+pub(super) fn save(cluster: &mut Cluster) {
     for seq in 1..=cluster.unsaved().unwrap_or(0) {
         cluster.handle(cluster.now, Input::Persisted { seq, result: Ok(()) });
     }
 }
 
-fn hear(cluster: &mut Cluster, conn: ConnId, host: usize, body: Body) {
+pub(super) fn hear(cluster: &mut Cluster, conn: ConnId, host: usize, body: Body) {
     let message = Arc::new(Message { header: node(host, at(0)).header(), body });
     cluster.handle(cluster.now, Input::Message { conn, message });
 }
 
-fn pong(extensions: Vec<Extension>) -> Body {
+pub(super) fn pong(extensions: Vec<Extension>) -> Body {
     Body::Heartbeat { kind: Heartbeat::Pong, gossip: Vec::new(), extensions }
 }
 
-fn connect(cluster: &mut Cluster, host: usize) -> ConnId {
+pub(super) fn connect(cluster: &mut Cluster, host: usize) -> ConnId {
     let conn = cluster.members[cluster.members.find(&id(host)).unwrap()].link.unwrap().conn;
     cluster.handle(at(1), Input::Connected { conn });
     conn
 }
 
-fn last_map(cluster: &mut Cluster) -> Arc<SlotMap> {
+pub(super) fn last_map(cluster: &mut Cluster) -> Arc<SlotMap> {
     let mut newest_first = outputs(cluster).into_iter().rev();
     newest_first.find_map(|o| if let Output::Route(map) = o { Some(map) } else { None }).unwrap()
 }
@@ -110,10 +110,12 @@ fn a_heartbeat_without_extensions_leaves_a_node_its_name() {
 }
 
 #[test]
-fn loaded_keys_of_other_slots_are_not_left_out_of_reach() {
+fn loaded_keys_of_another_shards_slots_are_kept_only_for_a_recorded_import() {
     let mut master = started(0);
     master.command(at(1), Command::DelSlots(SlotSet::from_iter([16000]))).unwrap();
-    master.data_loaded(at(1), &SlotSet::from_iter([1, 6000, 16000]));
+    master.command(at(1), Command::SetSlot { slot: 6000, change: SlotChange::Importing(id(1)) }).unwrap();
+    let foreign = master.data_loaded(at(1), &SlotSet::from_iter([1, 6000, 6001, 16000]));
+    assert_eq!(foreign, SlotSet::from_iter([6001]));
     let nodes = master.describe_nodes(false);
     assert!(nodes.contains(&format!("0-5460 16000 [6000-<-{}]\n", id(1))), "{nodes}");
 }
@@ -240,7 +242,7 @@ fn a_late_heartbeat_does_not_make_a_replaced_master_a_master_again() {
 }
 
 /// The requests for votes that have come out, each with its mark of force.
-fn requests(cluster: &mut Cluster) -> Vec<bool> {
+pub(super) fn requests(cluster: &mut Cluster) -> Vec<bool> {
     let force = |output| match output {
         Output::Send { message, .. } if message.body == Body::VoteRequest => Some(message.header.marks.force),
         _ => None,

@@ -53,6 +53,8 @@ pub(super) struct Election {
     since: Option<Ms>,
     /// The place among the siblings that was logged last.
     rank: Option<usize>,
+    /// The reason not to stand that was logged last.
+    obstacle: Option<&'static str>,
     asked: Option<Asked>,
     attempts: u32,
     /// Those of them that another candidate crossed.
@@ -90,9 +92,11 @@ impl Cluster {
         let Some(master) = self.members[self.me].master() else { return };
         let by_hand = self.may_take_over();
         if self.state.loading || !by_hand && !self.may_stand(master) {
-            if self.election.since.is_some() {
-                self.election = Election::default();
+            let obstacle = self.obstacle(master);
+            if let Some(why) = obstacle.filter(|_| obstacle != self.election.obstacle) {
+                self.log(Level::Warning, format!("Currently unable to failover: {why}"));
             }
+            self.election = Election { obstacle, ..Election::default() };
             return;
         }
         let now = self.now.ms;
@@ -121,6 +125,26 @@ impl Cluster {
     fn may_stand(&self, master: Key) -> bool {
         let has_failed = self.members[master].has_failed();
         self.can_replace_master() && (self.master_forgot() || has_failed && !self.is_outdated())
+    }
+
+    /// Why we do not stand although our master needs a successor, and what an operator can do.
+    fn obstacle(&self, master: Key) -> Option<&'static str> {
+        if !self.members[master].has_failed() && !self.master_forgot() {
+            return None;
+        }
+        Some(if self.state.loading {
+            "this replica is loading its data, and stands for election afterwards."
+        } else if self.config.replica_no_failover {
+            "cluster-replica-no-failover is set. CLUSTER FAILOVER FORCE makes this replica the master."
+        } else if !self.can_replace_master() {
+            "no master has slots, so nobody can vote. CLUSTER FAILOVER TAKEOVER makes this replica the master."
+        } else if self.master_heard_at == NEVER {
+            "this replica has not been in sync with its master since it started, so its data may be old. Start the master again, \
+             or accept these data with CLUSTER FAILOVER FORCE. With cluster-replica-validity-factor 0 it stands by itself."
+        } else {
+            "Disconnected from master for longer than cluster-replica-validity-factor allows. Start the master again, or accept \
+             this replica's data with CLUSTER FAILOVER FORCE."
+        })
     }
 
     fn master_forgot(&self) -> bool {
@@ -164,6 +188,15 @@ impl Cluster {
     }
 
     fn ask_for_votes(&mut self, master: Key, by_hand: bool) {
+        if let Some(Asked { epoch, votes, .. }) = &self.election.asked {
+            let text = format!(
+                "Currently unable to failover: {} of the {} votes needed came for epoch {epoch}. If most masters are gone for \
+                 good, CLUSTER FAILOVER TAKEOVER makes this replica the master.",
+                votes.len(),
+                self.quorum()
+            );
+            self.log(Level::Notice, text);
+        }
         self.current_epoch += 1;
         let epoch = self.current_epoch;
         self.disk.dirty = true;
@@ -284,6 +317,9 @@ impl Cluster {
         if self.now.ms < free_at && !self.planted.is(Mistake::VoteTwice) {
             let left = free_at - self.now.ms;
             return Err((None, format!("can't vote about this master before {left} milliseconds")));
+        }
+        if header.slots.is_empty() && self.members[master].slot_count > 0 {
+            return Err((Some(Refusal::StaleConfig), "it does not know that its master has slots".into()));
         }
         for slot in header.slots.iter() {
             let Some(owner) = self.table.owner(slot).filter(|_| !self.table.unclaimed.contains(slot)) else {

@@ -16,7 +16,10 @@ impl Cluster {
         if header.current_epoch > self.current_epoch {
             self.current_epoch = header.current_epoch;
         }
-        self.raise_epoch(sender, header.config_epoch);
+        // A replica tells its master's epoch. A former master must not hold its old slots under that one (`note_role`).
+        if header.master.is_none() || self.members[sender].is_replica() {
+            self.raise_epoch(sender, header.config_epoch);
+        }
     }
 
     pub(super) fn raise_epoch(&mut self, key: Key, config_epoch: u64) {

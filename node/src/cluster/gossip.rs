@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::links::LARGE;
 use super::members::{Health, Key, Node, Role};
 use super::message::{Body, Extension, Flags, Gossip, Heartbeat, Message, Text};
+use super::mistakes::Mistake;
 use super::{Cluster, ConnId, Ms};
 
 /// How many nodes a heartbeat names at least, if there are as many.
@@ -40,9 +41,11 @@ impl Cluster {
         let count = self.members.len();
         let from = self.random(count as Ms) as usize;
         let wanted = (count / 10).max(MIN_NAMED);
+        // A node without an address is named only to say that it is down: the others need that to declare it failed.
+        let hush = self.planted.is(Mistake::NoAddressNoFailure);
+        let is_known = |node: &Node| !node.handshake && (node.has_address() || !node.is_up() && !hush);
         let worth = |(key, node): &(Key, &Node)| {
-            let known = !node.handshake && node.has_address();
-            known
+            is_known(node)
                 && *key != self.me
                 && Some(*key) != to
                 && node.health != Health::Suspected
@@ -53,9 +56,9 @@ impl Cluster {
         // A run from a random place: no node is named twice, and each as often as any other.
         let members = &self.members;
         let others = members.iter().skip(from).chain(members.iter().take(from)).filter(worth).take(wanted);
-        let suspected = members.iter().filter(|(key, node)| {
-            node.health == Health::Suspected && !node.handshake && node.has_address() && Some(*key) != to
-        });
+        let suspected = members
+            .iter()
+            .filter(|(key, node)| node.health == Health::Suspected && is_known(node) && Some(*key) != to);
         others.chain(suspected).map(|(_, node)| self.gossip_about(node)).collect()
     }
 
@@ -84,7 +87,7 @@ impl Cluster {
 
     /// A time of the monotonic clock as the wall clock would have shown it.
     pub(super) fn unix_ms(&self, at: Ms) -> u64 {
-        self.now.unix_ms.saturating_sub(self.now.ms.saturating_sub(at))
+        (self.clocks.unix_ms + at).saturating_sub(self.clocks.ms)
     }
 
     fn extensions(&self, to: Option<Key>) -> Vec<Extension> {
@@ -105,6 +108,11 @@ impl Cluster {
         let is_rival = |node: &Node| node.refusals && me.is_replica() && node.master() == me.master();
         if self.config.replica_priority != 0 && to.is_some_and(|to| is_rival(&self.members[to])) {
             all.push(Extension::Priority(self.config.replica_priority));
+        }
+        // After a failover, a node of our shard follows us before we have heard of that.
+        let is_of_shard = |node: &Node| node.refusals && node.shard == me.shard;
+        if self.disk.told().master.is_none() && to.is_some_and(|to| is_of_shard(&self.members[to])) {
+            all.extend(self.open_slot_extensions());
         }
         all
     }
@@ -158,8 +166,11 @@ impl Cluster {
     /// Takes up a node that others know. Its address may be another's by now, so it must prove its id: the first answer
     /// from there tells (`membership`).
     fn hear_of(&mut self, news: &Gossip) {
-        let is_dead_replica = news.flags.any(Flags::FAILED) && news.flags.any(Flags::REPLICA);
-        if is_dead_replica
+        // A node that is down may have been forgotten here, by a command that the sender slept through. It matters only as the
+        // possible owner of slots that we know no owner of.
+        let never_answered = news.ping_sent_s != 0 && news.pong_received_s == 0;
+        let is_down = news.flags.any(Flags::SUSPECTED | Flags::FAILED) || never_answered;
+        if is_down && (news.flags.any(Flags::REPLICA) || self.is_covered())
             || news.flags.any(Flags::NO_ADDRESS | Flags::HANDSHAKE)
             || self.forgotten.contains_key(&news.node)
         {
@@ -170,6 +181,7 @@ impl Cluster {
         let mut node = Node::new(news.node, news.node, self.now.ms);
         (node.ip, node.tcp_port, node.tls_port, node.bus_port) =
             (news.ip.clone(), tcp_port, tls_port, news.bus_port);
+        node.hearsay = true;
         if news.flags.any(Flags::REPLICA) {
             node.role = Role::Replica(None);
         }
@@ -192,6 +204,7 @@ impl Cluster {
                 Extension::Forgotten { node, ttl_s } => self.told_to_forget(node, *ttl_s),
                 Extension::Shard(id) => shard = Some(*id),
                 Extension::Priority(told) => priority = *told,
+                Extension::OpenSlots { .. } => {}
                 Extension::Unknown(kind) => {
                     self.log(super::Level::Debug, format!("Received unknown extension type {kind}"));
                 }

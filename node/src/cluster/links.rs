@@ -13,10 +13,12 @@ use std::sync::Arc;
 use super::id::NodeId;
 use super::members::{Key, Link, Node};
 use super::message::{Body, Flags, Header, Heartbeat, Marks, Message, Text};
-use super::{Cluster, ConnId, Ms, Output};
+use super::{Cluster, ConnId, Level, Ms, Output};
 
 /// Lateness below this is scheduling noise.
 pub(super) const LATENESS_SLACK_MS: Ms = 50;
+/// A stall of the process is logged from half the node timeout on, within these bounds.
+const STALL_MS: std::ops::RangeInclusive<Ms> = 250..=2000;
 /// How long a failed attempt to connect bars the next one: a tenth of the node's silence, within these bounds.
 const RETRY_MS: Ms = 100;
 const LONGEST_RETRY_MS: Ms = 1000;
@@ -35,6 +37,8 @@ pub(super) struct Conn {
     /// Who is at the other end, as far as that is known.
     pub node: Option<Key>,
     pub since: Ms,
+    /// When it last brought a message of a member.
+    pub heard_at: Ms,
     pub local_ip: Text,
     pub peer_ip: Text,
 }
@@ -54,9 +58,11 @@ impl Cluster {
         if node.handshake {
             let end = node.created_at + self.config.node_timeout_ms.max(MIN_HANDSHAKE_MS);
             if end <= now {
-                return self.drop_node(key);
+                return self.give_up_handshake(key);
             }
             self.wake_at(end);
+        } else if self.is_ghost(node) {
+            return self.drop_node(key);
         }
         self.tend_link(key);
         self.tend_heartbeat(key);
@@ -68,6 +74,8 @@ impl Cluster {
         let node = &mut self.members[key];
         let Some(link) = node.link else {
             if !node.has_address() {
+                // It cannot be asked, and its silence counts all the same.
+                node.asked_at.get_or_insert(now);
                 return;
             }
             if node.retry_at > now {
@@ -152,7 +160,7 @@ impl Cluster {
     }
 
     pub(super) fn accepted(&mut self, conn: ConnId, local_ip: Text, peer_ip: Text) {
-        self.conns.insert(conn, Conn { node: None, since: self.now.ms, local_ip, peer_ip });
+        self.conns.insert(conn, Conn { node: None, since: self.now.ms, heard_at: 0, local_ip, peer_ip });
     }
 
     pub(super) fn disconnected(&mut self, conn: ConnId) {
@@ -264,6 +272,17 @@ impl Cluster {
         if late >= self.config.node_timeout_ms / 2 {
             self.state.doubt(now);
         }
+        // Without connections nobody has missed us: a master opens none until it has loaded its data.
+        if late >= (self.config.node_timeout_ms / 2).clamp(*STALL_MS.start(), *STALL_MS.end())
+            && !self.conns.is_empty()
+        {
+            let text = format!(
+                "The cluster bus did not run for {late} milliseconds; at cluster-node-timeout ({}) the others take this node \
+                 for failed. Look for a stopped process, a paused machine, swapping, or a lack of processor time.",
+                self.config.node_timeout_ms
+            );
+            self.log(Level::Warning, text);
+        }
     }
 
     /// Takes in a message: first what its header tells, then what it is for.
@@ -280,6 +299,10 @@ impl Cluster {
             return self.heard_myself(conn);
         }
         if let Some(sender) = sender {
+            if self.is_twin(conn, sender, header) {
+                return self.close(conn);
+            }
+            self.conns.entry(conn).and_modify(|conn| conn.heard_at = self.now.ms);
             self.know_link(conn, sender);
             self.note_header(sender, header);
         }
@@ -324,7 +347,7 @@ impl Cluster {
     fn note_header(&mut self, sender: Key, header: &Header) {
         let now = self.now.ms;
         let node = &mut self.members[sender];
-        node.heard_at = now;
+        (node.heard_at, node.hearsay) = (now, false);
         (node.offset, node.offset_at) = (header.offset, now);
         node.extensions |= header.marks.extensions || header.flags.any(Flags::EXTENSIONS);
         node.refusals = header.flags.any(Flags::REFUSALS);

@@ -9,6 +9,7 @@ use slab::Slab;
 use super::id::NodeId;
 use super::message::{Flags, Standing, Text};
 use super::slot_set::SlotSet;
+use super::strangers::Twin;
 use super::{ConnId, Ms};
 
 /// More nodes than this are not taken up. Each needs a slot to be of use, and there are 16384.
@@ -59,6 +60,14 @@ pub(super) struct Node {
     pub handshake: bool,
     /// It does not know us yet: the first message is a MEET.
     pub meet: bool,
+    /// The handshake began with an operator's CLUSTER MEET on this node.
+    pub by_hand: bool,
+    /// Only gossip has told of it: nothing has come from the node itself.
+    pub hearsay: bool,
+    /// The other node that last answered at its address.
+    pub displaced_by: Option<NodeId>,
+    /// A second process that uses its id.
+    pub twin: Option<Twin>,
     pub no_failover: bool,
     /// Its `cluster-replica-priority`. Only the replicas of one master tell each other.
     pub priority: u32,
@@ -125,6 +134,10 @@ impl Node {
             failed_at: 0,
             handshake: false,
             meet: false,
+            by_hand: false,
+            hearsay: false,
+            displaced_by: None,
+            twin: None,
             no_failover: false,
             priority: 0,
             standing: Standing::default(),

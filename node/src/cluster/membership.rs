@@ -2,7 +2,7 @@
 //!
 //! A node joins through a handshake. Somebody is told its address (CLUSTER MEET) and sends a MEET there; the receiver
 //! sends a PING back over a connection of its own. Until the answer tells its id, a node stands in the table under a
-//! made-up one. From then on the two trust each other's gossip, so both clusters become one.
+//! made-up one. From then on the two trust each other's gossip, so both clusters become one. `strangers` says who is kept out.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ impl Cluster {
         }
         let mut node = Node::new(NodeId::random(&mut self.rng), NodeId::random(&mut self.rng), self.now.ms);
         (node.ip, node.tcp_port, node.tls_port, node.bus_port) = (ip, tcp_port, tls_port, bus_port);
-        (node.handshake, node.meet) = (true, first_word);
+        (node.handshake, node.meet, node.by_hand) = (true, first_word, first_word);
         if let Some(key) = self.members.add(node) {
             self.tend(key);
         }
@@ -43,6 +43,9 @@ impl Cluster {
         gossip: &[Gossip],
         extensions: &[Extension],
     ) {
+        if sender.is_none() && self.refuses_to_join(conn, header, kind, gossip) {
+            return;
+        }
         let asks = kind != Heartbeat::Pong;
         if asks {
             self.learn_own_address(conn, kind);
@@ -64,11 +67,17 @@ impl Cluster {
                 self.answered(sender);
             }
             self.members[sender].no_failover = header.flags.any(Flags::NO_FAILOVER);
+            let former_master = self.members[sender].master();
             self.note_role(sender, header);
             self.weigh_claims(sender, header);
             self.resolve_collision(sender, header.config_epoch);
             self.take_gossip(sender, gossip);
             self.take_extensions(sender, extensions);
+            // An extension may have had the sender forgotten.
+            if self.members.get(sender).is_some() {
+                self.follow_successor(sender, former_master);
+                self.copy_open_slots(conn, sender, extensions);
+            }
         }
         // What the sender must know of its own claims went out before this, so it reads that first.
         if asks && self.conns.contains_key(&conn) {
@@ -94,7 +103,7 @@ impl Cluster {
         }
     }
 
-    fn sender_ip(&self, conn: ConnId, header: &Header) -> Text {
+    pub(super) fn sender_ip(&self, conn: ConnId, header: &Header) -> Text {
         if header.ip.is_empty() {
             self.conns.get(&conn).map(|c| c.peer_ip.clone()).unwrap_or_default()
         } else {
@@ -115,16 +124,7 @@ impl Cluster {
             return Ok(sender);
         }
         if !self.members[wanted].handshake {
-            // Somebody else lives there now. The node's new address will come with a PING or with gossip.
-            let text = format!("Node {} no longer answers at its address", self.name(wanted));
-            self.log(Level::Debug, text);
-            self.close(conn);
-            let node = &mut self.members[wanted];
-            // A name needs its port to find the node again (`search`).
-            let bus_port = if node.hostname.is_empty() { 0 } else { node.bus_port };
-            (node.ip, node.tcp_port, node.tls_port, node.bus_port) = (Text::default(), 0, 0, bus_port);
-            node.answered_at = None;
-            self.changed();
+            self.lose_address(conn, wanted, header.sender);
             return Err(Stranger);
         }
         if let Some(known) = sender {
@@ -210,11 +210,10 @@ impl Cluster {
             if same_shard && node.slot_count > 0 && node.config_epoch > header.config_epoch {
                 return;
             }
-            if let Some(master) = master.filter(|master| same_shard && *master != self.me) {
-                // It speaks for its new master, so that the slots are not without an owner until that one is heard.
-                let master = self.members[master].id;
-                self.updated(&master, header.config_epoch, &header.slots);
+            if let Some(master) = master.filter(|master| *master != self.me) {
+                self.pass_slots_on(sender, master, header);
             }
+            self.raise_epoch(sender, header.config_epoch);
             let left = self.members[sender].slots.clone();
             self.assign(&left, None);
             self.members[sender].migrate_to = false;
@@ -229,6 +228,24 @@ impl Cluster {
                 }
             }
             self.changed();
+        }
+    }
+
+    /// A former master speaks for its new one, so that the slots are not without an owner until that one is heard.
+    fn pass_slots_on(&mut self, former: Key, master: Key, header: &Header) {
+        let (old, new) = (&self.members[former], &self.members[master]);
+        if old.shard != new.shard && old.slots.common(&header.slots).is_empty() {
+            return;
+        }
+        if new.config_epoch < header.config_epoch {
+            let id = new.id;
+            self.updated(&id, header.config_epoch, &header.slots);
+        } else if new.config_epoch == header.config_epoch && old.config_epoch < new.config_epoch {
+            // A message without claims has told us the new master's epoch already.
+            let mut slots = old.slots.common(&header.slots);
+            slots.extend(&new.slots.without(&self.table.unclaimed));
+            self.set_master_role(master);
+            self.take_claims(master, header.config_epoch, &slots);
         }
     }
 

@@ -164,6 +164,15 @@ pub enum Extension {
     Shard(NodeId),
     /// The sender's `cluster-replica-priority`, unless it is 0.
     Priority(u32),
+    /// Slots that move key by key between the sender and another master. A master tells its replicas.
+    OpenSlots {
+        /// Whether the keys come to the sender, or leave it.
+        importing: bool,
+        /// The other master.
+        peer: NodeId,
+        /// The slots.
+        slots: Arc<SlotSet>,
+    },
     /// What a newer version tells, by its number.
     Unknown(u16),
 }

@@ -20,6 +20,18 @@ pub(super) enum Mistake {
     OldClaims,
     /// What a node owns is told before it is on disk.
     ClaimBeforeDisk,
+    /// Nobody tells of a node without an address, so it never fails.
+    NoAddressNoFailure,
+    /// A master that loads keys of another shard's slot imports that slot.
+    ImportStrayKeys,
+    /// An open slot stays with the two nodes that opened it.
+    OpenSlotsStay,
+    /// A replica copies whoever answers at its master's address. The simulator's model of replication makes this mistake.
+    #[cfg(test)]
+    CopyStranger,
+    /// A replica copies a master that has restarted with less. The model makes this one too.
+    #[cfg(test)]
+    CopyForgetful,
     /// The source of a migration serves again when the handover's connection breaks.
     Guess,
     /// The target takes the slots after it has said that it did not.

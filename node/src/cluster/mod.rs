@@ -39,17 +39,21 @@ mod manual_failover;
 mod members;
 mod membership;
 mod mistakes;
+mod open_slots;
 mod replica_migration;
 mod search;
 mod slots;
 mod standing;
 mod state;
+mod strangers;
 mod views;
 
 #[cfg(test)]
 mod driven_tests;
 #[cfg(test)]
 mod interop_tests;
+#[cfg(test)]
+mod returns_tests;
 #[cfg(test)]
 mod sim;
 #[cfg(test)]
@@ -78,6 +82,9 @@ pub type Ms = u64;
 
 /// In the place of the time of something that has not happened.
 pub const NEVER: Ms = Ms::MAX;
+
+/// When the two clocks have moved apart by more than this, the wall clock was set or has drifted.
+const CLOCK_JUMP_MS: Ms = 100;
 
 /// The time, as the driver's clocks show it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -283,6 +290,8 @@ pub struct Cluster {
     config: Config,
     rng: Xoshiro256PlusPlus,
     now: Now,
+    /// One reading of both clocks, by which past events get their wall time. A fresh one would round differently each time.
+    clocks: Now,
     /// When to look at the timers again, at the latest.
     due: Ms,
     members: Members,
@@ -324,6 +333,7 @@ impl Cluster {
             config: config.clone(),
             rng,
             now,
+            clocks: now,
             due: now.ms,
             members,
             me,
@@ -444,6 +454,7 @@ impl Cluster {
         self.tell_suspicions();
         self.advance_hand_over();
         self.stand_if_due();
+        self.redirect_open_slots();
         self.judge_state();
         self.write_if_due();
         self.publish_map();
@@ -454,6 +465,9 @@ impl Cluster {
     fn look_at_clock(&mut self, now: Now) {
         let late = now.ms.saturating_sub(self.due.max(self.now.ms));
         self.now = now;
+        if self.unix_ms(now.ms).abs_diff(now.unix_ms) > CLOCK_JUMP_MS {
+            self.clocks = now;
+        }
         if late > links::LATENESS_SLACK_MS {
             self.excuse(late);
         }

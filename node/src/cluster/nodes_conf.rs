@@ -285,7 +285,8 @@ fn read_address(node: &mut NodeLine, word: &str, tls: bool) -> Result<(), String
             aux.split_once('=').ok_or_else(|| format!("'{aux}' is not of the form name=value"))?;
         match name {
             "shard-id" => node.shard = Some(read_id(value)?),
-            "nodename" => node.nodename = read_text(value, is_name_char)?,
+            // The name serves only the log, so one that we could not write back is no reason to refuse the file.
+            "nodename" => node.nodename = read_text(value, is_name_char).unwrap_or_default(),
             "tcp-port" => tcp_port = Some(read_port(value)?),
             "tls-port" => tls_port = Some(read_port(value)?),
             // Valkey 9 tells clients its zone, and other addresses if they are not in its network.

@@ -117,3 +117,13 @@ proptest! {
         let _ = NodesConf::parse(&text[..cut.index(text.len())], true);
     }
 }
+
+#[test]
+fn a_nodes_name_never_keeps_the_file_from_being_read() {
+    for (name, read) in [("zürich-1", "zürich-1"), ("東京", "東京"), ("a=b", "")] {
+        let text = format!("{A} 127.0.0.1:7000@17000,,nodename={name} myself,master - 0 0 1 connected");
+        let conf = NodesConf::parse(&text, false).unwrap();
+        assert_eq!(&*conf.nodes[0].nodename, read);
+        assert_eq!(&*NodesConf::parse(&conf.to_text(), false).unwrap().nodes[0].nodename, read);
+    }
+}

@@ -33,7 +33,9 @@ impl Cluster {
         let most = working.values().copied().max().unwrap_or(0);
         let mine = working.get(&master).copied().unwrap_or(0);
         let spare = mine == most && mine >= 2 && mine > self.config.migration_barrier;
-        if !spare || !self.config.allow_replica_migration || !self.state.ok {
+        // A replica that may have to take over keeps its data.
+        let is_needed = !self.members[master].is_up() || self.members[self.me].standing.master_forgot;
+        if !spare || is_needed || !self.config.allow_replica_migration || !self.state.ok {
             return;
         }
         let rich = |key: &Key| working.get(key) == Some(&most);

@@ -3,6 +3,7 @@
 //! A map never changes. The state machine publishes a new one when something in it does, and whoever serves clients
 //! takes the newest when it suits, without a lock.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::id::NodeId;
@@ -170,6 +171,11 @@ impl Cluster {
             nodes.resize(usize::from(key.0) + 1, None);
             nodes[usize::from(key.0)] = Some(self.endpoint(node));
         }
+        // A replica only keeps its master's open slots, and routes as if there were none.
+        let is_master = self.members[self.me].is_master();
+        let open = |slots: &BTreeMap<u16, Key>| -> Vec<(u16, Key)> {
+            slots.iter().filter(|_| is_master).map(|(slot, key)| (*slot, *key)).collect()
+        };
         let mut map = SlotMap {
             ok: self.state.ok,
             settled: SlotSet::default(),
@@ -178,8 +184,8 @@ impl Cluster {
             owners: self.table.owners.clone(),
             served: if told.master.is_none() { told.slots.clone() } else { Arc::default() },
             nodes,
-            migrating: self.table.migrating.iter().map(|(slot, key)| (*slot, *key)).collect(),
-            importing: self.table.importing.iter().map(|(slot, key)| (*slot, *key)).collect(),
+            migrating: open(&self.table.migrating),
+            importing: open(&self.table.importing),
         };
         let mine = &self.members[self.me].slots;
         if let Some(last) = &self.map.last {

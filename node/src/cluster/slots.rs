@@ -28,7 +28,7 @@ pub(super) struct Table {
     /// Slots that their owner no longer claims. They stay with it until somebody else does, so that clients are not
     /// turned away in between, but nobody is told any more that they are its own.
     pub unclaimed: SlotSet,
-    /// Slots of ours on their way to another node.
+    /// Slots of ours on their way to another node. On a replica, this and `importing` are its master's (`open_slots`).
     pub migrating: BTreeMap<u16, Key>,
     /// Slots on their way to us.
     pub importing: BTreeMap<u16, Key>,
@@ -151,6 +151,11 @@ impl Cluster {
                 newer.push(owner);
             }
         }
+        // A replica that has not heard of its master's first slots claims none that could be corrected.
+        let master = self.members[sender].master().filter(|_| header.slots.is_empty());
+        newer.extend(
+            master.filter(|key| *key != self.me && self.members[*key].config_epoch > header.config_epoch),
+        );
         for owner in newer {
             let text = format!(
                 "Node {} has old slots configuration, sending an UPDATE message about {}",
@@ -196,8 +201,10 @@ impl Cluster {
         let ours = self.members[self.me].master().unwrap_or(self.me);
         let (mut taken, mut lost) = (SlotSet::default(), SlotSet::default());
         for slot in claimed.without(&held).iter() {
-            // An import ends when an operator or the importer says so, not when the other side gives the slot away.
-            if self.table.importing.contains_key(&slot) || self.defends(slot, of) {
+            // A slot that we import changes its owner like any other. The import stays open until an operator ends it.
+            let is_stuck =
+                self.planted.is(Mistake::OpenSlotsStay) && self.table.importing.contains_key(&slot);
+            if is_stuck || self.defends(slot, of) {
                 continue;
             }
             let owner = self.table.owner(slot);
@@ -235,6 +242,24 @@ impl Cluster {
         masters.find(|key| self.members[*key].shard == self.members[former].shard)
     }
 
+    /// In a shard whose master has no slots, no claim shows that it was replaced. So we follow another master of our shard that has
+    /// slots, or that has just turned from a replica of `former_master` into a master with a newer epoch.
+    pub(super) fn follow_successor(&mut self, sender: Key, former_master: Option<Key>) {
+        let ours = self.members[self.me].master().unwrap_or(self.me);
+        let (head, node) = (&self.members[ours], &self.members[sender]);
+        if sender == ours || head.slot_count > 0 || node.is_replica() || node.shard != head.shard {
+            return;
+        }
+        if node.slot_count > 0 || former_master == Some(ours) && node.config_epoch > head.config_epoch {
+            let name = self.name(sender);
+            self.log(
+                Level::Notice,
+                format!("Configuration change detected. Reconfiguring myself as a replica of {name}"),
+            );
+            self.follow(sender);
+        }
+    }
+
     /// If our master has become a replica, we follow the same master.
     pub(super) fn follow_grandmaster(&mut self) {
         let Some(above) = self.master_of_my_master() else { return };
@@ -255,8 +280,10 @@ impl Cluster {
         let shard = self.members[master].shard;
         self.set_role(self.me, Role::Replica(Some(master)));
         let me = &mut self.members[self.me];
-        (me.shard, me.migrate_to) = (shard, false);
-        self.table.close_all();
+        me.migrate_to = false;
+        if std::mem::replace(&mut me.shard, shard) != shard {
+            self.table.close_all();
+        }
         self.end_hand_over();
         self.election = Default::default();
         self.changed();
@@ -279,6 +306,7 @@ impl Cluster {
         let slots = self.members[master].slots.clone();
         self.set_master_role(self.me);
         self.assign(&slots, Some(self.me));
+        self.inherit_open_slots();
         self.election = Default::default();
         self.end_hand_over();
     }

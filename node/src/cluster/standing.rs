@@ -67,10 +67,13 @@ impl Cluster {
         self.finish();
     }
 
-    /// Whether this replica could be elected in its master's place at all.
+    /// Whether this replica could be elected in its master's place at all. It stays true once the replica has won: replication
+    /// hears of that only after a write of `nodes.conf`, and must keep the data meanwhile.
     pub fn can_replace_master(&self) -> bool {
-        let master = self.members[self.me].master();
-        !self.config.replica_no_failover && master.is_some_and(|master| self.members[master].slot_count > 0)
+        // A master without slots is replaced too: its shard may be in the middle of receiving its first ones.
+        let has_voters = self.members.voters().next().is_some();
+        self.members[self.me].is_master()
+            || !self.config.replica_no_failover && self.master_id().is_some() && has_voters
     }
 
     /// Whether our master has answered on the bus, under its id and at its present address, at or after `since`. If not, it is
@@ -110,7 +113,7 @@ impl Cluster {
         }
     }
 
-    /// Sends a heartbeat to our master and its other replicas, which act on our standing.
+    /// Sends a heartbeat to the other nodes of our shard, which act on our standing and our open slots.
     pub(super) fn tell_shard(&mut self) {
         let head = self.members[self.me].master().unwrap_or(self.me);
         let shard: Vec<Key> = self.members.replicas_of(head).map(|(key, _)| key).chain([head]).collect();

@@ -9,6 +9,7 @@
 //! have been replaced, and is about to hear of it.
 
 use super::members::{Key, Node};
+use super::mistakes::Mistake;
 use super::slot_set::SlotSet;
 use super::{Cluster, Level, Ms, Now};
 
@@ -67,34 +68,37 @@ impl Cluster {
         self.finish();
     }
 
-    /// The node has loaded its data, and has keys of the slots `occupied`. A master's wait after its start begins now. No key is
-    /// left where nobody would look for it: its slot becomes ours, or stays open until an operator decides.
-    pub fn data_loaded(&mut self, now: Now, occupied: &SlotSet) {
+    /// The node has loaded its data, and has keys of the slots `occupied`. A master's wait after its start begins now. A slot
+    /// without an owner becomes ours.
+    ///
+    /// Returns the slots that another shard owns and that we do not import. Their keys come from a file that is older than a
+    /// reshard, and their owner may have changed or deleted them since. The caller sets them aside and drops them.
+    pub fn data_loaded(&mut self, now: Now, occupied: &SlotSet) -> SlotSet {
         self.look_at_clock(now);
+        let (mut unowned, mut foreign) = (SlotSet::default(), SlotSet::default());
         if self.members[self.me].is_replica() {
-            return;
+            return foreign;
         }
         self.state = State::new(now.ms);
-        let mut unowned = SlotSet::default();
         for slot in occupied.without(&self.members[self.me].slots).iter() {
-            let text = match self.table.owner(slot) {
-                _ if self.table.importing.contains_key(&slot) => continue,
+            match self.table.owner(slot) {
+                _ if self.table.importing.contains_key(&slot) => {}
                 None => {
                     unowned.insert(slot);
-                    format!("I have keys for unassigned slot {slot}. Taking responsibility for it.")
+                    let text =
+                        format!("I have keys for unassigned slot {slot}. Taking responsibility for it.");
+                    self.log(Level::Notice, text);
                 }
-                Some(owner) => {
-                    self.table.importing.insert(slot, owner);
-                    format!(
-                        "I have keys for slot {slot}, but the slot is assigned to another node. Setting it to importing state."
-                    )
+                Some(owner) if self.planted.is(Mistake::ImportStrayKeys) => {
+                    _ = self.table.importing.insert(slot, owner)
                 }
-            };
-            self.log(Level::Notice, text);
+                Some(_) => _ = foreign.insert(slot),
+            }
         }
         self.assign(&unowned, Some(self.me));
         self.changed();
         self.finish();
+        foreign
     }
 
     /// Whether we may have been replaced without knowing it: then our vote could be a second one of our shard, and a new

@@ -14,7 +14,7 @@ pub(super) fn node(host: usize, now: Now) -> Cluster {
     Cluster::new(plan.config(host), Some(NodesConf::parse(&plan.files()[host], false).unwrap()), 1, now)
 }
 
-fn replied(write: impl FnOnce(&mut Reply)) -> String {
+pub(super) fn replied(write: impl FnOnce(&mut Reply)) -> String {
     let mut reply = Reply::new(Protocol::Resp2);
     write(&mut reply);
     String::from_utf8(reply.buf).unwrap().replace("\r\n", " ")

@@ -59,10 +59,26 @@ impl Cluster {
     pub fn describe_nodes(&self, tls: bool) -> String {
         let mut out = String::new();
         for (key, _) in self.members.by_id() {
-            self.line(key).describe(Reader::Client { tls }, &mut out);
+            self.describe_node(key, tls, &mut out);
             out.push('\n');
         }
         out
+    }
+
+    fn describe_node(&self, key: Key, tls: bool, out: &mut String) {
+        let mut line = self.line(key);
+        // Tools take an open slot on any node for one that they have to close there.
+        if self.members[key].is_replica() {
+            (line.migrating, line.importing) = Default::default();
+        }
+        line.describe(Reader::Client { tls }, out);
+    }
+
+    /// A master's replicas in the order of their ids, which is the same on every node: clients compare the answers.
+    fn replicas_in_order(&self, master: Key) -> Vec<(Key, &Node)> {
+        let mut replicas: Vec<_> = self.members.replicas_of(master).collect();
+        replicas.sort_unstable_by_key(|(_, node)| node.id);
+        replicas
     }
 
     /// CLUSTER REPLICAS: the lines of a master's replicas, or the error that is the reply.
@@ -73,10 +89,10 @@ impl Cluster {
         }
         let describe = |(key, _)| {
             let mut line = String::new();
-            self.line(key).describe(Reader::Client { tls }, &mut line);
+            self.describe_node(key, tls, &mut line);
             line
         };
-        Ok(self.members.replicas_of(key).map(describe).collect())
+        Ok(self.replicas_in_order(key).into_iter().map(describe).collect())
     }
 
     /// CLUSTER COUNT-FAILURE-REPORTS, or the error that is the reply.
@@ -124,7 +140,7 @@ impl Cluster {
         reply.array(ranges.len());
         for (first, last, owner) in ranges {
             let working = |(key, node): &(Key, &Node)| !node.has_failed() && self.offset_of(*key) > 0;
-            let replicas: Vec<_> = self.members.replicas_of(owner).filter(working).collect();
+            let replicas: Vec<_> = self.replicas_in_order(owner).into_iter().filter(working).collect();
             reply.array(3 + replicas.len());
             reply.integer(first.into());
             reply.integer(last.into());
@@ -217,8 +233,10 @@ impl Cluster {
 
     /// CLUSTER LINKS. `buffered` tells how many bytes wait on a connection.
     pub fn reply_links(&self, buffered: impl Fn(ConnId) -> usize, reply: &mut Reply) {
-        let known: Vec<_> =
+        let mut known: Vec<_> =
             self.conns.iter().filter_map(|(id, conn)| Some((*id, conn, conn.node?))).collect();
+        // The two links of a peer stand side by side, ours first.
+        known.sort_unstable_by_key(|(id, _, node)| (self.members[*node].id, *id));
         reply.array(known.len());
         for (id, conn, node) in known {
             let waiting = buffered(id);

@@ -27,7 +27,7 @@ impl Codec<String> for Announced {
                 "Hostnames may only contain alphanumeric characters, hyphens or dots"
             }
             Announced::Nodename if !text.bytes().all(is_name_char) => {
-                "Announced human node name contained invalid character: use letters, digits and . - _ /"
+                "Announced human node name contained invalid character: use letters of any alphabet, digits and . - _ /"
             }
             _ => return Ok(text),
         };

@@ -33,10 +33,12 @@ impl NodesFile {
         refuse_devices(&path).map_err(unreadable)?;
         let lock = lock(&path)?;
         recover(&path).map_err(unreadable)?;
-        let text = match fs::read_to_string(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
+        let bytes = match fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
             other => other.map_err(unreadable)?,
         };
+        // Redis takes a node's name in any encoding. Elsewhere in the file such bytes are refused by the parser.
+        let text = String::from_utf8_lossy(&bytes);
         let conf = (!text.is_empty()).then(|| NodesConf::parse(text.trim_start_matches('\u{feff}'), false));
         let conf = conf.transpose().map_err(|error| {
             format!(

@@ -129,10 +129,12 @@ pub(super) fn set_slot(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Ha
     };
     let me = cx.engine.member()?.map.me().map(|me| me.id);
     let command = Command::SetSlot { slot, change };
-    if matches!(change, SlotChange::Node { owner, .. } if Some(owner) == me) {
+    // After a restart a node keeps keys of another shard's slot only if `nodes.conf` records the import.
+    let imports = matches!(change, SlotChange::Importing(_));
+    if imports || matches!(change, SlotChange::Node { owner, .. } if Some(owner) == me) {
         return order(cx, command, reply);
     }
-    // A resharding sends these for thousands of slots. Only the new owner's claim has to be on disk before the next step.
+    // A resharding sends these for thousands of slots. Only what the target does has to be on disk before the next step.
     order_without_waiting(cx, command, reply)
 }
 
