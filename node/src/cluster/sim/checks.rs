@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::data::Data;
 use super::host::Host;
 use super::machine::{Seen, View};
 use super::plan::Plan;
@@ -18,6 +19,8 @@ pub(in crate::cluster) struct Checks {
     /// The first rule that was broken, and when.
     pub broken: Option<String>,
     pub messages: u64,
+    /// The keys that each node has lost in a restart, until it copies a master again.
+    pub(super) forgotten: BTreeMap<NodeId, BTreeSet<u32>>,
     /// To whom a node gave its vote in an epoch.
     votes: BTreeMap<(NodeId, u64), usize>,
     /// The epochs of won elections.
@@ -36,6 +39,7 @@ impl Checks {
         Checks {
             broken: None,
             messages: 0,
+            forgotten: BTreeMap::new(),
             votes: BTreeMap::new(),
             won: BTreeSet::new(),
             told: BTreeMap::new(),
@@ -55,7 +59,7 @@ impl Checks {
         self.won.len()
     }
 
-    fn break_rule(&mut self, now: Ms, what: String) {
+    pub(super) fn break_rule(&mut self, now: Ms, what: String) {
         self.broken.get_or_insert(format!("at {now}: {what}"));
     }
 
@@ -114,11 +118,28 @@ impl Checks {
         }
     }
 
+    /// A replica is about to replace its data by `theirs`, of the node `from`. No node gives up its data for a master that forgot
+    /// them, or for a stranger, unless a person said so; and in these runs nobody does.
+    pub(super) fn copies(&mut self, now: Ms, host: usize, replica: &Host, from: NodeId, theirs: &Data) {
+        let mut lost = replica.data.beyond(theirs);
+        let is_same_master = replica.data.source.is_some_and(|(source, _)| source == from);
+        let forgotten = self.forgotten.get(&from).filter(|_| is_same_master);
+        if replica.following != Some(from) && lost.next().is_some() {
+            self.break_rule(now, format!("host {host} gave up its data for a stranger"));
+        } else if forgotten.is_some_and(|forgotten| lost.any(|key| forgotten.contains(&key))) {
+            self.break_rule(now, format!("host {host} gave up its data for a master that forgot them"));
+        }
+    }
+
     /// Two masters must not take writes for one slot for longer than it takes the old one to notice.
     pub fn served(&mut self, now: Ms, hosts: &[Host]) {
         let mut broken = None;
         for (slot, since) in &mut self.doubles {
-            let servers = hosts.iter().filter(|host| host.stopped_until <= now && host.serves(*slot)).count();
+            let servers = hosts
+                .iter()
+                .filter(|host| host.own.is_none())
+                .filter(|host| host.stopped_until <= now && host.serves(*slot))
+                .count();
             *since = if servers > 1 { Some(since.unwrap_or(now)) } else { None };
             if since.is_some_and(|since| now - since > self.longest_double_ms) {
                 broken = Some(format!("slot {slot} has been served by {servers} masters for too long"));
@@ -151,6 +172,9 @@ impl World {
                     "host {at} replicates from {:?} instead of {my_master:?}",
                     host.following
                 ));
+            }
+            if host.holds {
+                return Err(format!("host {at} still keeps its data against its master"));
             }
             if *first.get_or_insert_with(|| nodes.clone()) != nodes {
                 return Err(format!("host {at} sees another cluster than host 0"));

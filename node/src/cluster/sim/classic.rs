@@ -113,6 +113,10 @@ impl Classic {
         &self.peers[&self.id]
     }
 
+    pub fn is_master(&self) -> bool {
+        self.me().master.is_none()
+    }
+
     fn others(&self) -> Vec<NodeId> {
         self.peers.keys().copied().filter(|id| *id != self.id).collect()
     }

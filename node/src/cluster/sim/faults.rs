@@ -17,6 +17,10 @@ pub(super) enum Fault {
     Kill { host: usize },
     /// A process is started again.
     Start { host: usize },
+    /// The host that runs on other files gets its own back.
+    Unmask,
+    /// A script with a stale address has one host meet another.
+    Meet { host: usize, with: usize },
     /// The network is whole again.
     Heal,
     /// Messages are as quick as usual.
@@ -28,32 +32,42 @@ impl World {
     pub fn run(seed: u64, plan: Plan, planted: Option<Mistake>, trace: bool) -> Outcome {
         let mut world = World::new(seed, plan, planted);
         world.trace = trace;
-        world.schedule(3000, Fault::Any);
-        let end = world.now + 3000 + world.plan.faults_ms;
+        if world.plan.returns {
+            world.prepare_returns();
+        }
+        let calm = if world.plan.returns { 0 } else { 3000 };
+        world.schedule(calm, Fault::Any);
+        let end = world.now + calm + world.plan.faults_ms;
         world.run_until(end, |_| false);
         world.plan.faults_ms = 0;
         let awake = world.hosts.iter().map(|host| host.stopped_until).max().unwrap_or(0);
         world.run_until(awake, |_| false);
         world.make_peace();
-        let peace = world.now;
-        let bound = peace + world.plan.agreement_bound_ms();
-        let mut missing = world.agreement();
-        while missing.is_err() && world.now < bound && world.checks.broken.is_none() {
-            world.run_until(world.now + 50, |_| false);
-            missing = world.agreement();
-        }
-        let agreed_after_ms = world.now - peace;
-        if trace && missing.is_err() {
-            world
-                .hosts
-                .iter()
-                .enumerate()
-                .for_each(|(host, h)| println!("host {host} sees\n{:#?}", h.machine));
-        }
-        if let Err(missing) = missing {
-            world.checks.broken.get_or_insert(format!("no agreement at {}: {missing}", world.now));
+        world.demand(World::absence_is_known);
+        world.unmask();
+        let agreed_after_ms = world.demand(World::agreement);
+        world.demand(World::slot_is_open);
+        if world.plan.returns && world.plan.classic == 0 && world.checks.broken.is_none() {
+            world.run_a_clone();
+            world.demand(World::agreement);
         }
         Outcome { agreed_after_ms, ..world.outcome() }
+    }
+
+    /// Waits for what must come true in peace, and says how long it took.
+    fn demand(&mut self, state: fn(&World) -> Result<(), String>) -> Ms {
+        let from = self.now;
+        while self.checks.broken.is_none() {
+            let Err(missing) = state(self) else { break };
+            if self.now >= from + self.plan.agreement_bound_ms() {
+                for (at, host) in self.hosts.iter().enumerate().filter(|_| self.trace) {
+                    println!("host {at} sees\n{:#?}", host.machine);
+                }
+                self.checks.break_rule(self.now, format!("no agreement: {missing}"));
+            }
+            self.run_until(self.now + 50, |_| false);
+        }
+        self.now - from
     }
 
     fn make_peace(&mut self) {
@@ -61,7 +75,7 @@ impl World {
         self.jitter_ms = 0;
         for host in 0..self.hosts.len() {
             let machine = &mut self.hosts[host];
-            (machine.slow_disk_until, machine.bad_disk_until) = (0, 0);
+            (machine.slow_disk_until, machine.bad_disk_until, machine.failing_syncs_until) = (0, 0, 0);
             self.start(host);
         }
         if self.trace {
@@ -72,7 +86,8 @@ impl World {
     pub(super) fn suffer(&mut self, fault: Fault) {
         match fault {
             // Nothing new, but what is broken is mended in time.
-            Fault::Any | Fault::Kill { .. } if self.plan.faults_ms == 0 => {}
+            Fault::Any | Fault::Kill { .. } | Fault::Unmask | Fault::Meet { .. }
+                if self.plan.faults_ms == 0 => {}
             Fault::Any => {
                 self.something_happens();
                 let next = self.rng.random_range(50..2500);
@@ -80,6 +95,15 @@ impl World {
             }
             Fault::Kill { host } => self.kill_for_a_while(host),
             Fault::Start { host } => self.start(host),
+            Fault::Unmask => self.unmask(),
+            Fault::Meet { host, with } => {
+                // A new, empty node would be let in, and rightly so.
+                if self.hosts[with].own.is_some() && self.hosts[with].serves(0) {
+                    let meet = Command::Meet { ip: self.plan.ip(with).into(), port: 7000, bus_port: None };
+                    let done = self.command(host, meet);
+                    self.note(host, &format!("is told to meet host {with}: {done:?}"));
+                }
+            }
             Fault::Heal => self.net.heal(),
             Fault::Calm => self.jitter_ms = 0,
         }
@@ -87,6 +111,9 @@ impl World {
 
     fn something_happens(&mut self) {
         let host = self.rng.random_range(0..self.hosts.len());
+        if self.plan.returns && self.rng.random_bool(0.6) {
+            return self.something_returns(host);
+        }
         let long = 4 * self.plan.node_timeout_ms;
         match self.rng.random_range(0..12) {
             0..=1 => self.kill_for_a_while(host),

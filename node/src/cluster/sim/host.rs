@@ -1,7 +1,10 @@
 //! A machine with one node on it: its process, its disk, its clocks, and a little of its database.
 
+use super::data::{Data, Upstream};
 use super::machine::Machine;
+use super::returns::Files;
 use crate::cluster::id::NodeId;
+use crate::cluster::message::Text;
 use crate::cluster::slot_map::SlotMap;
 use crate::cluster::{Ms, Now};
 use std::sync::Arc;
@@ -29,7 +32,17 @@ pub(super) struct Host {
     pub wall_ahead_ms: u64,
     /// When the timer goes off that was set last.
     pub timer_at: Option<Ms>,
-    pub offset: u64,
+    /// Its data. Unless a fault says otherwise, the disk has all of them.
+    pub data: Data,
+    /// An older state of them.
+    pub snapshot: Data,
+    /// Its own files, while it runs on others.
+    pub own: Option<Files>,
+    pub master_ip: Text,
+    pub upstream: Option<Upstream>,
+    /// It keeps its data against a master that forgot them.
+    pub holds: bool,
+    pub failing_syncs_until: Ms,
     pub master_heard_at: Ms,
     pub following: Option<NodeId>,
     pub held: bool,
@@ -50,7 +63,13 @@ impl Host {
             stopped_until: 0,
             wall_ahead_ms: 1_700_000_000_000,
             timer_at: None,
-            offset: 1,
+            data: Data::default(),
+            snapshot: Data::default(),
+            own: None,
+            master_ip: Text::default(),
+            upstream: None,
+            holds: false,
+            failing_syncs_until: 0,
             master_heard_at: 0,
             following: None,
             held: false,

@@ -4,6 +4,8 @@
 //! A run takes everything random from its seed. First comes a time of faults: processes are killed, machines lose
 //! power, the network falls apart, processes stand still, disks are slow or fail, clocks jump, and operators ask for
 //! failovers at bad moments. Then comes peace, after which all must agree. `checks` has the rules that hold meanwhile.
+//! In some runs nodes also come back with less data, on other files or at other addresses (`returns`); `data` is the model of
+//! replication by which such a return could cost the last copy.
 //!
 //! ```text
 //! REDOUBT_CLUSTER_SEED=17 cargo test -p redoubt-node --lib cluster::sim::tests::one_seed -- --nocapture
@@ -12,12 +14,14 @@
 
 mod checks;
 mod classic;
+mod data;
 mod faults;
 mod host;
 mod machine;
 mod moves;
 mod network;
 pub(super) mod plan;
+mod returns;
 mod stories;
 mod tests;
 mod world;

@@ -31,6 +31,10 @@ pub(in crate::cluster) struct Plan {
     pub faults_ms: Ms,
     /// Each host has the address that the host so many places behind it had at first.
     pub shift: usize,
+    /// The pairs of hosts that have swapped their addresses, in that order.
+    pub swaps: Vec<(usize, usize)>,
+    /// Nodes also return with less data, on other files, or at other addresses.
+    pub returns: bool,
     /// Changes a host's settings.
     pub tune: fn(usize, &mut Config),
 }
@@ -48,6 +52,8 @@ impl Plan {
             one_epoch: rng.random_bool(0.2),
             faults_ms: 20_000,
             shift: 0,
+            swaps: Vec::new(),
+            returns: false,
             tune: |_, _| {},
         }
     }
@@ -64,6 +70,8 @@ impl Plan {
             one_epoch: false,
             faults_ms: 0,
             shift: 0,
+            swaps: Vec::new(),
+            returns: false,
             tune: |_, _| {},
         }
     }
@@ -77,7 +85,16 @@ impl Plan {
     }
 
     pub fn ip(&self, host: usize) -> String {
-        ip(host + self.shift)
+        let before = |host, &(a, b): &(usize, usize)| {
+            if host == a {
+                b
+            } else if host == b {
+                a
+            } else {
+                host
+            }
+        };
+        ip(self.swaps.iter().rev().fold(host, before) + self.shift)
     }
 
     pub fn config(&self, host: usize) -> Config {
@@ -87,6 +104,8 @@ impl Plan {
             announce_ip: self.ip(host).into(),
             tcp_port: 7000,
             bus_port: 17000,
+            // The checks of such runs expect every shard to keep its nodes.
+            allow_replica_migration: !self.returns,
             ..Config::default()
         };
         (self.tune)(host, &mut config);

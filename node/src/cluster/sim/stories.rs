@@ -1,8 +1,10 @@
 //! Single things that happen to a cluster, one at a time: what follows, and how soon.
 
 use super::World;
+use super::data::Data;
 use super::host::Host;
 use super::plan::{Plan, ip};
+use super::returns::Files;
 use crate::cluster::id::NodeId;
 use crate::cluster::nodes_conf::NodesConf;
 use crate::cluster::slot_set::SlotSet;
@@ -33,7 +35,7 @@ impl World {
         self.hosts[host].machine.as_ref().unwrap().id()
     }
 
-    fn do_well(&mut self, host: usize, command: Command) {
+    pub(super) fn do_well(&mut self, host: usize, command: Command) {
         assert_eq!(self.command(host, command), Ok(Done::Ok));
     }
 
@@ -45,7 +47,7 @@ impl World {
         self.now - from
     }
 
-    fn server(&self, slot: u16) -> Option<usize> {
+    pub(super) fn server(&self, slot: u16) -> Option<usize> {
         self.hosts.iter().position(|host: &Host| host.serves(slot))
     }
 }
@@ -138,9 +140,9 @@ fn a_failover_by_hand_loses_no_write_and_takes_no_time() {
     let mut world = World::peaceful(4, Plan::small(3, 1));
     world.do_well(3, Command::Failover(Takeover::Agreed));
     assert!(world.run_until(world.now + 1000, |world| world.hosts[0].held), "the master holds writes back");
-    let (held, offset) = (world.now, world.hosts[0].offset);
+    let (held, offset) = (world.now, world.hosts[0].data.offset);
     assert!(world.run_until(held + 1000, |world| world.hosts[3].serves(0)));
-    assert_eq!(world.hosts[3].offset, offset, "it had applied all that the master had taken");
+    assert_eq!(world.hosts[3].data.offset, offset, "it had applied all that the master had taken");
     assert!(world.now - held < 200, "writes were held for {} ms", world.now - held);
     world.settle(1000);
     assert!(!world.hosts[0].held);
@@ -149,7 +151,7 @@ fn a_failover_by_hand_loses_no_write_and_takes_no_time() {
 #[test]
 fn a_failover_by_hand_that_cannot_end_lets_the_clients_go_on() {
     let mut world = World::peaceful(5, Plan::small(3, 1));
-    world.hosts[3].offset = 0;
+    world.hosts[3].data.offset = 0;
     world.do_well(3, Command::Failover(Takeover::Agreed));
     assert!(world.run_until(world.now + 1000, |world| world.hosts[0].held));
     world.kill(3, true);
@@ -305,5 +307,34 @@ fn the_priority_decides_between_replicas_with_the_same_data() {
         world.kill(0, true);
         world.until_served(0, TIMEOUT + 100);
         assert_eq!(world.server(0), Some(winner));
+    }
+}
+
+/// Has the first master come back at once as `change` leaves it. One of its replicas must then serve all its keys.
+fn a_replica_saves_the_keys(plan: Plan, change: fn(&mut World)) {
+    let mut world = World::peaceful(1, plan);
+    world.run_until(world.now + 1000, |_| false);
+    let had = world.hosts[3].data.clone();
+    assert!(!had.keys.is_empty());
+    change(&mut world);
+    world.start(0);
+    let replaced = |world: &World| world.server(0).is_some_and(|host| host != 0);
+    assert!(world.run_until(world.now + 2 * TIMEOUT, replaced), "{:?}", world.checks.broken);
+    assert_eq!(had.beyond(&world.hosts[world.server(0).unwrap()].data).count(), 0);
+    world.unmask();
+    world.settle(10_000);
+}
+
+#[test]
+fn a_master_that_returns_with_an_empty_folder_fails_and_its_replica_takes_over_with_all_keys() {
+    a_replica_saves_the_keys(Plan::small(3, 1), |world| world.pose(0, Files::default()));
+}
+
+#[test]
+fn a_master_that_restarts_empty_is_replaced_although_it_never_failed() {
+    // With a classic node in every second place, that master, a voter and a sibling that copies it are Redis's.
+    for (replicas, classic) in [(1, 0), (2, 0), (2, 2)] {
+        let plan = Plan { classic, ..Plan::small(3, replicas) };
+        a_replica_saves_the_keys(plan, |world| world.lose_data(0, Data::default()));
     }
 }

@@ -17,7 +17,7 @@ use super::plan::{Plan, name};
 use crate::cluster::message::Message;
 use crate::cluster::mistakes::{Mistake, Planted};
 use crate::cluster::nodes_conf::NodesConf;
-use crate::cluster::{Cluster, Command, ConnId, Done, Input, Ms, Now, Output};
+use crate::cluster::{Cluster, Command, ConnId, Done, Input, Ms, NEVER, Now, Output};
 
 /// How often the databases are looked after.
 const TICK_MS: Ms = 100;
@@ -73,7 +73,9 @@ pub(in crate::cluster) struct World {
     events: BTreeMap<(Ms, bool, u64), Event>,
     seq: u64,
     seed: u64,
-    planted: Option<Mistake>,
+    pub(super) planted: Option<Mistake>,
+    /// The last number that a key or a history was given.
+    pub(super) numbers: u32,
     /// Messages take this much longer at most.
     pub(super) jitter_ms: Ms,
     pub trace: bool,
@@ -93,6 +95,7 @@ impl World {
             seq: 0,
             seed,
             planted,
+            numbers: 0,
             jitter_ms: 0,
             trace: false,
         };
@@ -186,6 +189,7 @@ impl World {
         let machine = &mut self.hosts[host];
         let clock = machine.clock(now);
         (machine.power, machine.held, machine.following) = (true, false, None);
+        (machine.upstream, machine.holds) = (None, false);
         let conf = Some(machine.file.as_str()).filter(|file| !file.is_empty());
         let conf = conf.map(|file| NodesConf::parse(file, false).expect("what a node writes can be read"));
         machine.machine = Some(match conf {
@@ -200,6 +204,16 @@ impl World {
         });
         self.note(host, "starts");
         self.drain(host);
+        if self.hosts[host].machine.as_ref().is_some_and(Machine::is_master) {
+            self.begin_history(host);
+        }
+        if self.plan.returns {
+            self.hosts[host].master_heard_at = NEVER;
+            self.tell_progress(host);
+            let occupied = self.hosts[host].data.slots();
+            let foreign = self.ask(host, |cluster, now| cluster.data_loaded(now, &occupied));
+            self.hosts[host].data.drop_slots(&foreign.unwrap_or_default());
+        }
     }
 
     /// Ends a host's process. Its peers notice, unless the whole machine is gone.
@@ -233,7 +247,23 @@ impl World {
         }
     }
 
-    fn input(&mut self, host: usize, input: Input) {
+    /// Calls a host's state machine, if it runs and is one of ours.
+    pub(super) fn ask<R>(&mut self, host: usize, act: impl FnOnce(&mut Cluster, Now) -> R) -> Option<R> {
+        let mut result = None;
+        self.with(host, |machine, now| {
+            if let Machine::Ours(cluster) = machine {
+                result = Some(act(cluster, now));
+            }
+        });
+        result
+    }
+
+    /// The host that has an address or a name.
+    pub(super) fn host_at(&self, place: &str) -> Option<usize> {
+        (0..self.hosts.len()).find(|host| self.plan.ip(*host) == place || name(*host) == place)
+    }
+
+    pub(super) fn input(&mut self, host: usize, input: Input) {
         self.with(host, |machine, now| machine.handle(now, input));
     }
 
@@ -260,11 +290,7 @@ impl World {
         let life = self.hosts[host].life;
         match output {
             Output::Connect { conn, ip: to, .. } => {
-                let Some(to) =
-                    (0..self.hosts.len()).find(|host| self.plan.ip(*host) == *to || name(*host) == *to)
-                else {
-                    return;
-                };
+                let Some(to) = self.host_at(&to) else { return };
                 let delay = self.latency();
                 let until = self.now + DIAL_TIMEOUT_MS;
                 self.after(delay, Event::Dial { from: End { host, life, conn }, to, until });
@@ -289,11 +315,23 @@ impl World {
                 }
                 self.after(delay, Event::Written { host, life, seq, error });
             }
-            Output::Follow { node, .. } => self.hosts[host].following = Some(node),
-            Output::Promote => self.hosts[host].following = None,
+            Output::Follow { node, ip, .. } => {
+                let replica = &mut self.hosts[host];
+                if replica.following.replace(node) != Some(node) {
+                    (replica.upstream, replica.holds) = (None, false);
+                }
+                // A newer epoch has decided against the data of another master.
+                replica.data.source.take_if(|(source, _)| *source != node);
+                replica.master_ip = ip;
+            }
+            Output::Promote => {
+                let replica = &mut self.hosts[host];
+                (replica.following, replica.upstream, replica.holds) = (None, None, false);
+                self.begin_history(host);
+            }
             Output::HoldWrites { .. } => {
                 self.hosts[host].held = true;
-                let offset = self.hosts[host].offset;
+                let offset = self.hosts[host].data.offset;
                 let delay = self.latency();
                 self.after(delay, Event::Input { host, life, input: Input::WritesHeld { offset } });
             }
@@ -303,14 +341,17 @@ impl World {
                 self.checks.logged(self.now, host, &line.text);
                 self.note(host, &line.text);
             }
-            Output::DropData | Output::DropKeys { .. } | Output::Deliver { .. } => {}
+            Output::DropKeys { slots } => self.hosts[host].data.drop_slots(&slots),
+            Output::DropData | Output::Deliver { .. } => {}
         }
     }
 
     fn send(&mut self, host: usize, conn: ConnId, message: Arc<Message>) {
         let Some(&(wire, side)) = self.net.ends.get(&(host, conn)) else { return };
         let to = self.net.wires[&wire].ends[1 - side].host;
-        self.checks.sent(self.now, &message, to, &self.hosts[host].file);
+        if self.hosts[host].own.is_none() {
+            self.checks.sent(self.now, &message, to, &self.hosts[host].file);
+        }
         self.put(wire, 1 - side, Item::Message(message));
     }
 
@@ -401,42 +442,6 @@ impl World {
             self.hosts[host].file = text;
         }
         self.at(self.now, Event::Input { host, life, input: Input::Persisted { seq, result } });
-    }
-
-    /// Masters take writes, replicas follow.
-    fn tick(&mut self) {
-        let offsets: Vec<_> = self.hosts.iter().map(|host| host.offset).collect();
-        for host in 0..self.hosts.len() {
-            let now = self.now;
-            let machine = &self.hosts[host];
-            if machine.machine.is_none() || machine.stopped_until > now {
-                continue;
-            }
-            let master = machine.following.and_then(|id| {
-                self.hosts.iter().position(|m| m.machine.as_ref().is_some_and(|m| m.id() == id))
-            });
-            let before = machine.offset;
-            let machine = &mut self.hosts[host];
-            match master {
-                None if machine.following.is_some() => continue,
-                None if machine.held => continue,
-                None => machine.offset += self.rng.random_range(0..50),
-                Some(master) => {
-                    let cut = self.net.is_blocked(master, host) || self.net.is_blocked(host, master);
-                    if cut || self.hosts[master].stopped_until > now {
-                        continue;
-                    }
-                    let machine = &mut self.hosts[host];
-                    (machine.offset, machine.master_heard_at) = (offsets[master], now);
-                }
-            }
-            let machine = &self.hosts[host];
-            if machine.offset != before || master.is_some() {
-                let (offset, master_heard_at) = (machine.offset, machine.master_heard_at);
-                self.input(host, Input::Replication { offset, master_heard_at });
-            }
-        }
-        self.checks.served(self.now, &self.hosts);
     }
 
     pub(super) fn note(&self, host: usize, what: &str) {
