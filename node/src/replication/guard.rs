@@ -66,7 +66,13 @@ impl Feed {
     /// Whether this master refuses writes until it is confirmed or replaced.
     #[inline]
     pub fn is_guarded(&self) -> bool {
-        self.guard.waits || !self.guard.ahead.is_empty()
+        self.guard.waits || self.has_forgotten()
+    }
+
+    /// Whether a replica holds back against this master. A Sentinel that does not know that replica must not confirm the master.
+    #[inline]
+    pub fn has_forgotten(&self) -> bool {
+        !self.guard.ahead.is_empty()
     }
 
     /// Ends the wait that `master-rejoin-guard` asks for. A replica that holds more still objects.

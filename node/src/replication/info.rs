@@ -140,6 +140,8 @@ pub struct BacklogInfo {
 pub struct ReplicationInfo {
     /// A former master that waits to be confirmed.
     pub guarded: bool,
+    /// A replica has told this master that it forgot writes.
+    pub forgot: bool,
     /// A master whose data were declared a restore.
     pub restored: bool,
     /// By how many ms writers are slowed for a replica that is far behind.
@@ -176,6 +178,9 @@ impl ReplicationInfo {
         field("role", &if self.upstream.is_some() { "slave" } else { "master" });
         if self.guarded {
             field("master_rejoin_guard", &"waiting");
+        }
+        if self.forgot {
+            field("master_forgot", &1);
         }
         if self.restored {
             field("master_restored", &1);
@@ -284,6 +289,7 @@ mod tests {
     fn master() -> ReplicationInfo {
         ReplicationInfo {
             guarded: false,
+            forgot: false,
             restored: false,
             write_delay_ms: 0,
             upstream: None,

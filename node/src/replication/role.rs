@@ -551,6 +551,7 @@ impl Replication {
         let lineage = self.feed.lineage();
         ReplicationInfo {
             guarded: self.feed.is_guarded(),
+            forgot: self.feed.has_forgotten(),
             restored: self.feed.is_restored(),
             write_delay_ms: self.feed.write_delay_ms(),
             upstream: self.link.as_ref().map(|link| self.upstream_info(now_ms, link, settings)),
