@@ -5,6 +5,9 @@
 //! the old id stays valid as `replid2`, up to the offset at which the two part. That is what
 //! lets the other replicas of a failed master, and later that master itself, continue with
 //! the promoted node without a full synchronization. The rules are those of PSYNC version 2.
+//!
+//! Redis keeps that one former id. This node also remembers some before it, so that a replica can continue whose files, or
+//! whose last connection, are several handovers old.
 
 use std::fmt;
 
@@ -14,6 +17,9 @@ use super::backlog::Backlog;
 
 /// The length of a replication id in characters.
 pub const REPLID_LEN: usize = 40;
+
+/// How many ids before the former one are remembered.
+const EARLIER_IDS: usize = 16;
 
 /// The name of one history: 40 printable characters, random hexadecimal digits when made here.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -73,6 +79,8 @@ pub struct Lineage {
     changed_at: u64,
     /// The former id and the highest PSYNC offset (1-based) that it is valid for.
     second: Option<(ReplId, u64)>,
+    /// The same of the ids before that one, oldest first.
+    earlier: Vec<(ReplId, u64)>,
     /// Somebody else has learnt the current id.
     told: bool,
 }
@@ -80,9 +88,9 @@ pub struct Lineage {
 /// Why a replica's wish to continue cannot be granted; decides between two log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mismatch {
-    /// The id is neither of ours.
+    /// The id is none of ours.
     UnknownId,
-    /// The id is our second one, but the histories had parted before the wanted offset.
+    /// The id is a former one of ours, but the histories had parted before the wanted offset.
     BeyondSecond {
         /// The highest offset that can be continued from under the second id.
         limit: u64,
@@ -94,7 +102,14 @@ pub enum Mismatch {
 impl Lineage {
     /// A new history at offset zero.
     pub fn new(rng: &mut impl RngCore) -> Lineage {
-        Lineage { replid: ReplId::random(rng), offset: 0, changed_at: 0, second: None, told: false }
+        Lineage {
+            replid: ReplId::random(rng),
+            offset: 0,
+            changed_at: 0,
+            second: None,
+            earlier: Vec::new(),
+            told: false,
+        }
     }
 
     /// The name of the current history.
@@ -152,9 +167,14 @@ impl Lineage {
 
     /// Promotion: a new history that shares everything up to here with the old one.
     pub fn shift(&mut self, rng: &mut impl RngCore) {
-        self.second = Some((self.replid, self.offset + 1));
-        self.replid = ReplId::random(rng);
+        self.rename(ReplId::random(rng));
         self.told = false;
+    }
+
+    fn rename(&mut self, replid: ReplId) {
+        self.earlier.extend(self.second.replace((self.replid, self.offset + 1)));
+        self.earlier.drain(..self.earlier.len().saturating_sub(EARLIER_IDS));
+        self.replid = replid;
     }
 
     /// A replica is told the current id.
@@ -179,7 +199,7 @@ impl Lineage {
     pub fn take_back(&mut self) -> bool {
         let unused = self.is_unused();
         if unused {
-            *self = Lineage { replid: self.replid2(), second: None, told: true, ..*self };
+            (self.replid, self.second, self.told) = (self.replid2(), None, true);
         }
         unused
     }
@@ -188,12 +208,13 @@ impl Lineage {
     pub fn renew(&mut self, rng: &mut impl RngCore) {
         self.replid = ReplId::random(rng);
         self.second = None;
+        self.earlier.clear();
         self.told = false;
     }
 
     /// A full synchronization ended: the history is now the master's, at the offset of its snapshot.
     pub fn adopt(&mut self, replid: ReplId, offset: u64) {
-        *self = Lineage { replid, offset, changed_at: offset, second: None, told: true };
+        *self = Lineage { replid, offset, changed_at: offset, second: None, earlier: Vec::new(), told: true };
     }
 
     /// The master continues our history under `replid`. Returns whether that is a new name, in
@@ -202,8 +223,7 @@ impl Lineage {
         if replid == self.replid {
             return false;
         }
-        self.second = Some((self.replid, self.offset + 1));
-        self.replid = replid;
+        self.rename(replid);
         self.told = true;
         true
     }
@@ -218,6 +238,7 @@ impl Lineage {
     /// `self.offset()` counts what loading has put into the stream already, and is rebased.
     pub fn restore_master(&mut self, saved: ReplId, saved_offset: u64) {
         self.second = Some((saved, saved_offset + 1));
+        self.earlier.clear();
         self.offset += saved_offset;
         self.changed_at = self.offset;
         self.told = false;
@@ -227,13 +248,10 @@ impl Lineage {
     /// replica lacks. Returns the position (bytes already held by the replica) to stream from.
     pub fn can_continue(&self, id: &[u8], wanted: i64, backlog: Option<&Backlog>) -> Result<u64, Mismatch> {
         if !self.replid.matches(id) {
-            match self.second {
-                Some((second, limit)) if second.matches(id) => {
-                    if wanted > limit as i64 {
-                        return Err(Mismatch::BeyondSecond { limit });
-                    }
-                }
-                _ => return Err(Mismatch::UnknownId),
+            let former = self.earlier.iter().chain(&self.second).rfind(|(former, _)| former.matches(id));
+            let &(_, limit) = former.ok_or(Mismatch::UnknownId)?;
+            if wanted > limit as i64 {
+                return Err(Mismatch::BeyondSecond { limit });
             }
         }
         let position = u64::try_from(wanted).ok().and_then(|w| w.checked_sub(1));
@@ -301,6 +319,37 @@ mod tests {
         let ask = |offset| lineage.can_continue(old.as_str().as_bytes(), offset, Some(&held));
         assert_eq!(ask(61), Ok(60));
         assert_eq!(ask(62), Err(Mismatch::BeyondSecond { limit: 61 }));
+    }
+
+    #[test]
+    fn ids_of_earlier_handovers_are_good_up_to_their_forks_until_the_history_ends() {
+        let rng = &mut StdRng::seed_from_u64(8);
+        let (mut lineage, held, mut ids) = (Lineage::new(rng), backlog(0, 1000), Vec::new());
+        for _ in 0..10 {
+            for is_promoted in [true, false] {
+                lineage.advance(10);
+                ids.push((lineage.replid().to_string().into_bytes(), lineage.offset()));
+                match is_promoted {
+                    true => lineage.shift(rng),
+                    false => assert!(lineage.continue_as(ReplId::random(rng))),
+                }
+            }
+        }
+        let (forgotten, known) = ids.split_at(ids.len() - EARLIER_IDS - 1);
+        assert_eq!(lineage.can_continue(&forgotten[0].0, 1, Some(&held)), Err(Mismatch::UnknownId));
+        for (id, end) in known {
+            let ask = |wanted: u64| lineage.can_continue(id, wanted as i64, Some(&held));
+            assert_eq!(
+                (ask(end + 1), ask(end + 2)),
+                (Ok(*end), Err(Mismatch::BeyondSecond { limit: end + 1 }))
+            );
+        }
+        let mut adopted = lineage.clone();
+        adopted.adopt(ReplId::random(rng), 0);
+        lineage.renew(rng);
+        for ended in [lineage, adopted] {
+            assert_eq!(ended.can_continue(&known[0].0, 1, Some(&held)), Err(Mismatch::UnknownId));
+        }
     }
 
     #[test]

@@ -345,3 +345,14 @@ async fn idle_nodes_that_end_after_handovers_continue_from_their_files() {
         assert_eq!(field(&master, "stats", "sync_full").await, "0", "{files}, {handovers} handovers");
     }
 }
+
+#[tokio::test]
+async fn an_idle_replica_that_is_killed_after_handovers_continues_from_its_files() {
+    for (files, handovers) in [("appendonly yes", 3), ("save 3600 1", 2)] {
+        let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let (master, mut replica) = idle_after_handovers(&scratch, files, handovers).await;
+        replica.restart().await.unwrap();
+        replica.follows(&master, LIMIT).await.unwrap();
+        assert_eq!(field(&master, "stats", "sync_full").await, "0", "{files}, {handovers} handovers");
+    }
+}

@@ -141,7 +141,10 @@ impl Attempt<'_> {
 /// How long a master that lacks a successor waits for one, counted from the start of its shutdown.
 fn candidate_timeout(engine: &Engine) -> Duration {
     let feed = &engine.replication.feed;
-    let is_supervised = engine.cluster.is_some() || !engine.pubsub.subscribers(HELLO_CHANNEL).is_empty();
+    // Sentinels are gone for a moment after each change of this node's role, and after its start.
+    let is_supervised = engine.cluster.is_some()
+        || engine.replication.has_sentinels()
+        || !engine.pubsub.subscribers(HELLO_CHANNEL).is_empty();
     // Only a node that has had replicas, or has been one, has a backlog.
     let expects_replica = engine.is_master() && is_supervised && feed.backlog().is_some();
     let timeout = Duration::from_secs(engine.config.shutdown_timeout_secs.into());
