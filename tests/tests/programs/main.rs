@@ -12,6 +12,7 @@ mod aside;
 mod bad_input;
 mod clients;
 mod configuration;
+mod difference;
 mod handover;
 mod interop_replication;
 mod promotion;

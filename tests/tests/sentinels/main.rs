@@ -8,6 +8,7 @@ mod writers;
 mod clients;
 mod failover;
 mod insync;
+mod last_copy;
 mod mixed_quorum;
 mod rejoin;
 mod rejoin_guard;
