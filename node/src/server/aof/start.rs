@@ -90,6 +90,10 @@ impl Shared {
     /// Writes all that the stream has to the append-only file and syncs it, for somebody who is going to read it or, if it
     /// `ends`, for the end of the process. Blocks. Returns whether there is a file and the disk has all of it.
     pub fn sync_file(&self, ends: bool) -> bool {
+        if ends {
+            // The process must not end before data that it has given up are on disk either.
+            self.aside.wait();
+        }
         let (end, place) = {
             let core = self.visit();
             let file = &core.engine.facts.persistence.file;
