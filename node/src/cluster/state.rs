@@ -69,17 +69,14 @@ impl Cluster {
     }
 
     /// The node has loaded its data, and has keys of the slots `occupied`. A master's wait after its start begins now. A slot
-    /// without an owner becomes ours.
-    ///
-    /// Returns the slots that another shard owns and that we do not import. Their keys come from a file that is older than a
-    /// reshard, and their owner may have changed or deleted them since. The caller sets them aside and drops them.
+    /// without an owner becomes ours. Returns [`Cluster::foreign_slots`].
     pub fn data_loaded(&mut self, now: Now, occupied: &SlotSet) -> SlotSet {
         self.look_at_clock(now);
-        let (mut unowned, mut foreign) = (SlotSet::default(), SlotSet::default());
         if self.members[self.me].is_replica() {
-            return foreign;
+            return SlotSet::default();
         }
         self.state = State::new(now.ms);
+        let mut unowned = SlotSet::default();
         for slot in occupied.without(&self.members[self.me].slots).iter() {
             match self.table.owner(slot) {
                 _ if self.table.importing.contains_key(&slot) => {}
@@ -92,13 +89,24 @@ impl Cluster {
                 Some(owner) if self.planted.is(Mistake::ImportStrayKeys) => {
                     _ = self.table.importing.insert(slot, owner)
                 }
-                Some(_) => _ = foreign.insert(slot),
+                Some(_) => {}
             }
         }
         self.assign(&unowned, Some(self.me));
         self.changed();
         self.finish();
-        foreign
+        self.foreign_slots(occupied)
+    }
+
+    /// Those of the slots that another shard owns and that we do not import. Keys of them come from a file that is older than a
+    /// reshard, and their owner may have changed or deleted them since. A master sets them aside.
+    pub fn foreign_slots(&self, slots: &SlotSet) -> SlotSet {
+        let shard = self.members[self.me].shard;
+        let is_foreign = |slot: &u16| {
+            self.table.owner(*slot).is_some_and(|owner| self.members[owner].shard != shard)
+                && !self.table.importing.contains_key(slot)
+        };
+        slots.iter().filter(is_foreign).collect()
     }
 
     /// Whether we may have been replaced without knowing it: then our vote could be a second one of our shard, and a new

@@ -1,4 +1,4 @@
-//! A cluster that comes back with new addresses, and the choice among replicas.
+//! A cluster that comes back with new addresses, a master that comes back with old files, and the choice among replicas.
 
 use redoubt_lab::cluster::{Cluster, LIMIT, Shape};
 use redoubt_lab::server::Server;
@@ -66,4 +66,40 @@ async fn of_equal_replicas_the_one_with_the_lowest_priority_number_takes_over() 
     cluster.synced_replicas(0).await.unwrap();
     cluster.nodes[0].kill().unwrap();
     assert_eq!(cluster.owner(0).await.unwrap(), wanted);
+}
+
+/// Node `returns` of the first shard loads a key of a slot that has gone to the second shard since, and is or becomes the master.
+async fn returns_from_before_a_reshard(returns: usize, persistence: &str) {
+    let shape = Shape { shards: [2, 1].map(|nodes| vec![crate::node(); nodes]).into(), ..calm(0, 0) };
+    let mut cluster = Cluster::start(&shape.line(persistence), crate::scratch()).await.unwrap();
+    tell(&cluster.nodes[0], "SET {b}given old").await;
+    tell(&cluster.nodes[0], "SET {c}kept old").await;
+    cluster.synced_replicas(0).await.unwrap();
+    tell(&cluster.nodes[returns], "SAVE").await;
+    tell(&cluster.nodes[returns], "CLUSTER SAVECONFIG").await;
+    cluster.nodes.iter_mut().for_each(|node| node.kill().unwrap());
+    let node = &mut cluster.nodes[returns];
+    edit(node, "nodes.conf", |text| {
+        text.replace(" 0-8191", " 0-3299 3301-8191").replace(" 8192-16383", " 3300 8192-16383")
+    });
+    node.revive().await.unwrap();
+    let node = &*node;
+    if returns != 0 {
+        tell(node, "CLUSTER FAILOVER TAKEOVER").await;
+    }
+    let is_aside =
+        async || std::fs::read(node.dir().join("dump.rdb.aside")).map_err(|error| error.to_string());
+    let aside = wait::until("the keys are set aside", LIMIT, is_aside).await.unwrap();
+    let aside = String::from_utf8_lossy(&aside);
+    assert!(aside.contains("{b}given") && !aside.contains("{c}kept"));
+    assert_eq!(node.ask::<Vec<String>>(&["KEYS", "*"]).await.unwrap(), ["{c}kept"]);
+    assert!(!node.ask::<String>(&["CLUSTER", "NODES"]).await.unwrap().contains('['), "no slot is open");
+}
+
+#[tokio::test]
+async fn keys_of_slots_that_a_shard_has_given_away_are_set_aside_at_a_start_or_a_promotion() {
+    tokio::join!(
+        returns_from_before_a_reshard(0, "appendonly yes"),
+        returns_from_before_a_reshard(2, "save 3600 1")
+    );
 }

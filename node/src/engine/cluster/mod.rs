@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use super::Engine;
 use super::error::{CommandError, Handled};
+use super::keyspace::Keyspace;
 use super::load::Loading;
 use super::pause::{Pause, Reason};
 use super::request::Output;
@@ -26,6 +27,7 @@ use crate::cluster::slot_map::SlotMap;
 use crate::cluster::slot_set::SlotSet;
 use crate::cluster::{self, Audience, Cluster, ConnId, Input, Ms, NEVER, Now};
 use crate::config::{Config, MasterAddress};
+use crate::persist::snapshot::Replaced;
 use crate::replication::hold::Hold;
 use slot_stats::SlotStats;
 
@@ -184,8 +186,14 @@ impl Engine {
                 self.replication.set_master_node(node.to_string());
             }
             cluster::Output::Promote => {
+                // A replica that was never in sync has what its files held, and no master has deleted anything from that.
+                let is_from_files =
+                    self.replication.link().is_some_and(|link| link.in_sync_until().is_none());
                 if self.promote() {
                     self.settle_migrations();
+                    if is_from_files {
+                        self.set_foreign_keys_aside(|cluster, _, occupied| cluster.foreign_slots(occupied));
+                    }
                     self.output(Output::RoleChanged);
                 }
             }
@@ -262,10 +270,18 @@ impl Engine {
 
     /// The keys live on elsewhere, so there is no keyspace event.
     pub(super) fn drop_keys(&mut self, slot: u16, most: usize) -> usize {
+        self.remove_keys(slot, most, None)
+    }
+
+    /// Deletes keys of a slot, here and on the replicas, and says how many. Their values go to `kept`, or are freed.
+    fn remove_keys(&mut self, slot: u16, most: usize, mut kept: Option<&mut Keyspace>) -> usize {
         let keys = self.keyspace.table(0).stored_keys(slot, most, rand::Rng::random(&mut self.rng));
         for key in &keys {
             let Some(object) = self.keyspace.remove(0, key) else { continue };
-            self.keyspace.discard(object);
+            match &mut kept {
+                Some(kept) => _ = kept.put(0, object),
+                None => self.keyspace.discard(object),
+            }
             self.stats.dirty += 1;
             self.tell_of_change(0, key, false);
         }
@@ -314,13 +330,33 @@ impl Engine {
         }
     }
 
-    /// The node has loaded its own files: the cluster learns which slots have keys here.
+    /// The node has loaded its own files: the cluster learns which slots have keys here. The driver delivers the outputs
+    /// before it frees the lock.
     pub fn tell_cluster_of_keys(&mut self) {
         // This hides the keys that a migration answers for.
         self.settle_migrations();
+        self.set_foreign_keys_aside(Cluster::data_loaded);
+    }
+
+    /// Takes the keys of other shards' slots out of the dataset; `choose` finds those among the slots that have keys. The keys may
+    /// be the last copy, since the files may be a backup.
+    fn set_foreign_keys_aside(&mut self, choose: impl FnOnce(&mut Cluster, Now, &SlotSet) -> SlotSet) {
         let Some(member) = &self.cluster else { return };
         let keys = self.keyspace.table(0);
         let occupied = SlotSet::full().iter().filter(|slot| keys.slot_len(*slot) > 0).collect();
-        member.visit(|cluster, now| cluster.data_loaded(now, &occupied));
+        let slots = member.visit(|cluster, now| choose(cluster, now, &occupied));
+        let Some(first) = slots.iter().next() else { return };
+        let mut keyspace = self.keyspace.empty_like();
+        for slot in slots.iter() {
+            while self.remove_keys(slot, DROPS_PER_TURN, Some(&mut keyspace)) > 0 {}
+        }
+        self.output(Output::Log(format!(
+            "The loaded files have {} keys of {} slots that other shards own, such as slot {first}. They are probably older than a \
+             reshard, so these keys are neither served nor merged.",
+            keyspace.len(),
+            slots.len()
+        )));
+        let replaced = Replaced { keyspace, libraries: Vec::new(), notes: self.access_notes() };
+        self.output(Output::SetAside(Box::new(replaced)));
     }
 }

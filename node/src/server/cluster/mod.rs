@@ -83,7 +83,10 @@ impl Opened {
 
     /// The node has loaded its files.
     pub fn data_loaded(self, shared: &Shared) {
-        shared.lock().engine.tell_cluster_of_keys();
+        let mut core = shared.lock();
+        core.engine.tell_cluster_of_keys();
+        let _ = shared.deliver(&mut core);
+        drop(core);
         self.begin();
     }
 
