@@ -22,13 +22,15 @@ fn joined(parts: impl Iterator<Item = String>) -> Vec<u8> {
 /// A part of the memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Share {
+    /// A tenth of `maxmemory`, which applies only when memory is short.
+    Auto,
     /// So many bytes.
     Bytes(u64),
     /// So many percent of `maxmemory`.
     Percent(u64),
 }
 
-/// `64mb` or `5%`.
+/// `64mb`, `5%` or `auto`.
 pub(super) struct BytesOrPercent;
 
 impl Codec<Share> for BytesOrPercent {
@@ -36,6 +38,7 @@ impl Codec<Share> for BytesOrPercent {
         let arg = single(args)?;
         let share = match arg.strip_suffix(b"%") {
             Some(digits) => text(digits).parse().ok().map(Share::Percent),
+            None if arg.eq_ignore_ascii_case(b"auto") => Some(Share::Auto),
             None => memory(arg).map(Share::Bytes),
         };
         match share {
@@ -47,6 +50,7 @@ impl Codec<Share> for BytesOrPercent {
 
     fn show(&self, value: &Share) -> Vec<u8> {
         match value {
+            Share::Auto => b"auto".to_vec(),
             Share::Bytes(bytes) => bytes.to_string().into_bytes(),
             Share::Percent(percent) => format!("{percent}%").into_bytes(),
         }
@@ -58,6 +62,9 @@ impl Config {
     #[inline]
     pub fn clients_limit(&self) -> Option<usize> {
         let bytes = match self.maxmemory_clients {
+            Share::Auto if self.maxmemory == 0 => 0,
+            // Ordinary requests have to pass under a tiny `maxmemory` too.
+            Share::Auto => (self.maxmemory / 10).max(1536 * 1024),
             Share::Bytes(bytes) => bytes,
             Share::Percent(percent) => self.maxmemory.div_ceil(100).saturating_mul(percent),
         };

@@ -323,8 +323,8 @@ directives! {
 
     /// Bytes of data at which eviction begins; 0 for no limit.
     "maxmemory" maxmemory: u64 = 0, mem(0, u64::MAX as i128);
-    /// What the buffers of all clients may take, in bytes or in percent of `maxmemory`; 0 for no limit.
-    "maxmemory-clients" maxmemory_clients: Share = Share::Bytes(0), BytesOrPercent;
+    /// What all clients may hold, in bytes or in percent of `maxmemory`; 0 for no limit. `auto` is Redoubt's own: a tenth, once memory is short.
+    "maxmemory-clients" maxmemory_clients: Share = Share::Auto, BytesOrPercent;
     /// What is evicted at `maxmemory`.
     "maxmemory-policy" maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::NoEviction, OneOf;
     /// Keys that are compared for each eviction; more than 64 count as 64.

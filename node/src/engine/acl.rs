@@ -285,11 +285,11 @@ impl Engine {
         {
             session.close_asap = true;
         }
-        for session in self.clients.iter_mut() {
+        self.clients.change_all(|session| {
             if visit(session) {
                 lost.push(session.id);
             }
-        }
+        });
         lost.into_iter().for_each(|client| self.kill(client));
     }
 
@@ -309,7 +309,11 @@ impl Engine {
 /// Whether what the client listens to is all allowed by its user.
 fn may_go_on_listening(session: &Session) -> bool {
     let user: &Arc<User> = session.user();
-    session.channels.iter().chain(&session.shard_channels).all(|channel| user.may_listen(channel, false))
+    session
+        .channels
+        .iter()
+        .chain(session.shard_channels.iter())
+        .all(|channel| user.may_listen(channel, false))
         && session.patterns.iter().all(|pattern| user.may_listen(pattern, true))
 }
 

@@ -42,7 +42,7 @@ use super::commands::long_double::LongDouble;
 use super::commands::{Command, Cx};
 use super::error::CommandError;
 use super::execute::{Caller, Executed};
-use super::key_index::{KeyFigures, Turn};
+use super::key_index::{KEY_OVERHEAD, KeyFigures, Turn};
 use super::keyspace::object::Kind;
 use super::request::{EndOfWait, Output, Unblock};
 use super::session::{ClientId, Session};
@@ -74,6 +74,8 @@ pub struct KeyWait {
     pub deadline_ms: Option<i64>,
     /// CLIENT REPLY has switched the answer off.
     pub(super) silent: bool,
+    /// The bytes that it takes, here and in the index of keys.
+    pub(super) memory: usize,
 }
 
 /// The error of clients that waited when the node's role changed.
@@ -143,8 +145,11 @@ impl Cx<'_> {
             let turn = self.engine.watch.wait(db, key.clone(), client, wait.on_loss);
             keys.push((key, turn));
         }
+        let command = Queued::new(self.command, args);
+        let memory = command.memory() + keys.iter().map(|(key, _)| KEY_OVERHEAD + key.len()).sum::<usize>();
         self.session.wait = Some(Box::new(KeyWait {
-            command: Queued::new(self.command, args),
+            command,
+            memory,
             db,
             keys,
             kind: wait.kind,
@@ -340,9 +345,7 @@ impl Engine {
 
     /// What INFO tells of clients that wait for keys or cache them.
     pub fn key_figures(&self) -> KeyFigures {
-        let waits = self.clients.iter().filter_map(|session| session.wait.as_ref());
-        let waits_with_deadline = waits.filter(|wait| wait.deadline_ms.is_some()).count();
-        KeyFigures { waits_with_deadline, ..self.watch.figures() }
+        self.watch.figures()
     }
 }
 
@@ -507,7 +510,10 @@ mod tests {
         waiting(&mut h, "BLPOP a b 0");
         waiting(&mut h, "BLPOP b 10");
         let figures = h.engine.key_figures();
-        assert_eq!((figures.blocking, figures.blocking_on_loss, figures.waits_with_deadline), (2, 0, 1));
+        assert_eq!((figures.blocking, figures.blocking_on_loss), (2, 0));
+        assert_eq!(h.engine.clients.census(h.session()).waits_with_deadline, 1);
+        h.run("RPUSH b 1 2");
+        assert_eq!(h.engine.key_figures().blocking, 0);
     }
 
     #[test]

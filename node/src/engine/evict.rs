@@ -70,6 +70,20 @@ impl Engine {
 
     /// Evicts until memory is within `maxmemory`, for one turn at most.
     pub fn evict(&mut self) -> Room {
+        let room = self.evict_excess();
+        if room == Room::Enough && self.stats.over_limit_since_ns.is_some() {
+            self.stats.over_limit_ns += self.over_limit_for_ns();
+            self.stats.over_limit_since_ns = None;
+        }
+        room
+    }
+
+    /// For how long memory has been above `maxmemory` without a break, in ns.
+    pub fn over_limit_for_ns(&self) -> u64 {
+        self.stats.over_limit_since_ns.map_or(0, |since| (self.ticks)().saturating_sub(since))
+    }
+
+    fn evict_excess(&mut self) -> Room {
         let limit = self.config.maxmemory as usize;
         let stands_still = self.applying || self.loading != Loading::No || self.writes_paused();
         if limit == 0 || stands_still || !self.is_master() && self.config.replica_ignore_maxmemory {
@@ -85,6 +99,9 @@ impl Engine {
         // It is measured once: the events and effects of evictions take memory too, but only until they are sent.
         excess = excess.saturating_sub(self.not_counted_for_evict());
         let start = (self.ticks)();
+        if excess > 0 {
+            self.stats.over_limit_since_ns.get_or_insert(start);
+        }
         loop {
             for _ in 0..EVICTIONS_PER_STEP {
                 if excess == 0 {
@@ -118,8 +135,11 @@ impl Engine {
 
     /// Bytes in use that `maxmemory` does not bound: what slow readers keep of the stream beyond the backlog's size,
     /// and what a slow snapshot keeps of old values. An eviction adds to both, so evicting for them would empty the dataset.
+    /// Nor does it bound what clients hold beyond `maxmemory-clients`, which is about to be freed.
     pub fn not_counted_for_evict(&self) -> usize {
         self.replication.feed.stream().surplus_bytes()
+            + self.clients.leaving_bytes
+            + self.clients_limit().map_or(0, |limit| self.cached_bytes(limit).1)
             + self.keyspace.held_by_cut()
             + self.replication.ahead_bytes as usize
     }
@@ -410,5 +430,24 @@ mod tests {
         h.run("CONFIG SET maxmemory 1000000");
         assert!(h.engine.keyspace.freeing().is_guessed());
         assert!(h.run("SET k v").starts_with("-OOM"));
+    }
+
+    #[test]
+    fn info_tells_for_how_long_memory_was_above_the_limit() {
+        let mut h = crate::engine::testing::Harness::new();
+        let times = |h: &mut crate::engine::testing::Harness, total: u64, current: u64| {
+            let lines = format!(
+                "total_eviction_exceeded_time:{total}\r\ncurrent_eviction_exceeded_time:{current}\r\n"
+            );
+            assert!(h.run("INFO stats").contains(&lines), "{lines}");
+        };
+        (h.engine.config.maxmemory, h.engine.memory_used) = (1000, || 2000);
+        assert_eq!(h.engine.evict(), Room::Full);
+        h.engine.ticks = || 5_000_000;
+        times(&mut h, 5, 5);
+        h.engine.memory_used = || 0;
+        assert_eq!(h.engine.evict(), Room::Enough);
+        h.engine.ticks = || 9_000_000;
+        times(&mut h, 5, 0);
     }
 }

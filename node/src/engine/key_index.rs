@@ -15,8 +15,17 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use super::clients::ClientSet;
 use super::session::ClientId;
+use super::steps::step;
 use super::tracking::Broadcasts;
+
+/// The bytes that a key takes which a client watches or waits for, beside its name: an estimate.
+pub const KEY_OVERHEAD: usize = 400;
+/// The same for a key that clients have cached.
+const CACHED_KEY_OVERHEAD: usize = 200;
+/// The bytes for each client that has cached a key, with the room that its list has to spare.
+const CACHER_BYTES: usize = 12;
 
 /// A place in the order in which clients began to wait. It never comes back.
 pub type Turn = u64;
@@ -38,6 +47,14 @@ pub struct KeyIndex {
     cached: VecDeque<(u64, Arc<[u8]>)>,
     cached_keys: usize,
     cached_items: usize,
+    /// The lengths of the cached keys together.
+    cached_name_bytes: usize,
+    /// How often a client has cached a key since [`KeyIndex::take_newly_cached`].
+    newly_cached: usize,
+    /// Keys that somebody waits for, counted in each database.
+    blocking: usize,
+    /// Those among them whose loss ends a wait.
+    blocking_on_loss: usize,
     last_number: u64,
 }
 
@@ -56,9 +73,11 @@ struct Interest {
 #[derive(Debug, Default)]
 struct InDb {
     db: usize,
-    watching: Vec<ClientId>,
+    watching: ClientSet,
+    /// Those who watch and have been told of a change. They need not hear of another.
+    told: ClientSet,
     /// Those who began to watch when the key had expired and was still there: that it is deleted then is no change.
-    watching_expired: Vec<ClientId>,
+    watching_expired: ClientSet,
     waiting: BTreeMap<Turn, ClientId>,
     /// How many of those who wait are told as well when the key is lost.
     waiting_for_loss: usize,
@@ -69,8 +88,6 @@ struct InDb {
 /// Figures of the index, for INFO: [`Engine::key_figures`](super::Engine::key_figures).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyFigures {
-    /// Clients that wait for keys and have a limit (`clients_in_timeout_table`).
-    pub waits_with_deadline: usize,
     /// Clients that have CLIENT TRACKING on (`tracking_clients`).
     pub trackers: usize,
     /// Keys that clients wait for (`total_blocking_keys`).
@@ -91,8 +108,12 @@ impl InDb {
         !self.waiting.is_empty() && !std::mem::replace(&mut self.is_ready, true)
     }
 
+    fn watchers(&self) -> [&ClientSet; 3] {
+        [&self.watching, &self.watching_expired, &self.told]
+    }
+
     fn is_empty(&self) -> bool {
-        self.watching.is_empty() && self.watching_expired.is_empty() && self.waiting.is_empty()
+        self.watchers().into_iter().all(ClientSet::is_empty) && self.waiting.is_empty()
     }
 }
 
@@ -106,9 +127,9 @@ impl KeyIndex {
     /// `client` watches `key` from now on, which is there and has expired if `is_expired`; false if it does already.
     pub fn watch(&mut self, db: usize, key: Arc<[u8]>, client: ClientId, is_expired: bool) -> bool {
         let place = self.in_db_mut(db, key);
-        let new = !place.watching.contains(&client) && !place.watching_expired.contains(&client);
+        let new = !place.watchers().into_iter().any(|watchers| watchers.contains(client));
         if new {
-            if is_expired { &mut place.watching_expired } else { &mut place.watching }.push(client);
+            if is_expired { &mut place.watching_expired } else { &mut place.watching }.insert(client);
         }
         new
     }
@@ -116,16 +137,17 @@ impl KeyIndex {
     /// `client` no longer watches `key`.
     pub fn unwatch(&mut self, db: usize, key: &[u8], client: ClientId) {
         self.update(db, key, |place| {
-            place.watching.retain(|c| *c != client);
-            place.watching_expired.retain(|c| *c != client);
+            place.watching.remove(client);
+            place.watching_expired.remove(client);
+            place.told.remove(client);
         });
     }
 
     /// Every watched key of database `db` with those to whom its loss is a change.
-    pub fn in_db(&self, db: usize) -> impl Iterator<Item = (&Arc<[u8]>, &[ClientId])> {
+    pub fn in_db(&self, db: usize) -> impl Iterator<Item = (&Arc<[u8]>, &ClientSet)> {
         self.places()
             .filter(move |(_, place)| place.db == db && !place.watching.is_empty())
-            .map(|(key, place)| (key, place.watching.as_slice()))
+            .map(|(key, place)| (key, &place.watching))
     }
 
     /// `client` waits for `key` from now on, behind all who do already. With `on_loss` it is told as well when the key is gone.
@@ -135,16 +157,25 @@ impl KeyIndex {
         let place = self.in_db_mut(db, key);
         place.waiting.insert(turn, client);
         place.waiting_for_loss += usize::from(on_loss);
+        let (is_first, is_first_for_loss) =
+            (place.waiting.len() == 1, on_loss && place.waiting_for_loss == 1);
+        self.blocking += usize::from(is_first);
+        self.blocking_on_loss += usize::from(is_first_for_loss);
         turn
     }
 
     /// Whoever has `turn` no longer waits for `key`.
     pub fn end_wait(&mut self, db: usize, key: &[u8], turn: Turn, on_loss: bool) {
+        let (mut was_last, mut was_last_for_loss) = (false, false);
         self.update(db, key, |place| {
             if place.waiting.remove(&turn).is_some() {
                 place.waiting_for_loss -= usize::from(on_loss);
+                (was_last, was_last_for_loss) =
+                    (place.waiting.is_empty(), on_loss && place.waiting_for_loss == 0);
             }
         });
+        self.blocking -= usize::from(was_last);
+        self.blocking_on_loss -= usize::from(was_last_for_loss);
     }
 
     /// The first client that waits for `key` with a turn between `after` and `last`.
@@ -211,12 +242,14 @@ impl KeyIndex {
         if let Some(name) = &new {
             self.last_number += 1;
             self.cached_keys += 1;
+            self.cached_name_bytes += key.len();
             self.cached.push_back((self.last_number, name.clone()));
         }
         let number = self.last_number;
         if let Some(interest) = self.keys.get_mut(key) {
             interest.caching.insert(index, client);
             self.cached_items += 1;
+            self.newly_cached += 1;
             if new.is_some() {
                 interest.cached_since = number;
             }
@@ -229,6 +262,16 @@ impl KeyIndex {
         self.cached_keys
     }
 
+    /// The bytes that it takes to know who has cached what, as an estimate.
+    pub fn cached_bytes(&self) -> usize {
+        self.cached_keys * CACHED_KEY_OVERHEAD + self.cached_name_bytes + self.cached_items * CACHER_BYTES
+    }
+
+    /// How often a client has cached a key since the last call.
+    pub fn take_newly_cached(&mut self) -> usize {
+        std::mem::take(&mut self.newly_cached)
+    }
+
     /// Forgets the key that was cached first, and returns it with those who have it.
     pub fn forget_oldest(&mut self) -> Option<(Arc<[u8]>, Cachers)> {
         while let Some((number, key)) = self.cached.pop_front() {
@@ -236,6 +279,9 @@ impl KeyIndex {
                 |interest: &Interest| !interest.caching.is_empty() && interest.cached_since == number;
             if self.keys.get(&key).is_some_and(is_there) {
                 let clients = self.forget_cached(&key);
+                if self.cached.len() < self.cached.capacity() / 4 {
+                    self.cached.shrink_to(2 * self.cached.len());
+                }
                 return Some((key, clients));
             }
         }
@@ -249,7 +295,8 @@ impl KeyIndex {
             !interest.in_dbs.is_empty()
         });
         self.cached = VecDeque::new();
-        (self.cached_keys, self.cached_items) = (0, 0);
+        (self.cached_keys, self.cached_items, self.cached_name_bytes) = (0, 0, 0);
+        self.give_room_back();
     }
 
     /// `key` has changed, and `exists` tells whether it is there now. Adds those who watch it to `dirty`, and returns those who
@@ -264,14 +311,12 @@ impl KeyIndex {
         let Some(interest) = self.keys.get_mut(key) else { return Cachers::new() };
         let is_cached = !interest.caching.is_empty();
         if let Some(place) = interest.find_mut(db) {
-            dirty.extend_from_slice(&place.watching);
-            if !place.watching_expired.is_empty() {
-                let late = std::mem::take(&mut place.watching_expired);
-                if exists() {
-                    dirty.extend_from_slice(&late);
-                }
-                place.watching.extend(late);
+            if !place.watching_expired.is_empty() && exists() {
+                place.watching.take_all(&mut place.watching_expired);
             }
+            dirty.extend(&place.watching);
+            place.told.take_all(&mut place.watching);
+            place.watching.take_all(&mut place.watching_expired);
             if place.becomes_ready() {
                 self.ready.push_back((db, Arc::from(key)));
             }
@@ -281,12 +326,10 @@ impl KeyIndex {
 
     /// What INFO tells of it.
     pub fn figures(&self) -> KeyFigures {
-        let waited_for = || self.places().filter(|(_, place)| !place.waiting.is_empty());
         KeyFigures {
-            waits_with_deadline: 0,
             trackers: self.trackers,
-            blocking: waited_for().count(),
-            blocking_on_loss: waited_for().filter(|(_, place)| place.waiting_for_loss > 0).count(),
+            blocking: self.blocking,
+            blocking_on_loss: self.blocking_on_loss,
             cached_keys: self.cached_keys,
             cached_items: self.cached_items,
             prefixes: self.broadcasts.prefixes(),
@@ -297,11 +340,20 @@ impl KeyIndex {
         let Some(interest) = self.keys.get_mut(key) else { return Cachers::new() };
         let clients = std::mem::take(&mut interest.caching);
         self.cached_keys -= 1;
+        self.cached_name_bytes -= key.len();
         self.cached_items -= clients.len();
         if interest.in_dbs.is_empty() {
             self.keys.remove(key);
+            self.give_room_back();
         }
         clients
+    }
+
+    /// Shrinks a large table that is mostly empty, since `maxmemory` counts all of it.
+    fn give_room_back(&mut self) {
+        if self.keys.capacity() > 4 * self.keys.len() + 1024 {
+            self.keys.shrink_to(2 * self.keys.len());
+        }
     }
 
     /// Keeps the list of cached keys in proportion, since keys leave it from the midst.
@@ -315,7 +367,10 @@ impl KeyIndex {
     }
 
     fn places(&self) -> impl Iterator<Item = (&Arc<[u8]>, &InDb)> {
-        self.keys.iter().flat_map(|(key, interest)| interest.in_dbs.iter().map(move |place| (key, place)))
+        self.keys
+            .iter()
+            .inspect(|_| step())
+            .flat_map(|(key, interest)| interest.in_dbs.iter().map(move |place| (key, place)))
     }
 
     fn place(&self, db: usize, key: &[u8]) -> Option<&InDb> {
@@ -325,6 +380,7 @@ impl KeyIndex {
     fn in_db_mut(&mut self, db: usize, key: Arc<[u8]>) -> &mut InDb {
         let in_dbs = &mut self.keys.entry(key).or_default().in_dbs;
         let index = in_dbs.iter().position(|place| place.db == db).unwrap_or_else(|| {
+            in_dbs.reserve_exact(1);
             in_dbs.push(InDb { db, ..InDb::default() });
             in_dbs.len() - 1
         });
@@ -340,6 +396,7 @@ impl KeyIndex {
         }
         if interest.in_dbs.is_empty() && interest.caching.is_empty() {
             self.keys.remove(key);
+            self.give_room_back();
         }
     }
 }
@@ -374,10 +431,11 @@ mod tests {
         assert!(index.watch(0, key("k"), 1, false));
         assert!(!index.watch(0, key("k"), 1, true));
         assert!(index.watch(0, key("k"), 2, false));
-        assert_eq!(dirty(&mut index, 0, b"k"), [1, 2]);
-        assert!(dirty(&mut index, 1, b"k").is_empty());
         assert_eq!(index.in_db(0).count(), 1);
         assert_eq!(index.in_db(1).count(), 0);
+        assert!(dirty(&mut index, 1, b"k").is_empty());
+        assert_eq!(dirty(&mut index, 0, b"k"), [1, 2]);
+        assert!(dirty(&mut index, 0, b"k").is_empty() && !index.watch(0, key("k"), 1, false), "both know");
         index.unwatch(0, b"k", 1);
         index.unwatch(0, b"k", 2);
         assert!(index.is_empty());
@@ -388,12 +446,12 @@ mod tests {
         let mut index = KeyIndex::default();
         index.watch(0, key("k"), 1, true);
         index.watch(0, key("k"), 2, false);
-        assert_eq!(index.in_db(0).map(|(_, clients)| clients.to_vec()).collect::<Vec<_>>(), [[2]]);
+        assert_eq!(index.in_db(0).flat_map(|(_, clients)| clients).collect::<Vec<_>>(), [&2]);
         let mut dirty = Vec::new();
         index.changed(0, b"k", || false, &mut dirty);
         assert_eq!(dirty, [2]);
         index.changed(0, b"k", || true, &mut dirty);
-        assert_eq!(dirty, [2, 2, 1], "a new key is a change for both");
+        assert_eq!(dirty, [2, 1], "a new key is a change for the other too");
     }
 
     #[test]

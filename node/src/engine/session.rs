@@ -5,7 +5,6 @@
 //! runs, its session is taken out of the registry, so that a handler can hold it beside the
 //! rest of the engine.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use redoubt_wire::acl::User;
@@ -14,6 +13,7 @@ use redoubt_wire::session::tracking::Tracking;
 
 use super::blocking::KeyWait;
 use super::commands::Command;
+use super::pubsub::Subscriptions;
 use super::transaction::Transaction;
 use crate::config::{OutputLimit, OutputLimits};
 use crate::replication::feed::ReplicaId;
@@ -21,6 +21,9 @@ use crate::replication::options::ReplicaOptions;
 
 /// A client's number: unique as long as the process lives, as in CLIENT ID.
 pub type ClientId = u64;
+
+/// What a prefix of CLIENT TRACKING takes in the session and in the table of all prefixes, beside its bytes in both.
+const PREFIX_OVERHEAD: usize = 200;
 
 /// What a connection is, which decides what it may do and how it is listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -96,11 +99,11 @@ pub struct Session {
     /// MULTI, its queue, and the watched keys.
     pub tx: Transaction,
     /// Channels subscribed to.
-    pub channels: BTreeSet<Arc<[u8]>>,
+    pub channels: Subscriptions,
     /// Shard channels subscribed to.
-    pub shard_channels: BTreeSet<Arc<[u8]>>,
+    pub shard_channels: Subscriptions,
     /// Patterns subscribed to.
-    pub patterns: BTreeSet<Arc<[u8]>>,
+    pub patterns: Subscriptions,
     /// Waits for something other than its own input: a pause, replicas, a shutdown.
     pub blocked: bool,
     /// It is in WAIT, which CLIENT UNBLOCK can end.
@@ -175,9 +178,9 @@ impl Session {
             reads_replicas: false,
             close_asap: false,
             tx: Transaction::default(),
-            channels: BTreeSet::new(),
-            shard_channels: BTreeSet::new(),
-            patterns: BTreeSet::new(),
+            channels: Subscriptions::default(),
+            shard_channels: Subscriptions::default(),
+            patterns: Subscriptions::default(),
             blocked: false,
             in_wait: false,
             wait: None,
@@ -224,6 +227,31 @@ impl Session {
     /// The limit for what waits to be sent to it. Redis counts monitors among the normal clients.
     pub fn output_limit<'a>(&self, limits: &'a OutputLimits) -> &'a OutputLimit {
         if self.in_pubsub() { &limits.pubsub } else { &limits.normal }
+    }
+
+    /// The bytes that the engine holds for it, as an estimate: queued commands, subscriptions, tracked prefixes, and the keys
+    /// that it watches or waits for.
+    #[inline]
+    pub fn held_bytes(&self) -> usize {
+        let of_prefixes =
+            |tracking: &Tracking| tracking.prefixes().len() * PREFIX_OVERHEAD + 2 * tracking.prefix_bytes();
+        self.tx.memory()
+            + self.tx.watched_memory()
+            + self.channels.memory()
+            + self.shard_channels.memory()
+            + self.patterns.memory()
+            + self.tracking.as_deref().map_or(0, of_prefixes)
+            + self.wait.as_ref().map_or(0, |wait| wait.memory)
+    }
+
+    /// All of its memory in bytes, with its buffers.
+    #[inline]
+    pub fn memory(&self) -> usize {
+        size_of::<Session>()
+            + self.buffers.input
+            + self.buffers.input_free
+            + self.buffers.output
+            + self.held_bytes()
     }
 
     /// How many channels and patterns it is subscribed to, as (P)SUBSCRIBE answers.

@@ -75,6 +75,14 @@ pub struct Stats {
     pub evicted_keys: u64,
     /// Clients closed for `maxmemory-clients`.
     pub evicted_clients: u64,
+    /// The time during which memory was above `maxmemory`, in ns, without the present spell.
+    pub over_limit_ns: u64,
+    /// The tick at which the present spell began.
+    pub over_limit_since_ns: Option<u64>,
+    /// Payloads of clients' RESTORE that were checked.
+    pub payloads_checked: u64,
+    /// The time of the active expiry cycle, in ns.
+    pub expire_cycle_ns: u64,
     /// Active expiry cycles that ended by their time limit.
     pub expire_cycles_capped: u64,
     /// The active cycle's estimate of keys past their time that still take memory, in percent.

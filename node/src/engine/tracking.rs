@@ -13,22 +13,25 @@
 //! that have changed ([`Broadcasts`]).
 //!
 //! Keys go by their names alone, in all databases. A client that has ended stays in the index until its keys change; its number
-//! never comes back.
+//! never comes back. So closing a client frees nothing there: the index is held to half of `maxmemory-clients` instead, as it is held
+//! to `tracking-table-max-keys`, by telling clients to drop the oldest keys.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use redoubt_wire::resp::reply::{Protocol, Reply};
-use redoubt_wire::session::tracking::Tracking;
+use redoubt_wire::session::tracking::{PrefixChange, Tracking};
 
 use super::Engine;
+use super::clients::{ClientSet, Clients};
 use super::commands::Command;
 use super::commands::spec::Flags;
 use super::session::{ClientId, Session};
+use super::steps::step;
 
 /// Where RESP2 clients hear of it, who have to ask another connection to subscribe.
 const CHANNEL: &[u8] = b"__redis__:invalidate";
-/// So many keys are forgotten after one command at most where the table is too large.
+/// So many keys are forgotten after one command at most where the table is too large, and as many as the command has read.
 const FORGOTTEN_PER_COMMAND: usize = 1000;
 
 /// Keys that have changed, and the client that changed each last.
@@ -37,17 +40,11 @@ type Changed = BTreeMap<Arc<[u8]>, Option<ClientId>>;
 /// Clients in broadcasting mode, by the prefixes that they have asked for.
 #[derive(Debug, Default)]
 pub struct Broadcasts {
-    by_prefix: BTreeMap<Vec<u8>, Audience>,
+    by_prefix: BTreeMap<Vec<u8>, ClientSet>,
     /// The lengths that prefixes have, so that a key is looked up once for each and not compared with all.
     lengths: BTreeMap<usize, usize>,
-    /// Some have keys to be told of.
-    pending: bool,
-}
-
-#[derive(Debug, Default)]
-struct Audience {
-    clients: BTreeSet<ClientId>,
-    changed: Changed,
+    /// The keys that clients are still to be told of, by prefix.
+    pending: BTreeMap<Vec<u8>, Changed>,
 }
 
 /// What a client is told to drop.
@@ -71,20 +68,22 @@ impl Broadcasts {
     /// Whether somebody is still to be told of a change.
     #[inline]
     pub fn has_pending(&self) -> bool {
-        self.pending
+        !self.pending.is_empty()
     }
 
     fn add(&mut self, prefix: &[u8], client: ClientId) {
+        step();
         if !self.by_prefix.contains_key(prefix) {
             *self.lengths.entry(prefix.len()).or_default() += 1;
         }
-        self.by_prefix.entry(prefix.to_vec()).or_default().clients.insert(client);
+        self.by_prefix.entry(prefix.to_vec()).or_default().insert(client);
     }
 
     fn remove(&mut self, prefix: &[u8], client: ClientId) {
-        let Some(audience) = self.by_prefix.get_mut(prefix) else { return };
-        audience.clients.remove(&client);
-        if audience.clients.is_empty() {
+        step();
+        let Some(clients) = self.by_prefix.get_mut(prefix) else { return };
+        clients.remove(client);
+        if clients.is_empty() {
             self.by_prefix.remove(prefix);
             let count = self.lengths.entry(prefix.len()).or_default();
             *count -= 1;
@@ -98,10 +97,10 @@ impl Broadcasts {
     fn note(&mut self, key: &[u8], by: Option<ClientId>) {
         let mut name: Option<Arc<[u8]>> = None;
         for (&length, _) in self.lengths.range(..=key.len()) {
-            if let Some(audience) = self.by_prefix.get_mut(&key[..length]) {
+            let prefix = &key[..length];
+            if self.by_prefix.contains_key(prefix) {
                 let name = name.get_or_insert_with(|| Arc::from(key)).clone();
-                audience.changed.insert(name, by);
-                self.pending = true;
+                self.pending.entry(prefix.to_vec()).or_default().insert(name, by);
             }
         }
     }
@@ -151,14 +150,18 @@ impl Engine {
         }
     }
 
-    /// Holds the table of cached keys to its limit: whoever has a key that is forgotten has to drop it.
+    /// The bytes of the table of cached keys that count against the `limit` of all clients, and those that are too many.
+    pub fn cached_bytes(&self, limit: usize) -> (usize, usize) {
+        let bytes = self.watch.cached_bytes();
+        (bytes.min(limit / 2), bytes.saturating_sub(limit / 2))
+    }
+
+    /// Holds the table of cached keys to its limits: whoever has a key that is forgotten has to drop it.
     pub(super) fn limit_cached_keys(&mut self) {
-        let limit = self.config.tracking_table_max_keys as usize;
-        if limit == 0 {
-            return;
-        }
-        for _ in 0..FORGOTTEN_PER_COMMAND {
-            if self.watch.cached_keys() <= limit {
+        let (most_keys, limit) = (self.config.tracking_table_max_keys as usize, self.clients_limit());
+        for _ in 0..FORGOTTEN_PER_COMMAND + self.watch.take_newly_cached() {
+            let has_too_many = most_keys > 0 && self.watch.cached_keys() > most_keys;
+            if !has_too_many && limit.is_none_or(|limit| self.cached_bytes(limit).1 == 0) {
                 return;
             }
             let Some((key, clients)) = self.watch.forget_oldest() else { return };
@@ -173,6 +176,9 @@ impl Engine {
     /// Whole databases were emptied or replaced: every client that caches drops all that it has.
     pub(super) fn invalidate_all(&mut self) {
         self.watch.forget_all_cached();
+        if self.watch.trackers == 0 {
+            return;
+        }
         let running = self.current.filter(|_| self.tracker.is_some()).map(|(client, _)| client);
         let others = self.clients.sorted().into_iter().filter(|session| session.tracking.is_some());
         let all: Vec<ClientId> = others.map(|session| session.id).chain(running).collect();
@@ -183,13 +189,10 @@ impl Engine {
 
     /// Tells the clients in broadcasting mode what has changed since the last call.
     pub(super) fn broadcast_invalid(&mut self) {
-        self.watch.broadcasts.pending = false;
         let mut messages: Vec<(ClientId, Arc<Changed>)> = Vec::new();
-        for audience in self.watch.broadcasts.by_prefix.values_mut() {
-            if !audience.changed.is_empty() {
-                let changed = Arc::new(std::mem::take(&mut audience.changed));
-                messages.extend(audience.clients.iter().map(|client| (*client, changed.clone())));
-            }
+        for (prefix, changed) in std::mem::take(&mut self.watch.broadcasts.pending) {
+            let (clients, changed) = (self.watch.broadcasts.by_prefix.get(&prefix), Arc::new(changed));
+            messages.extend(clients.into_iter().flatten().map(|client| (*client, changed.clone())));
         }
         for (client, changed) in messages {
             let skips_own = self.tracking_of(client).is_some_and(Tracking::skips_own);
@@ -201,20 +204,31 @@ impl Engine {
         }
     }
 
-    /// CLIENT TRACKING, CLIENT CACHING: takes over what the client has asked for.
+    /// CLIENT TRACKING, CLIENT CACHING: lets `change` work on the settings of the running client. They are not copied for that, since
+    /// they may have thousands of prefixes.
+    pub(super) fn change_tracking(
+        &mut self,
+        session: &mut Session,
+        change: impl FnOnce(&mut Tracking, &Clients) -> Result<PrefixChange, String>,
+    ) -> Result<(), String> {
+        self.watch.trackers -= usize::from(session.tracking.take().is_some());
+        let mut tracking = self.tracker.take().map(Arc::unwrap_or_clone).unwrap_or_default();
+        let changed = change(&mut tracking, &self.clients);
+        self.set_tracking(session, Some(tracking));
+        let PrefixChange { added, removed } = changed?;
+        removed.iter().for_each(|prefix| self.watch.broadcasts.remove(prefix, session.id));
+        added.iter().for_each(|prefix| self.watch.broadcasts.add(prefix, session.id));
+        Ok(())
+    }
+
+    /// Ends what the session tracks now, and gives it other settings. Their prefixes are the caller's to enter.
     pub(super) fn set_tracking(&mut self, session: &mut Session, wanted: Option<Tracking>) {
-        let prefixes = |tracking: &Option<Arc<Tracking>>| {
-            tracking.as_ref().map_or_else(Vec::new, |tracking| tracking.prefixes().to_vec())
-        };
-        for prefix in prefixes(&session.tracking) {
-            self.watch.broadcasts.remove(&prefix, session.id);
+        for prefix in session.tracking.iter().flat_map(|tracking| tracking.prefixes()) {
+            self.watch.broadcasts.remove(prefix, session.id);
         }
         self.watch.trackers -= usize::from(session.tracking.is_some());
         session.tracking = wanted.filter(Tracking::is_on).map(Arc::new);
         self.watch.trackers += usize::from(session.tracking.is_some());
-        for prefix in prefixes(&session.tracking) {
-            self.watch.broadcasts.add(&prefix, session.id);
-        }
         if self.current.is_some_and(|(client, _)| client == session.id) {
             self.tracker = session.tracking.clone();
             self.attention |= self.tracker.is_some();
@@ -261,7 +275,7 @@ impl Engine {
             true => self.tracker.as_mut(),
             false => self.clients.get_mut(client).and_then(|session| session.tracking.as_mut()),
         };
-        if let Some(tracking) = tracking {
+        if let Some(tracking) = tracking.filter(|tracking| !tracking.redirection_is_broken()) {
             Arc::make_mut(tracking).break_redirection();
         }
         if self.protocol_of(client) == Some(Protocol::Resp3) {
@@ -275,7 +289,7 @@ impl Engine {
 
     fn is_subscriber(&self, client: ClientId) -> bool {
         let session = self.clients.get(client);
-        session.map_or_else(|| self.pubsub.subscribers(CHANNEL).contains(&client), Session::in_pubsub)
+        session.map_or_else(|| self.pubsub.subscribers(CHANNEL).contains(client), Session::in_pubsub)
     }
 }
 
@@ -295,6 +309,7 @@ impl Invalid<'_> {
 mod tests {
     use crate::engine::request::Output;
     use crate::engine::session::ClientId;
+    use crate::engine::steps::{assert_proportional, steps_of};
     use crate::engine::testing::Harness;
 
     /// A client that speaks RESP3 and tracks keys as `options` say.
@@ -465,5 +480,40 @@ mod tests {
         h.run_as(reader, "GET k");
         h.now_ms += 20;
         assert_eq!(h.run_as(reader, "EXISTS k").replace("\r\n", " "), format!(":0 {K}"));
+    }
+
+    #[test]
+    fn prefixes_cost_in_proportion_to_their_number() {
+        assert_proportional(100, |count| {
+            let mut h = Harness::new();
+            let client = tracker(&mut h, "BCAST PREFIX -");
+            let first = |h: &Harness| Some(h.engine.tracking_of(client)?.prefixes().first()?.as_ptr());
+            let place = first(&h);
+            steps_of(|| {
+                for n in 0..count {
+                    assert_eq!(h.run_as(client, &format!("CLIENT TRACKING ON BCAST PREFIX {n}:")), "+OK\r\n");
+                    assert_eq!(first(&h), place, "the other prefixes were not copied");
+                    h.run(&format!("SET {n}:k 1"));
+                    assert_eq!(pushes(&mut h).len(), 1);
+                }
+                h.run_as(client, "CLIENT TRACKING OFF");
+                assert!(h.engine.watch.is_empty());
+            })
+        });
+    }
+
+    #[test]
+    fn the_table_of_cached_keys_takes_half_of_what_clients_may_at_most() {
+        let mut h = Harness::new();
+        let reader = tracker(&mut h, "");
+        let keys = |from: usize| (from..from + 10_000).map(|n| format!(" key:{n}")).collect::<String>();
+        h.run("CONFIG SET maxmemory 20000000");
+        h.run_as(reader, &format!("MGET{}", keys(0)));
+        assert_eq!(h.engine.watch.cached_keys(), 10_000, "far from maxmemory there is room");
+        h.engine.memory_used = || 19_000_000;
+        for from in [10_000, 20_000, 30_000, 40_000, 50_000, 60_000] {
+            assert!(h.run_as(reader, &format!("MGET{}", keys(from))).contains("invalidate"));
+        }
+        assert!((900_000..=1_000_000).contains(&h.engine.watch.cached_bytes()));
     }
 }

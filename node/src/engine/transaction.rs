@@ -8,6 +8,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::commands::Command;
+use super::key_index::KEY_OVERHEAD;
 
 /// A command that waits: for EXEC, or for a key.
 #[derive(Debug)]
@@ -43,7 +44,8 @@ impl Queued {
             .collect()
     }
 
-    fn memory(&self) -> usize {
+    /// The bytes that it takes.
+    pub fn memory(&self) -> usize {
         self.bytes.len() + 4 * self.ends.len() + size_of::<Self>()
     }
 }
@@ -63,6 +65,8 @@ pub struct Transaction {
     pub watched: Vec<WatchedKey>,
     /// Bytes of `queue`, unless that is empty.
     queued_bytes: usize,
+    /// Bytes of `watched`, unless that is empty.
+    watched_bytes: usize,
 }
 
 impl Transaction {
@@ -70,6 +74,18 @@ impl Transaction {
     pub fn push(&mut self, queued: Queued) {
         self.queued_bytes = self.memory() + queued.memory();
         self.queue.push(queued);
+    }
+
+    /// Notes a key of WATCH.
+    pub fn watch(&mut self, watched: WatchedKey) {
+        self.watched_bytes = self.watched_memory() + KEY_OVERHEAD + watched.key.len();
+        self.watched.push(watched);
+    }
+
+    /// Bytes that the watched keys take, here and in the index of keys.
+    #[inline]
+    pub fn watched_memory(&self) -> usize {
+        if self.watched.is_empty() { 0 } else { self.watched_bytes }
     }
 
     /// Bytes that the queued commands hold.

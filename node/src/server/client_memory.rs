@@ -1,4 +1,4 @@
-//! `maxmemory-clients`: when the buffers of all clients together exceed it, the clients with the largest are closed.
+//! `maxmemory-clients`: when all clients together hold more, those that hold most are closed, so that they cost no keys.
 //!
 //! A client is weighed wherever its buffers grow: after its turn, when its socket takes no more, and when others send to it. Nobody
 //! tells when they shrink, so the sum is an upper bound. All clients are weighed again before any is closed.
@@ -18,6 +18,8 @@ use crate::engine::session::{Class, ClientId, Session};
 pub struct ClientMemory {
     weights: HashMap<ClientId, usize, ahash::RandomState>,
     total: usize,
+    /// Clients that were closed, and the bytes of their buffers.
+    leaving: Vec<(ClientId, usize)>,
 }
 
 impl ClientMemory {
@@ -32,7 +34,7 @@ impl Core {
     /// The buffers of a client may have grown.
     #[inline]
     pub(super) fn weigh_client(&mut self, id: ClientId) {
-        let Some(limit) = self.engine.config.clients_limit() else { return };
+        let Some(limit) = self.room_for_clients() else { return };
         let bytes = self.engine.clients.get(id).map_or(0, |session| self.weight(session));
         self.client_memory.set(id, bytes);
         if self.client_memory.total > limit {
@@ -43,14 +45,29 @@ impl Core {
     /// Weighs all clients, and closes the heaviest until the rest is within the limit.
     pub(super) fn evict_clients(&mut self) {
         // Amid a script the outboxes are out of reach.
-        let Some(limit) = self.engine.config.clients_limit().filter(|_| !self.engine.scripts.is_busy())
-        else {
+        if self.engine.scripts.is_busy() {
             return;
-        };
+        }
+        if let Some(limit) = self.room_for_clients() {
+            self.close_heaviest(limit);
+        }
+        let leaving = &mut self.client_memory.leaving;
+        leaving.retain(|(id, _)| self.outboxes.contains_key(id));
+        self.engine.clients.leaving_bytes = leaving.iter().map(|(_, bytes)| bytes).sum();
+    }
+
+    /// What the table of cached keys leaves of the limit, if one applies.
+    #[inline]
+    fn room_for_clients(&self) -> Option<usize> {
+        self.engine.clients_limit().map(|limit| limit - self.engine.cached_bytes(limit).0)
+    }
+
+    fn close_heaviest(&mut self, limit: usize) {
         let weights = self.engine.clients.iter().map(|session| (self.weight(session), session.id));
         let mut weights = Vec::from_iter(weights.filter(|(bytes, _)| *bytes > 0));
         weights.sort_unstable();
-        let mut kept = ClientMemory::default();
+        let leaving = std::mem::take(&mut self.client_memory.leaving);
+        let mut kept = ClientMemory { leaving, ..ClientMemory::default() };
         for (bytes, id) in weights {
             if kept.total + bytes <= limit {
                 kept.set(id, bytes);
@@ -58,6 +75,10 @@ impl Core {
                 (self.engine.clients.get(id), self.outboxes.get(&id))
             {
                 notice!("Evicting client: {}", client::line(session, clock::unix_ms()));
+                notice!(
+                    "It held {bytes} bytes, and maxmemory-clients leaves {limit} to all clients together. Raise that, or set it to 0 for no limit."
+                );
+                kept.leaving.push((id, bytes - session.held_bytes()));
                 outbox.close(Close::Now);
                 self.engine.disconnect(id);
                 self.engine.stats.evicted_clients += 1;
@@ -66,14 +87,16 @@ impl Core {
         self.client_memory = kept;
     }
 
-    /// What counts of a client. Replicas, our master, and who said CLIENT NO-EVICT are never closed, and do not count.
+    /// What counts of a client. Replicas, our master, the source of a slot migration, and who said CLIENT NO-EVICT are never
+    /// closed, and do not count.
     fn weight(&self, session: &Session) -> usize {
-        if session.no_evict || matches!(session.class, Class::Master | Class::Replica) {
+        let hands_over = session.last_command.is_some_and(|command| command.spec.name == "handover");
+        if session.no_evict || hands_over || matches!(session.class, Class::Master | Class::Replica) {
             return 0;
         }
         let buffers = &session.buffers;
         let mail = self.outboxes.get(&session.id).map_or(0, |outbox| outbox.memory_usage());
-        buffers.input + buffers.input_free + buffers.unsent_capacity + session.tx.memory() + mail
+        buffers.input + buffers.input_free + buffers.unsent_capacity + session.held_bytes() + mail
     }
 }
 
@@ -128,5 +151,43 @@ mod tests {
         evicts(&stage, 4).await;
         let left = stage.run("CLIENT LIST");
         assert!(left.contains("name=small") && left.contains("flags=Ue"), "{left}");
+    }
+
+    #[tokio::test]
+    async fn subscriptions_watched_keys_prefixes_and_waits_count() {
+        let stage = Stage::new(Config::default());
+        stage.run("CONFIG SET maxmemory-clients 200kb");
+        let names = |before: &str| (0..2000).map(|n| format!(" {before}{n}:")).collect::<String>();
+        let mut lines = ["SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE", "WATCH"]
+            .map(|verb| verb.to_owned() + &names(""))
+            .to_vec();
+        lines.extend([
+            format!("CLIENT TRACKING ON BCAST{}", names("PREFIX ")),
+            format!("BLPOP{} 0", names("")),
+        ]);
+        for (line, count) in lines.iter().zip(1..) {
+            let _client = client(&stage, &format!("{line}\r\n")).await;
+            evicts(&stage, count).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn without_a_setting_a_slow_reader_is_closed_when_memory_is_short_and_not_before() {
+        let stage = Stage::new(Config::default());
+        stage.run(&format!("SET k {}", "x".repeat(50_000)));
+        stage.run("CONFIG SET maxmemory 20000000 maxmemory-policy allkeys-lru");
+        let _slow = client(&stage, &format!("MGET{}\r\n", " k".repeat(100))).await;
+        let closed_at = |used: fn() -> usize| {
+            let mut core = stage.shared.lock();
+            core.engine.memory_used = used;
+            core.evict_clients();
+            core.engine.stats.evicted_clients
+        };
+        assert_eq!(closed_at(|| 10_000_000), 0);
+        stage.run("CONFIG SET maxmemory-clients 0");
+        assert_eq!(closed_at(|| 19_000_000), 0, "0 is no limit");
+        stage.run("CONFIG SET maxmemory-clients auto");
+        assert_eq!(closed_at(|| 23_000_000), 1);
+        assert_eq!(stage.run("EXISTS k"), ":1\r\n", "no key goes for a buffer that is about to be freed");
     }
 }

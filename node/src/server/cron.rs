@@ -43,6 +43,7 @@ pub async fn run(shared: Arc<Shared>) {
             core.engine.now_ms = now_ms;
             close_idle(&mut core, now_ms);
             core.evict_clients();
+            core.engine.clients.age_peaks(clock::monotonic_ms());
             core.engine.courier.iter().for_each(|courier| courier.close_idle());
             rates.sample(&mut core, clock::monotonic_ms());
             shared.rewrite_if_due(&mut core, now_ms);
@@ -103,8 +104,8 @@ async fn expire(shared: &Shared, now_ms: i64, hz: u64) {
 /// One turn of the active expiry cycle on `db`; whether so many keys were past their time that
 /// it is worth going on.
 fn expire_turn(shared: &Shared, db: usize, now_ms: i64) -> bool {
-    let start = clock::monotonic_ns();
     let mut core = shared.lock();
+    let start = clock::monotonic_ns();
     if !core.engine.active_expire {
         return false;
     }
@@ -116,6 +117,7 @@ fn expire_turn(shared: &Shared, db: usize, now_ms: i64) -> bool {
         let (sampled, expired) = core.engine.expire_step(db, BUCKETS_PER_STEP);
         goes_on = expired * 100 > sampled * acceptable;
     }
+    core.engine.stats.expire_cycle_ns += clock::monotonic_ns() - start;
     let _ = shared.deliver(&mut core);
     goes_on
 }
@@ -173,5 +175,17 @@ mod tests {
         close_idle(&mut core, clock::unix_ms() + 60_000);
         let outputs = core.engine.take_outputs();
         assert!(matches!(outputs[..], [Output::Close { client, .. }] if client == idle), "{outputs:?}");
+    }
+
+    #[tokio::test]
+    async fn the_time_of_the_expiry_cycle_is_counted() {
+        let stage = Stage::new(Config::default());
+        stage.run("SET k v PX 10");
+        expire_turn(&stage.shared, 0, clock::unix_ms() + 1000);
+        let mut core = stage.shared.lock();
+        assert!(core.engine.stats.expired_keys == 1 && core.engine.stats.expire_cycle_ns > 0);
+        core.engine.stats.expire_cycle_ns = 7_000_000;
+        drop(core);
+        assert!(stage.run("INFO stats").contains("expire_cycle_cpu_milliseconds:7\r\n"));
     }
 }

@@ -92,6 +92,11 @@ impl<'a> KillFilter<'a> {
         Ok(filter)
     }
 
+    /// The only client that can be meant, if the filter names one.
+    pub fn id(&self) -> Option<u64> {
+        self.id
+    }
+
     /// Whether `client` is meant by the client `own`, whose call this is.
     pub fn fits(&self, client: &Candidate<'_>, own: u64) -> bool {
         self.id.is_none_or(|id| client.id == id)

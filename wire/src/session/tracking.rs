@@ -6,6 +6,9 @@
 //!
 //! Source: "Client-side caching" in Redis's documentation.
 
+use std::collections::BTreeSet;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+
 use crate::resp::number::parse_integer;
 use crate::resp::reply::Reply;
 
@@ -21,8 +24,19 @@ pub struct Tracking {
     broken: bool,
     /// The client that hears of it instead; 0: itself.
     redirect: u64,
-    /// In order; with `bcast` only.
-    prefixes: Vec<Vec<u8>>,
+    /// With `bcast` only. None begins with another, unless that is the empty one.
+    prefixes: BTreeSet<Vec<u8>>,
+    /// Their lengths together.
+    prefix_bytes: usize,
+}
+
+/// What a call has done to a client's prefixes.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct PrefixChange {
+    /// Those that are new.
+    pub added: Vec<Vec<u8>>,
+    /// Those that are gone.
+    pub removed: BTreeSet<Vec<u8>>,
 }
 
 const ONCE: &str = "ERR A client can only redirect to a single other client";
@@ -34,20 +48,26 @@ impl Tracking {
     /// # Errors
     /// The error that is the reply; nothing has changed then.
     pub fn set(&mut self, words: &[&[u8]], exists: impl Fn(u64) -> bool) -> Result<(), String> {
+        self.change(words, exists).map(drop)
+    }
+
+    /// [`Tracking::set`] for a caller that keeps a table of prefixes.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn change(&mut self, words: &[&[u8]], exists: impl Fn(u64) -> bool) -> Result<PrefixChange, String> {
         let (status, options) = words.split_first().ok_or(SYNTAX)?;
-        let wanted = Tracking::parse(options, exists)?;
+        let (wanted, prefixes) = Tracking::parse(options, exists)?;
         match status.to_ascii_lowercase().as_slice() {
-            b"on" => self.turn_on(wanted),
-            b"off" => {
-                *self = Tracking::default();
-                Ok(())
-            }
+            b"on" => Ok(PrefixChange { added: self.turn_on(wanted, prefixes)?, ..PrefixChange::default() }),
+            b"off" => Ok(PrefixChange { removed: std::mem::take(self).prefixes, ..PrefixChange::default() }),
             _ => Err(SYNTAX.into()),
         }
     }
 
-    fn parse(mut words: &[&[u8]], exists: impl Fn(u64) -> bool) -> Result<Tracking, String> {
-        let mut wanted = Tracking::default();
+    /// The settings without prefixes, and the prefixes as they were given.
+    fn parse(mut words: &[&[u8]], exists: impl Fn(u64) -> bool) -> Result<(Tracking, Vec<Vec<u8>>), String> {
+        let (mut wanted, mut prefixes) = (Tracking::default(), Vec::new());
         while let Some((option, rest)) = words.split_first() {
             words = rest;
             match (option.to_ascii_lowercase().as_slice(), rest) {
@@ -59,7 +79,7 @@ impl Tracking {
                     words = rest;
                 }
                 (b"prefix", [prefix, rest @ ..]) => {
-                    wanted.prefixes.push(prefix.to_vec());
+                    prefixes.push(prefix.to_vec());
                     words = rest;
                 }
                 (b"bcast", _) => wanted.bcast = true,
@@ -69,12 +89,13 @@ impl Tracking {
                 _ => return Err(SYNTAX.into()),
             }
         }
-        Ok(wanted)
+        Ok((wanted, prefixes))
     }
 
-    fn turn_on(&mut self, mut wanted: Tracking) -> Result<(), String> {
+    /// Returns the prefixes that are new.
+    fn turn_on(&mut self, wanted: Tracking, mut added: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, String> {
         let refuse = |text: &str| Err(format!("ERR {text}"));
-        if !wanted.bcast && !wanted.prefixes.is_empty() {
+        if !wanted.bcast && !added.is_empty() {
             return refuse("PREFIX option requires BCAST mode to be enabled");
         }
         if self.on && self.bcast != wanted.bcast {
@@ -93,34 +114,33 @@ impl Tracking {
                 "You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, and then re-enabling it with a different mode.",
             );
         }
-        if wanted.bcast {
-            self.check_overlaps(&wanted.prefixes)?;
-            if wanted.prefixes.is_empty() {
-                wanted.prefixes.push(Vec::new());
-            }
-            wanted.prefixes.extend(self.prefixes.iter().cloned());
-            wanted.prefixes.sort_unstable();
-            wanted.prefixes.dedup();
+        self.check_overlaps(&added)?;
+        if wanted.bcast && added.is_empty() && !self.prefixes.contains(&b""[..]) {
+            added.push(Vec::new());
         }
-        *self = Tracking { on: true, caching: self.caching, ..wanted };
-        Ok(())
+        let mut prefixes = std::mem::take(&mut self.prefixes);
+        prefixes.extend(added.iter().cloned());
+        let prefix_bytes = self.prefix_bytes + added.iter().map(Vec::len).sum::<usize>();
+        *self = Tracking { on: true, caching: self.caching, prefixes, prefix_bytes, ..wanted };
+        Ok(added)
     }
 
     fn check_overlaps(&self, prefixes: &[Vec<u8>]) -> Result<(), String> {
-        let overlap = |a: &[u8], b: &[u8]| a.starts_with(b) || b.starts_with(a);
         let text = |prefix: &[u8], which: &str, other: &[u8]| {
             let (prefix, other) = (String::from_utf8_lossy(prefix), String::from_utf8_lossy(other));
             format!(
                 "ERR Prefix '{prefix}' overlaps with {which} prefix '{other}'. Prefixes for a single client must not overlap."
             )
         };
-        for (n, prefix) in prefixes.iter().enumerate() {
-            if let Some(other) = self.prefixes.iter().find(|other| overlap(prefix, other)) {
+        let mut earlier = BTreeSet::new();
+        for prefix in prefixes {
+            if let Some(other) = overlapping(&self.prefixes, prefix) {
                 return Err(text(prefix, "an existing", other));
             }
-            if let Some(other) = prefixes[n + 1..].iter().find(|other| overlap(prefix, other)) {
-                return Err(text(prefix, "another provided", other));
+            if let Some(other) = overlapping(&earlier, prefix) {
+                return Err(text(other, "another provided", prefix));
             }
+            earlier.insert(prefix.clone());
         }
         Ok(())
     }
@@ -201,8 +221,13 @@ impl Tracking {
     }
 
     /// The beginnings of the keys that the client is told of in broadcasting mode, in order.
-    pub fn prefixes(&self) -> &[Vec<u8>] {
+    pub fn prefixes(&self) -> &BTreeSet<Vec<u8>> {
         &self.prefixes
+    }
+
+    /// The lengths of the prefixes together.
+    pub fn prefix_bytes(&self) -> usize {
+        self.prefix_bytes
     }
 
     /// CLIENT TRACKINGINFO.
@@ -228,6 +253,15 @@ impl Tracking {
         reply.array(self.prefixes.len());
         self.prefixes.iter().for_each(|prefix| reply.bulk(prefix));
     }
+}
+
+/// One of `prefixes` that begins with `new`, or that `new` begins with. As they do not overlap each other, that can only be the
+/// empty one or a neighbour.
+fn overlapping<'a>(prefixes: &'a BTreeSet<Vec<u8>>, new: &[u8]) -> Option<&'a Vec<u8>> {
+    let before = prefixes.range::<[u8], _>((Unbounded, Excluded(new))).next_back();
+    let behind = prefixes.range::<[u8], _>((Included(new), Unbounded)).next();
+    let mut candidates = [prefixes.first(), before, behind].into_iter().flatten();
+    candidates.find(|other| new.starts_with(other) || other.starts_with(new))
 }
 
 #[cfg(test)]
@@ -293,6 +327,17 @@ mod tests {
             ("on", "on bcast", "You can't switch BCAST mode on/off"),
             ("on optin", "on optout", "You can't switch OPTIN/OPTOUT mode"),
             ("on bcast prefix ab", "on bcast prefix a", "Prefix 'a' overlaps with an existing prefix 'ab'"),
+            (
+                "on bcast prefix a prefix b prefix c",
+                "on bcast prefix bb",
+                "Prefix 'bb' overlaps with an existing prefix 'b'",
+            ),
+            ("on bcast", "on bcast prefix a", "Prefix 'a' overlaps with an existing prefix ''"),
+            (
+                "off",
+                "on bcast prefix ab prefix c prefix a",
+                "Prefix 'ab' overlaps with another provided prefix 'a'",
+            ),
             ("off", "on bcast prefix a prefix ab", "Prefix 'a' overlaps with another provided prefix 'ab'"),
         ] {
             let mut t = Tracking::default();

@@ -9,7 +9,7 @@ use redoubt_wire::session::line::ClientLine;
 use redoubt_wire::session::options::{
     BAD_NAME, LibraryField, PauseRequest, UnblockRequest, is_printable, on_or_off,
 };
-use redoubt_wire::session::tracking::Tracking;
+use redoubt_wire::session::tracking::{PrefixChange, Tracking};
 
 use super::args::{self, is};
 use super::help::container;
@@ -134,7 +134,6 @@ pub fn line(session: &Session, now_ms: i64) -> String {
     let s = session;
     let seconds = |since_ms: i64| (now_ms - since_ms).max(0) as u64 / 1000;
     let queued_bytes = s.tx.memory();
-    let buffers = s.buffers.input + s.buffers.input_free + s.buffers.output;
     let user = if s.class == Class::Master { "(superuser)".into() } else { s.user().shown_name() };
     let (library, tracking) = (s.library.as_deref(), s.tracking.as_deref());
     ClientLine {
@@ -172,7 +171,7 @@ pub fn line(session: &Session, now_ms: i64) -> String {
         input_free: s.buffers.input_free,
         replies: s.buffers.output,
         pushes: s.buffers.unsent,
-        total: size_of::<Session>() + buffers + queued_bytes,
+        total: s.memory(),
         command: s.last_command.map(|command| command.full_name.as_str()),
         user: &user,
         redirection: tracking.map_or(-1, Tracking::redirection),
@@ -211,7 +210,8 @@ fn kill(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let has_asked = |session: &Session| {
         hands_over && session.blocked && session.last_command.is_some_and(|last| last.spec.name == "shutdown")
     };
-    let sessions = cx.sessions().into_iter().filter(|session| !has_asked(session));
+    let sessions = filter.id().map_or_else(|| cx.sessions(), |id| cx.session_by_id(id).into_iter().collect());
+    let sessions = sessions.into_iter().filter(|session| !has_asked(session));
     let victims: Vec<ClientId> =
         sessions.filter(|session| filter.fits(&candidate(session), own)).map(|session| session.id).collect();
     for &victim in &victims {
@@ -285,24 +285,27 @@ fn unblock(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 }
 
 /// What the running client has asked for with CLIENT TRACKING.
-fn settings(cx: &Cx<'_>) -> Tracking {
-    cx.engine.tracker.as_deref().cloned().unwrap_or_default()
+fn settings(cx: &Cx<'_>) -> Arc<Tracking> {
+    cx.engine.tracker.clone().unwrap_or_default()
 }
 
 /// CLIENT TRACKING ON|OFF [REDIRECT client-id] [PREFIX prefix …] [BCAST] [OPTIN] [OPTOUT] [NOLOOP].
 fn tracking(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let mut wanted = settings(cx);
-    wanted.set(&args[2..], |id| cx.session_by_id(id).is_some()).map_err(CommandError::new)?;
-    cx.engine.set_tracking(cx.session, Some(wanted));
+    let own = cx.session.id;
+    let changed = cx.engine.change_tracking(cx.session, |tracking, clients| {
+        tracking.change(&args[2..], |id| id == own || clients.get(id).is_some())
+    });
+    changed.map_err(CommandError::new)?;
     reply.ok();
     Ok(())
 }
 
 /// CLIENT CACHING YES|NO.
 fn caching(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let mut wanted = settings(cx);
-    wanted.set_caching(args[2]).map_err(CommandError::new)?;
-    cx.engine.set_tracking(cx.session, Some(wanted));
+    let changed = cx.engine.change_tracking(cx.session, |tracking, _| {
+        tracking.set_caching(args[2]).map(|()| PrefixChange::default())
+    });
+    changed.map_err(CommandError::new)?;
     reply.ok();
     Ok(())
 }

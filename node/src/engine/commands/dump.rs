@@ -88,6 +88,8 @@ fn restore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         max_string: cx.engine.config.proto_max_bulk_len as usize,
         ..ReadOptions::with_limits(cx.engine.value_limits())
     };
+    // Every payload is checked. As in Redis, those of a master or a migration are not counted.
+    cx.engine.stats.payloads_checked += u64::from(!cx.engine.applying && cx.command.spec.name == "restore");
     let value = parse_payload(payload, &read).map_err(|error| CommandError::new(format!("ERR {error}")))?;
     let base = if options.absolute { 0 } else { cx.now_ms() };
     let expiry_ms = (ttl > 0).then(|| ttl.saturating_add(base));

@@ -347,7 +347,7 @@ impl Engine {
         for (key, clients) in self.watch.in_db(db) {
             let exists = self.keyspace.find(db, key).is_some();
             if exists || other.is_some_and(|other| self.live_kind(other, key).is_some()) {
-                self.dirty_watchers.extend_from_slice(clients);
+                self.dirty_watchers.extend(clients);
             }
         }
     }

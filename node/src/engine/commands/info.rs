@@ -1,5 +1,7 @@
 //! INFO: the node's state in sections of `field:value` lines, named and ordered as in Redis 7.2,
 //! since dashboards and Sentinel read them by name and people by eye.
+//!
+//! A field is measured, or it is 0 because the node never does that work: it does not fork, defragment, or load modules.
 
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
@@ -14,7 +16,6 @@ use crate::engine::facts::{
     Cut, FileMode, LoadProgress, Purpose, REDIS_VERSION, REDOUBT_VERSION, ShutdownPhase,
 };
 use crate::engine::load::Loading;
-use crate::engine::session::{Buffers, Class};
 use crate::replication::info::ReplicationInfo;
 use crate::replication::role::ReplicaSettings;
 
@@ -129,17 +130,16 @@ fn server(cx: &Cx<'_>, out: &mut Lines) {
 }
 
 fn clients(cx: &Cx<'_>, out: &mut Lines) {
-    let (sessions, keys) = (cx.sessions(), cx.engine.key_figures());
-    let largest = |size: fn(&Buffers) -> usize| sessions.iter().map(|s| size(&s.buffers)).max().unwrap_or(0);
+    let (census, keys) = (cx.engine.clients.census(cx.session), cx.engine.key_figures());
     out.fields(&[
-        ("connected_clients", &sessions.iter().filter(|s| s.class != Class::Replica).count()),
+        ("connected_clients", &census.connected),
         ("cluster_connections", &cx.engine.member().map_or(0, |member| member.bus.links().waiting.len())),
         ("maxclients", &cx.engine.config.maxclients),
-        ("client_recent_max_input_buffer", &largest(|b| b.input)),
-        ("client_recent_max_output_buffer", &largest(|b| b.output)),
-        ("blocked_clients", &sessions.iter().filter(|s| s.blocked).count()),
+        ("client_recent_max_input_buffer", &census.peak_input),
+        ("client_recent_max_output_buffer", &census.peak_output),
+        ("blocked_clients", &census.blocked),
         ("tracking_clients", &keys.trackers),
-        ("clients_in_timeout_table", &keys.waits_with_deadline),
+        ("clients_in_timeout_table", &census.waits_with_deadline),
         ("total_blocking_keys", &keys.blocking),
         ("total_blocking_keys_on_nokey", &keys.blocking_on_loss),
     ]);
@@ -194,7 +194,7 @@ fn persistence(cx: &Cx<'_>, out: &mut Lines) {
         out.fields(&[
             ("aof_current_size", &figure(&file.figures.size)),
             ("aof_base_size", &figure(&file.figures.base_size)),
-            ("aof_pending_rewrite", &0),
+            ("aof_pending_rewrite", &u8::from(file.rewrite_waits)),
             ("aof_buffer_length", &figure(&file.figures.pending)),
             ("aof_pending_bio_fsync", &0),
             ("aof_delayed_fsync", &figure(&file.figures.delayed)),
@@ -237,6 +237,7 @@ fn stats(cx: &Cx<'_>, out: &mut Lines) {
     let keys = cx.engine.key_figures();
     // With several worker threads, as `io_threads_active` tells, these do all reads and writes.
     let by_threads = u64::from(cx.engine.config.io_threads > 1);
+    let over_limit_ns = cx.engine.over_limit_for_ns();
     let command_us = s.by_command.iter().map(|command| command.ns).sum::<u64>() / 1000;
     out.fields(&[
         ("total_connections_received", &s.connections_received),
@@ -260,11 +261,11 @@ fn stats(cx: &Cx<'_>, out: &mut Lines) {
         ("expired_subkeys", &s.expired_fields),
         ("expired_stale_perc", &format_args!("{:.2}", s.expired_stale_percent)),
         ("expired_time_cap_reached_count", &s.expire_cycles_capped),
-        ("expire_cycle_cpu_milliseconds", &0),
+        ("expire_cycle_cpu_milliseconds", &(s.expire_cycle_ns / 1_000_000)),
         ("evicted_keys", &s.evicted_keys),
         ("evicted_clients", &s.evicted_clients),
-        ("total_eviction_exceeded_time", &0),
-        ("current_eviction_exceeded_time", &0),
+        ("total_eviction_exceeded_time", &((s.over_limit_ns + over_limit_ns) / 1_000_000)),
+        ("current_eviction_exceeded_time", &(over_limit_ns / 1_000_000)),
         ("keyspace_hits", &s.keyspace_hits),
         ("keyspace_misses", &s.keyspace_misses),
         ("pubsub_channels", &cx.engine.pubsub.channel_count()),
@@ -285,7 +286,7 @@ fn stats(cx: &Cx<'_>, out: &mut Lines) {
         ("tracking_total_prefixes", &keys.prefixes),
         ("unexpected_error_replies", &cx.engine.replication.link().map_or(0, |link| link.failed_commands())),
         ("total_error_replies", &s.error_replies),
-        ("dump_payload_sanitizations", &0),
+        ("dump_payload_sanitizations", &s.payloads_checked),
         ("acl_access_denied_auth", &denials.auth),
         ("acl_access_denied_cmd", &denials.commands),
         ("acl_access_denied_key", &denials.keys),

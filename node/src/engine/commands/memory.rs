@@ -1,5 +1,7 @@
 //! MEMORY, and the section of INFO that shows the same figures.
 
+use std::sync::atomic::Ordering;
+
 use redoubt_wire::resp::reply::Reply;
 
 use super::args::{self, is};
@@ -8,8 +10,7 @@ use super::info::Lines;
 use super::{Cx, Row, table};
 use crate::config;
 use crate::engine::error::{CommandError, Handled, SYNTAX};
-use crate::engine::facts::Memory;
-use crate::engine::session::{Class, Session};
+use crate::engine::facts::{FileMode, Memory};
 use crate::memory::AllocatorFigures;
 
 /// The rows of this family.
@@ -58,22 +59,15 @@ struct Breakdown {
 
 impl Breakdown {
     fn new(cx: &Cx<'_>) -> Breakdown {
-        let of = |class: Class| {
-            let sessions = cx.sessions();
-            let sizes = sessions
-                .iter()
-                .filter(|s| s.class == class)
-                .map(|s| size_of::<Session>() + s.buffers.input + s.buffers.input_free + s.buffers.output);
-            sizes.sum::<usize>()
-        };
+        let census = cx.engine.clients.census(cx.session);
         let keyspace = &cx.engine.keyspace;
         let backlog = cx.engine.replication.feed.backlog_info();
-        let kept = if of(Class::Replica) == 0 { usize::MAX } else { backlog.size as usize };
+        let kept = if census.replica_bytes == 0 { usize::MAX } else { backlog.size as usize };
         Breakdown {
             memory: (cx.engine.facts.memory)(),
             backlog: backlog.memory_bytes.min(kept),
-            replicas: of(Class::Replica) + backlog.memory_bytes.saturating_sub(kept),
-            normal: of(Class::Normal),
+            replicas: census.replica_bytes + backlog.memory_bytes.saturating_sub(kept),
+            normal: census.normal_bytes,
             scripts: cx.engine.scripts.cache.memory() + cx.engine.scripts.libraries.memory(),
             tables: (0..keyspace.databases()).map(|db| keyspace.table(db).memory_overhead()).collect(),
             keys: keyspace.len(),
@@ -96,6 +90,12 @@ impl Breakdown {
     fn dataset_percent(&self) -> f64 {
         percent(self.dataset(), self.memory.used.saturating_sub(self.memory.startup))
     }
+}
+
+/// The bytes of the stream that the append-only file has yet to write. They are part of the stream's own memory.
+fn unwritten_bytes(cx: &Cx<'_>) -> usize {
+    let file = &cx.engine.facts.persistence.file;
+    if file.mode == FileMode::Off { 0 } else { file.figures.pending.load(Ordering::Relaxed) as usize }
 }
 
 fn percent(part: usize, whole: usize) -> f64 {
@@ -172,7 +172,7 @@ pub(super) fn info_section(cx: &Cx<'_>, out: &mut Lines) {
         ("mem_clients_slaves", &b.replicas),
         ("mem_clients_normal", &b.normal),
         ("mem_cluster_links", &cx.engine.member().map_or(0, |member| member.unsent_bytes())),
-        ("mem_aof_buffer", &0),
+        ("mem_aof_buffer", &unwritten_bytes(cx)),
         ("mem_allocator", &"jemalloc"),
         ("active_defrag_running", &0),
         ("lazyfree_pending_objects", &cx.engine.keyspace.freeing().pending_objects()),
@@ -217,7 +217,7 @@ fn stats(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
             ("clients.slaves", b.replicas),
             ("clients.normal", b.normal),
             ("cluster.links", cx.engine.member().map_or(0, |member| member.unsent_bytes())),
-            ("aof.buffer", 0),
+            ("aof.buffer", unwritten_bytes(cx)),
             ("lua.caches", cx.engine.scripts.cache.memory()),
             ("functions.caches", cx.engine.scripts.libraries.memory()),
         ],

@@ -1,6 +1,5 @@
 //! SUBSCRIBE and its kin, PUBLISH, and PUBSUB.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use redoubt_wire::glob::glob_match;
@@ -9,7 +8,7 @@ use redoubt_wire::resp::reply::Reply;
 use super::help::{container, help};
 use super::{Cx, Row, table};
 use crate::engine::error::Handled;
-use crate::engine::pubsub::PubSub;
+use crate::engine::pubsub::{PubSub, Subscriptions};
 use crate::engine::session::Class;
 
 /// The rows of this family.
@@ -56,7 +55,7 @@ enum Kind {
     Shard,
 }
 
-fn subscribed<'a>(cx: &'a mut Cx<'_>, kind: Kind) -> &'a mut BTreeSet<Arc<[u8]>> {
+fn subscribed<'a>(cx: &'a mut Cx<'_>, kind: Kind) -> &'a mut Subscriptions {
     match kind {
         Kind::Channel => &mut cx.session.channels,
         Kind::Pattern => &mut cx.session.patterns,

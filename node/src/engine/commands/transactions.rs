@@ -50,6 +50,8 @@ fn exec(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
         cx.engine.discard(cx.session);
         return Err(error::EXEC_ABORT);
     }
+    // The timer may have deleted a watched key since the last command of any client.
+    cx.engine.tell_watchers(cx.session);
     if cx.session.tx.dirty || cx.engine.watched_key_expired(cx.session) {
         cx.engine.discard(cx.session);
         reply.null_array();
@@ -86,7 +88,7 @@ fn watch(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         let was_expired = cx.engine.past_expiry(db, &key);
         if cx.engine.watch.watch(db, key.clone(), cx.session.id, was_expired) {
             let was_alive = cx.engine.live_kind(db, &key).is_some();
-            cx.session.tx.watched.push(WatchedKey { db, key, was_alive });
+            cx.session.tx.watch(WatchedKey { db, key, was_alive });
         }
     }
     reply.ok();
@@ -95,6 +97,7 @@ fn watch(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// UNWATCH.
 fn unwatch(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
+    cx.engine.tell_watchers(cx.session);
     cx.engine.unwatch_all(cx.session);
     cx.session.tx.dirty = false;
     reply.ok();
@@ -104,6 +107,7 @@ fn unwatch(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
 impl Engine {
     /// Ends the session's transaction without running it.
     pub(crate) fn discard(&mut self, session: &mut Session) {
+        self.tell_watchers(session);
         self.unwatch_all(session);
         session.tx = Transaction::default();
     }
@@ -140,6 +144,22 @@ mod tests {
             h.run(change);
             h.run("MULTI");
             assert_eq!(h.run("EXEC"), reply, "{change}");
+        }
+    }
+
+    #[test]
+    fn a_watched_key_that_the_timer_has_just_deleted_spoils_this_transaction_and_no_other() {
+        for (end, reply) in [("EXEC", "*-1\r\n"), ("DISCARD", "+OK\r\n")] {
+            let mut h = Harness::new();
+            for line in ["SET k 1 PX 10", "WATCH k", "MULTI"] {
+                h.run(line);
+            }
+            h.now_ms += 20;
+            h.engine.now_ms = h.now_ms;
+            assert_eq!(h.engine.expire_step(0, 64).1, 1);
+            assert_eq!(h.run(end), reply);
+            h.run("MULTI");
+            assert_eq!(h.run("EXEC"), "*0\r\n", "after {end}");
         }
     }
 }

@@ -151,3 +151,27 @@ fn a_string_is_there_once_while_the_collector_runs() {
         return count";
     assert_eq!(eval(&mut Harness::new(), script), ":2857");
 }
+
+#[test]
+fn coroutines_that_nest_too_deeply_in_a_full_heap_are_an_error() {
+    let script = "local all, rest = {}, {}
+        for i = 1, 300 do
+            all[i] = coroutine.create(function() coroutine.yield() coroutine.resume(all[i + 1]) end)
+            coroutine.resume(all[i])
+        end
+        for i = 1, 2000 do rest[i] = false end
+        local list
+        local function fill() while true do list = {list} end end
+        local function top_up() for i = 1, 2000 do rest[i] = i .. '' end end
+        collectgarbage() collectgarbage('stop')
+        pcall(fill) pcall(top_up)
+        coroutine.resume(all[1])
+        return 1";
+    let run = move || {
+        let mut h = Harness::new();
+        h.engine.config.lua_memory_limit = 1_000_000;
+        assert_eq!(eval(&mut h, script), ":1");
+    };
+    let thread = std::thread::Builder::new().stack_size(crate::engine::scripts::STACK_BYTES);
+    thread.spawn(run).unwrap().join().unwrap();
+}
