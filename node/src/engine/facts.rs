@@ -7,7 +7,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -251,6 +251,8 @@ pub struct FileFigures {
     pub pending: AtomicU64,
     /// How often a write did not wait any longer for the disk to be through with the one before.
     pub delayed: AtomicU64,
+    /// The file is being synced.
+    pub syncing: AtomicBool,
     /// The position in the stream up to which the file is on disk.
     pub synced: AtomicU64,
     /// The replication offset there; 0 if it is not known.

@@ -196,7 +196,7 @@ fn persistence(cx: &Cx<'_>, out: &mut Lines) {
             ("aof_base_size", &figure(&file.figures.base_size)),
             ("aof_pending_rewrite", &u8::from(file.rewrite_waits)),
             ("aof_buffer_length", &figure(&file.figures.pending)),
-            ("aof_pending_bio_fsync", &0),
+            ("aof_pending_bio_fsync", &u8::from(file.figures.syncing.load(Ordering::Relaxed))),
             ("aof_delayed_fsync", &figure(&file.figures.delayed)),
         ]);
     }

@@ -81,9 +81,7 @@ pub struct Aof {
     spared: AtomicBool,
     /// The link to the master acknowledges what is on disk, and has to hear of each sync.
     pub(super) wakes_link: AtomicBool,
-    /// The thread is syncing the file.
-    syncing: AtomicBool,
-    /// Since when writes have waited for that, in monotonic ms; 0 if none does.
+    /// Since when writes have waited for a sync to end, in monotonic ms; 0 if none does.
     postponed_ms: AtomicU64,
     /// The thread knows that there is something to be synced.
     unsynced: AtomicBool,
@@ -125,7 +123,6 @@ impl Aof {
             stamps: AtomicBool::new(false),
             spared: AtomicBool::new(false),
             wakes_link: AtomicBool::new(false),
-            syncing: AtomicBool::new(false),
             postponed_ms: AtomicU64::new(0),
             unsynced: AtomicBool::new(false),
             other_bytes: AtomicU64::new(0),
@@ -177,7 +174,7 @@ impl Aof {
             // Replies wait for the thread.
             return self.wake();
         }
-        if self.syncing.load(Ordering::Acquire) && self.may_postpone() && self.postpones() {
+        if self.figures.syncing.load(Ordering::Acquire) && self.may_postpone() && self.postpones() {
             return;
         }
         let mut slot = self.writer.lock();

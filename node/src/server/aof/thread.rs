@@ -86,9 +86,9 @@ impl State {
         }
         if (is_new && due) || at_turn {
             self.last_sync = Instant::now();
-            aof.syncing.store(true, Ordering::Release);
+            aof.figures.syncing.store(true, Ordering::Release);
             let result = file.sync_data();
-            aof.syncing.store(false, Ordering::Release);
+            aof.figures.syncing.store(false, Ordering::Release);
             self.synced = written;
             match result {
                 Ok(()) => synced(shared, written, place, self.last_sync.elapsed()),
