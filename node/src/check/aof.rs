@@ -10,6 +10,7 @@ use std::path::Path;
 use super::{Failed, Terminal, rdb};
 use crate::persist::aof::scan::{Damage, Ending, Scanner, Step};
 use crate::persist::aof::{Annotation, Manifest, lock};
+use crate::server::{insync, restore};
 
 /// What may be changed.
 #[derive(Clone, Copy, Debug, Default)]
@@ -182,7 +183,7 @@ impl Part<'_> {
             terminal.say("Aborting...");
             return Err(Failed);
         }
-        self.cut(terminal, whole, "")?;
+        self.cut(terminal, whole, None)?;
         Ok(Found::Fixed)
     }
 
@@ -200,14 +201,25 @@ impl Part<'_> {
             ));
             return Err(Failed);
         }
-        self.cut(terminal, at, &format!(" to timestamp {time}"))?;
+        self.cut(terminal, at, Some(time))?;
         Ok(Found::CutToTime(time))
     }
 
-    fn cut(&self, terminal: &mut Terminal<'_>, size: u64, purpose: &str) -> Result<(), Failed> {
-        let file = File::options().write(true).open(self.path).and_then(lock);
-        let file = file.and_then(|file| crate::server::insync::end_claims(self.path).map(|()| file));
-        file.and_then(|file| file.set_len(size).and_then(|()| file.sync_all())).map_err(|error| {
+    /// Going back to a `time` is a restore. A repair is none: the replicas may still have what it cuts off.
+    fn cut(&self, terminal: &mut Terminal<'_>, size: u64, time: Option<i64>) -> Result<(), Failed> {
+        let cut = File::options().write(true).open(self.path).and_then(lock).and_then(|file| {
+            insync::end_claims(self.path)?;
+            if time.is_some() {
+                let marker = restore::declare_for_part(self.path)?;
+                terminal.say(format_args!(
+                    "The next start is a restore, which replicas will copy. To call that off, remove {}",
+                    marker.display()
+                ));
+            }
+            file.set_len(size).and_then(|()| file.sync_all())
+        });
+        cut.map_err(|error| {
+            let purpose = time.map(|time| format!(" to timestamp {time}")).unwrap_or_default();
             terminal.say(format_args!("Failed to truncate AOF {}{purpose}: {error}", self.name));
             Failed
         })

@@ -27,7 +27,8 @@ const AOF_USAGE: &str = "usage: redoubt-node check-aof [--fix] [--truncate-to-ti
     --fix    cut the last file back to where it is whole, after a question: what stands behind that is lost.
              Likewise rebuild a manifest that is missing, damaged or incomplete from the files beside it
     --truncate-to-timestamp SECONDS
-             cut the last file back to this Unix time (needs aof-timestamp-enabled when it was written)
+             cut the last file back to this Unix time (needs aof-timestamp-enabled when it was written),
+             and declare the node's next start a restore
 
     The exit code is 0 if the file is whole in the end, else 1.";
 

@@ -142,6 +142,8 @@ fn a_file_is_cut_back_to_a_time() {
         let (ok, said) = run(check_aof, &["--truncate-to-timestamp", time, path], "");
         assert!(ok && said.contains(&format!("to timestamp {time}")), "{said}");
         assert_eq!(fs::read(&file).unwrap(), commands(&lines[..left]), "{time}");
+        let declares = fs::remove_file(file.with_extension("aof.restore")).is_ok();
+        assert_eq!(declares, left < lines.len(), "{time}");
     }
     let (ok, said) = run(check_aof, &["--truncate-to-timestamp", "69", path], "");
     assert!(!ok && said.contains("has nothing before timestamp 69, aborting..."), "{said}");

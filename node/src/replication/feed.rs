@@ -520,7 +520,8 @@ impl Feed {
         self.no_replicas_since = now_ms;
     }
 
-    pub(super) fn create_backlog(&mut self) {
+    /// Begins to keep the stream.
+    pub fn create_backlog(&mut self) {
         // One that there was ends first: the stream keeps bytes for one at a time.
         self.backlog = None;
         let backlog = Backlog::of(self.stream.clone(), self.lineage.offset(), self.config.backlog_size);

@@ -33,6 +33,7 @@ mod reload;
 pub mod replication;
 pub mod replies;
 pub mod resharding;
+pub mod restore;
 mod right_of_way;
 pub mod save;
 pub mod shared;

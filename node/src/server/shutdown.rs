@@ -319,6 +319,7 @@ impl Attempt<'_> {
             }
         }
         shared.lock().leave_insync(synced, saved);
+        shared.lock().seal_snapshot();
         shared.exit();
     }
 }

@@ -20,6 +20,7 @@ use super::config::log_level;
 use super::leftovers;
 use super::listener;
 use super::load::Dataset;
+use super::restore::{self, Restore};
 use super::shared::Shared;
 use super::worker::Workers;
 use super::{acl, aof, clock, cluster, cron, facts, heart, insync, replication, shutdown};
@@ -35,6 +36,8 @@ const USAGE: &str = "usage: redoubt-node [FILE] [-] [--name value ...]
     -      more directives from standard input
     Options are directives that follow those of the file: --port 7000 --save 60 1000
 
+    --restore      these files are a backup that you have chosen: the replicas
+                   copy this master instead of taking over (docs/restore.md)
     --sentinel     run as a Sentinel, as redoubt-sentinel FILE does; so does
                    a link to this program that is named redis-sentinel
     cluster        make, check, mend and reshape a cluster, as
@@ -91,7 +94,8 @@ fn names_a_sentinel(program: Option<OsString>) -> bool {
     name.is_some_and(|name| name.to_string_lossy().contains("-sentinel"))
 }
 
-fn start(args: Vec<OsString>) -> Result<ExitCode, String> {
+fn start(mut args: Vec<OsString>) -> Result<ExitCode, String> {
+    let restores = args.extract_if(.., |arg| *arg == *restore::OPTION).count() > 0;
     let is_bare = args.is_empty();
     let command_line = CommandLine::parse(args);
     // A file that is not there is the next line's to complain about.
@@ -153,7 +157,7 @@ fn start(args: Vec<OsString>) -> Result<ExitCode, String> {
         .thread_stack_size(crate::engine::scripts::STACK_BYTES)
         .build()
         .map_err(|e| format!("Can't start the runtime: {e}"))?;
-    runtime.block_on(run(config, users, config_file, service, background)).or_else(|message| {
+    runtime.block_on(run(config, users, config_file, service, background, restores)).or_else(|message| {
         warning!("{message}");
         // Once is enough where both end on one terminal.
         if log::reaches_stderr() { Ok(ExitCode::FAILURE) } else { Err(message) }
@@ -207,9 +211,9 @@ fn blame(name: &str, directives: &[Directive], why: String) -> String {
 }
 
 /// What an earlier run has left to be read.
-#[derive(Clone, Copy)]
 struct Stored {
     dataset: Dataset,
+    restore: Option<Restore>,
     /// There is the file that says that others know this node's dataset, where the directive asks for it.
     lineage: bool,
     insync: insync::Memory,
@@ -218,11 +222,15 @@ struct Stored {
 }
 
 impl Stored {
-    fn look(config: &Config) -> Result<Stored, String> {
-        let dataset = Dataset::find(config).map_err(|error| error.to_string())?;
+    /// Changes nothing. `restores` says that the command line declares a restore.
+    fn look(config: &Config, restores: bool) -> Result<Stored, String> {
+        let usual = Dataset::find(config).map_err(|error| error.to_string())?;
+        let restore = Restore::find(config, usual, restores)?;
+        let dataset = restore.as_ref().map_or(usual, |restore| restore.dataset);
         let lineage = config.master_rejoin_guard && replication::lineage_file::exists(config)?;
         let insync = insync::Memory::read(config)?;
-        Ok(Stored { dataset, lineage, insync, copy: insync.copy_in(dataset, config) })
+        let copy = insync.copy_in(dataset, config).filter(|_| restore.is_none());
+        Ok(Stored { dataset, restore, lineage, insync, copy })
     }
 
     /// Changes what has to change on disk before the node loads or writes its data.
@@ -230,7 +238,21 @@ impl Stored {
         if self.copy.is_none() {
             self.insync.end_claim(config)?;
         }
+        self.restore.iter().try_for_each(|restore| restore.begin(config))?;
         Ok(self)
+    }
+
+    /// Loads the dataset, and opens the append-only file. Blocks.
+    fn load(&self, shared: &Shared, config: &Config) -> Result<(), String> {
+        let loaded = shared.load_dataset(self.dataset).map_err(|error| error.to_string());
+        loaded.and_then(|()| shared.open_file_at_start()).map_err(|error| match &self.restore {
+            Some(restore) => restore.explain(&error),
+            None => error,
+        })?;
+        if self.restore.is_some() && !shared.lock().engine.is_master() {
+            Restore::keep_for_later(config);
+        }
+        restore::end_declarations(config, self.restore.is_some())
     }
 }
 
@@ -240,8 +262,8 @@ async fn run(
     config_file: Option<PathBuf>,
     service: Service,
     background: bool,
+    restores: bool,
 ) -> Result<ExitCode, String> {
-    let stored = Stored::look(&config);
     let workers =
         Workers::start(config.io_threads as usize).map_err(|e| format!("Can't start worker threads: {e}"))?;
     // A worker accepts: the control thread stands still during a slow script, which a new connection may come to kill.
@@ -254,6 +276,8 @@ async fn run(
     let port = if listeners.tcp.is_empty() { 0 } else { config.port };
     notice!("Running mode={}, port={port}.", if config.cluster_enabled { "cluster" } else { "standalone" });
     let member = if config.cluster_enabled { Some(cluster::open(&mut config).await?) } else { None };
+    // In a cluster the node knows its role only now.
+    let stored = Stored::look(&config, restores);
     leftovers::clear_snapshots(&config);
     let rewrites = leftovers::clear_rewrites(config.clone(), config_file.clone());
     let (control, requests) = tokio::sync::mpsc::unbounded_channel();
@@ -275,11 +299,21 @@ async fn run(
     engine.boot_ms = clock::boot_ms;
     engine.start_insync(stored.as_ref().map(|stored| stored.insync.terms).unwrap_or_default());
     engine.courier = Some(Arc::new(super::migrate::Connections::default()));
+    let is_restore = stored.as_ref().is_ok_and(|stored| stored.restore.is_some());
+    if is_restore {
+        engine.replication.declare_restore();
+        if engine.is_master() {
+            // Only with a backlog does the append-only file note the new history. It would else pass for more of the old one.
+            engine.replication.feed.create_backlog();
+            engine.replication.feed.insync.declare_restore();
+            engine.settle_stream();
+        }
+    }
     if stored.as_ref().is_ok_and(|stored| stored.lineage) && engine.is_master() {
         engine.replication.feed.set_guard();
     }
     let is_empty = stored.as_ref().is_ok_and(|stored| stored.dataset == Dataset::None);
-    if !is_empty || engine.config.appendonly {
+    if !is_empty || engine.config.appendonly || is_restore {
         engine.loading = Loading::Exclusive;
         engine.replication.load_from_start();
     }
@@ -303,11 +337,8 @@ async fn run(
     let loader = shared.clone();
     aof::start_thread(shared.clone())
         .map_err(|e| format!("Can't start the thread of the append-only file: {e}"))?;
-    let load = move || {
-        loader.load_dataset(stored.dataset).map_err(|error| error.to_string())?;
-        loader.open_file_at_start()
-    };
-    match tokio::task::spawn_blocking(load).await {
+    let (memory, copy) = (stored.insync, stored.copy);
+    match tokio::task::spawn_blocking(move || stored.load(&loader, &config)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {
             shared.remove_files();
@@ -321,7 +352,7 @@ async fn run(
     if is_empty || !shared.lock().engine.has_data() {
         shared.lock().engine.replication.feed.note_empty_start();
     }
-    shared.lock().recall_insync(stored.insync, stored.copy);
+    shared.lock().recall_insync(memory, copy);
     shared.lock().engine.loading = Loading::No;
     if port != 0 {
         notice!("Ready to accept connections tcp");
@@ -346,13 +377,13 @@ mod tests {
     fn a_file_that_cannot_be_looked_at_is_no_absence() {
         let dir = tempfile::tempdir().unwrap();
         let config = Config { dir: dir.path().to_path_buf(), master_rejoin_guard: true, ..Config::default() };
-        let none = Stored::look(&config).unwrap();
+        let none = Stored::look(&config, false).unwrap();
         assert!(none.dataset == Dataset::None && !none.lineage);
         for name in ["dump.rdb", "dump.rdb.lineage"] {
             // A link to itself: nobody, root included, can tell what is behind it.
             let path = dir.path().join(name);
             symlink(&path, &path).unwrap();
-            let error = Stored::look(&config).map(|_| ()).unwrap_err();
+            let error = Stored::look(&config, false).map(|_| ()).unwrap_err();
             assert!(
                 error.contains(&path.display().to_string()) && error.contains("symbolic links"),
                 "{error}"
@@ -361,7 +392,7 @@ mod tests {
         }
         // The files that an earlier version left are found under the same names.
         let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/991e51f");
-        let found = Stored::look(&Config { dir: stored, ..config }).unwrap();
+        let found = Stored::look(&Config { dir: stored, ..config }, false).unwrap();
         assert!(found.dataset == Dataset::Snapshot && found.lineage);
     }
 
@@ -371,16 +402,16 @@ mod tests {
         let config = Config { dir: dir.path().to_path_buf(), appendonly: true, ..Config::default() };
         let claim = "terms 1/500/1,0,0\ncopy 000000000000000a appendonly\n";
         std::fs::write(dir.path().join("dump.rdb.insync"), claim).unwrap();
-        Stored::look(&config).unwrap().prepare(&config).unwrap();
+        Stored::look(&config, false).unwrap().prepare(&config).unwrap();
         std::fs::create_dir(dir.path().join("appendonlydir")).unwrap();
         let manifest = "file appendonly.aof.1.incr.aof seq 1 type i\n";
         std::fs::write(dir.path().join("appendonlydir/appendonly.aof.manifest"), manifest).unwrap();
-        let next = Stored::look(&config).unwrap();
+        let next = Stored::look(&config, false).unwrap();
         assert_eq!((next.dataset, next.copy, next.insync.terms.epoch), (Dataset::AppendOnly, None, 1));
         // A claim that is true outlives any number of such starts.
         std::fs::write(dir.path().join("dump.rdb.insync"), claim).unwrap();
-        Stored::look(&config).unwrap().prepare(&config).unwrap();
-        assert!(Stored::look(&config).unwrap().copy.is_some());
+        Stored::look(&config, false).unwrap().prepare(&config).unwrap();
+        assert!(Stored::look(&config, false).unwrap().copy.is_some());
     }
 
     #[test]

@@ -10,7 +10,6 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -22,7 +21,7 @@ use redoubt_wire::warning;
 use crate::config::Config;
 use crate::persist::aof::Folder;
 use crate::server::load::Dataset;
-use crate::server::save::rdb_file;
+use crate::server::restore::fingerprint;
 
 /// The file that holds a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,10 +44,7 @@ impl Holder {
 
     /// Its snapshot, likewise.
     pub fn snapshot(config: &Config) -> Option<Holder> {
-        let file = File::open(rdb_file(config)).ok()?;
-        let (length, mut checksum) = (file.metadata().ok()?.len(), [0; 8]);
-        file.read_exact_at(&mut checksum, length.checked_sub(8)?).ok()?;
-        Some(Holder::Snapshot(length, u64::from_le_bytes(checksum)))
+        fingerprint(config).map(|(length, checksum)| Holder::Snapshot(length, checksum))
     }
 }
 
