@@ -41,8 +41,9 @@ const MIN_PAUSE_MS: Ms = 500;
 const SPLIT_VOTE_MS: Ms = 40;
 /// How long it waits after fewer refusals. A voter that has not answered by then may be dead as well.
 const CONTESTED_MS: Ms = 300;
-/// The first pause of a candidate whose master forgot. A voter that has just started itself does not vote yet.
-const FORGOT_PAUSE_MS: Ms = 1000;
+/// The first pause of a candidate whose master forgot or hands over: neither lasts long. A voter that has just started
+/// itself does not vote yet.
+const URGENT_PAUSE_MS: Ms = 1000;
 /// After so many attempts a candidate no longer hurries.
 const HURRIED_ATTEMPTS: u32 = 6;
 
@@ -211,8 +212,8 @@ impl Cluster {
         // Voters of Redis do not vote about the same master for two node timeouts: who keeps asking them only drives the
         // epoch up.
         let unanswered = self.election.attempts.saturating_sub(self.election.contested);
-        let first =
-            if self.master_forgot() { self.vote_pause().min(FORGOT_PAUSE_MS) } else { self.vote_pause() };
+        let is_urgent = by_hand || self.master_forgot();
+        let first = if is_urgent { self.vote_pause().min(URGENT_PAUSE_MS) } else { self.vote_pause() };
         let pause = (first << unanswered.min(8)).min(4 * self.config.node_timeout_ms);
         let again_at = self.now.ms + pause.max(MIN_PAUSE_MS) + self.random(100);
         self.election.attempts += 1;

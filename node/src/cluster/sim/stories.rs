@@ -149,6 +149,18 @@ fn a_failover_by_hand_loses_no_write_and_takes_no_time() {
 }
 
 #[test]
+fn a_failover_by_hand_asks_again_in_time_when_voters_have_just_started() {
+    let mut world = World::peaceful(4, Plan { node_timeout_ms: 15_000, ..Plan::small(3, 1) });
+    for voter in [1, 2] {
+        world.kill(voter, false);
+        world.start(voter);
+    }
+    world.run_until(world.now + 300, |_| false);
+    world.do_well(3, Command::Failover(Takeover::Agreed));
+    assert!(world.run_until(world.now + 4500, |world| world.hosts[3].serves(0)));
+}
+
+#[test]
 fn a_failover_by_hand_that_cannot_end_lets_the_clients_go_on() {
     let mut world = World::peaceful(5, Plan::small(3, 1));
     world.hosts[3].data.offset = 0;
