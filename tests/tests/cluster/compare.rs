@@ -216,3 +216,19 @@ fn hosts_that_restart_in_turn_cause_no_full_synchronisation_no_outage_and_no_los
         }
     }
 }
+
+#[test]
+fn a_master_that_returns_without_its_files_is_replaced_and_copies_its_successor() {
+    let scratch = with_scenario(
+        "{idle-ms: 0, duration-ms: 1000, down-after-ms: 2000, node-config: [appendonly yes], load: {rate: 200},
+          faults: [{do: lose-volume, target: master, at-ms: 800, for-ms: 0}]}",
+    );
+    let comparison: Comparison = results(&scratch, COMPARE);
+    for round in comparison.series.iter().map(|series| &series.rounds[0]) {
+        assert_eq!(round.not_recovered, None);
+        let mut copies = round.events.iter().filter(|event| event.text.contains("Finished with success"));
+        assert!(copies.all(|event| event.source == "node-1"), "{:?}", round.events);
+        // Only what the empty master acknowledged before it heard of its replica may be lost.
+        assert!(round.findings.lost < 20 && round.findings.acknowledged > 60, "{:?}", round.findings);
+    }
+}
