@@ -1,15 +1,13 @@
 //! The program as an operator and a client meet it: start, refusals, commands of connections.
 
-#[allow(unused)]
-mod support;
-
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::process::{Command, Output};
 
 use redoubt_wire::resp::value::Value;
-use support::{Client, OURS, Process, ask, field, free_port, text, texts, wait_for};
+
+use crate::support::{Client, OURS, Process, ask, field, free_port, text, texts, wait_for};
 
 fn run(conf: &str) -> (Output, tempfile::TempDir) {
     let dir = tempfile::tempdir().unwrap();

@@ -1,8 +1,5 @@
 //! The process as the machine it runs on sees it: its file and its sockets.
 
-#[allow(unused)]
-mod support;
-
 use std::fs;
 use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
@@ -11,7 +8,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use redoubt_wire::resp::value::Value;
-use support::{Client, OURS, Process, ask, field, free_port, text, texts, wait_for};
+
+use crate::support::{Client, OURS, Process, ask, field, free_port, text, texts, wait_for};
 
 /// A Sentinel with this file, in a folder of its own.
 fn start(name: &str, conf: impl Fn(u16, &Path) -> String) -> (Process, tempfile::TempDir) {

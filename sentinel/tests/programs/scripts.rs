@@ -1,16 +1,14 @@
 //! Scripts as the system sees them: their environment, descriptors, process group and output, and the queue that
 //! outlives the process.
 
-#[allow(unused)]
-mod support;
-
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use nix::sys::signal::Signal;
-use support::{OURS, Process, ask, field, free_port, text, texts, wait_for};
+
+use crate::support::{OURS, Process, ask, field, free_port, text, texts, wait_for};
 
 /// A Sentinel whose master has this script for notifications, in a folder of its own. The script finds the folder's
 /// path in `$D`.

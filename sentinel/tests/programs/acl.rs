@@ -1,13 +1,11 @@
 //! ACL users of a Sentinel: who may log in, what they may do, and where they are kept.
 
-#[allow(unused)]
-mod support;
-
 use std::fs;
 use std::process::Command;
 
 use redoubt_wire::resp::value::Value;
-use support::{Client, OURS, Process, ask, free_port, text, texts, wait_for};
+
+use crate::support::{Client, OURS, Process, ask, free_port, text, texts, wait_for};
 
 /// A Sentinel with these lines in its file, and the folder of that file and of `users.acl`.
 fn start(lines: &str, users: &str) -> (Process, tempfile::TempDir) {

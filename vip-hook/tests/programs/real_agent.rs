@@ -51,7 +51,7 @@ fn in_namespace(test: &str, inside: fn()) {
     let status = Command::new("unshare")
         .arg("-rn")
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", test, "--nocapture"])
+        .args(["--exact", &format!("real_agent::{test}"), "--nocapture"])
         .env(INSIDE, "1")
         .status()
         .unwrap();

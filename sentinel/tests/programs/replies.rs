@@ -3,13 +3,11 @@
 //! What Redis 7.2 answers otherwise than the 7.0 that distributions have is left out, and so is what
 //! tells of the process itself.
 
-#[allow(unused)]
-mod support;
-
 use std::fs;
 
 use redoubt_wire::resp::value::Value;
-use support::{Client, OURS, Process, ask, free_port, wait_for};
+
+use crate::support::{Client, OURS, Process, ask, free_port, wait_for};
 
 const REAL: &str = "redis-sentinel";
 

@@ -1,15 +1,13 @@
 //! Failovers of real redis-servers, by our Sentinels alone and together with real ones.
 
-#[allow(unused)]
-mod support;
-
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use redoubt_wire::resp::value::Value;
-use support::{Client, Deployment, OURS, ask, field, info, text, texts, wait_for};
+
+use crate::support::{Client, Deployment, OURS, ask, field, info, text, texts, wait_for};
 
 const REAL: &str = "redis-sentinel";
 /// How long after down-after a write must be taken again, on a machine that is busy with other tests.

@@ -1,14 +1,11 @@
 //! The Sentinel's files as people have them: written by older versions, given alone into a container, on a full disk,
 //! emptied, left behind by a crash.
 
-#[allow(unused)]
-mod support;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use support::{Client, OURS, Process, ask, field, free_port, text, texts, wait_for};
+use crate::support::{Client, OURS, Process, ask, field, free_port, text, texts, wait_for};
 
 /// Starts a Sentinel with these options behind its file, and waits until it answers.
 fn start(file: &Path, port: u16, options: &[&str], password: Option<&str>) -> (Process, Client) {

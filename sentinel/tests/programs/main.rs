@@ -1,0 +1,10 @@
+//! The Sentinel as a process. The tests share one program, since each further one takes long to link.
+
+mod acl;
+mod failover;
+mod files;
+mod program;
+mod replies;
+mod scripts;
+mod service;
+mod support;
