@@ -198,6 +198,7 @@ impl Engine {
         }
         if self.config.repl_hold_timeout_secs == 0 {
             self.replication.end_hold(now_ms, "repl-hold-timeout is 0");
+            self.replication.feed.expire_ahead(u64::MAX);
         }
         self.configure_link();
     }
@@ -372,6 +373,28 @@ mod tests {
     use crate::persist::rdb::RdbKey;
 
     const SAVED: &str = "5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a";
+
+    /// With a password, PING does not tell a replica that its master still loads.
+    #[test]
+    fn a_master_introduces_itself_only_when_it_knows_what_it_holds() {
+        let mut h = Harness::new();
+        h.run("REPLCONF capa introduction");
+        h.engine.loading = Loading::Exclusive;
+        assert!(h.run("REPLCONF version 7.2.6").starts_with("-LOADING"));
+        h.engine.loading = Loading::No;
+        assert!(h.run("REPLCONF version 7.2.6").starts_with("+OK replid="));
+    }
+
+    #[test]
+    fn a_master_that_forgot_refuses_writes_until_somebody_decides() {
+        for decision in ["REPLICAOF NO ONE", "CONFIG SET repl-hold-timeout 0"] {
+            let mut h = Harness::new();
+            assert_eq!(h.run("REPLCONF ahead 60000"), "+OK\r\n");
+            assert!(h.run("SET key 1").starts_with("-READONLY"));
+            h.run(decision);
+            assert_eq!(h.run("SET key 1"), "+OK\r\n", "{decision}");
+        }
+    }
 
     /// A node that was started with an RDB file of a master at offset 99.
     fn restarted(guard: bool) -> Harness {

@@ -149,7 +149,8 @@ impl Feed {
         });
     }
 
-    pub(super) fn expire_ahead(&mut self, now_ms: u64) {
+    /// Drops the objections that have run out by this time.
+    pub fn expire_ahead(&mut self, now_ms: u64) {
         self.ease_guard("no replica has taken over in time (repl-hold-timeout)", |guard| {
             guard.ahead.retain(|_, until_ms| *until_ms > now_ms);
         });

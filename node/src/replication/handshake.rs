@@ -56,6 +56,14 @@ impl ReplicaLink {
                 self.log(Level::Warning, format!("Unable to AUTH to MASTER: {text}"));
                 self.retry_later(now_ms);
             }
+            // A master cannot say what it holds before it has loaded its files.
+            State::Handshake(Step::Version) if line.starts_with(b"-LOADING") => {
+                self.log(
+                    Level::Notice,
+                    format!("Master is currently unable to PSYNC but should be in the future: {text}"),
+                );
+                self.retry_later(now_ms);
+            }
             State::Handshake(Step::Ahead) => self.retry_later(now_ms),
             State::Handshake(Step::Psync) => return self.handle_psync_reply(now_ms, line),
             State::Handshake(Step::Second(step)) => self.handle_second_line(now_ms, step, &text),
@@ -86,6 +94,7 @@ impl ReplicaLink {
     }
 
     fn handle_pong(&mut self, now_ms: u64, line: &[u8]) {
+        self.retry.saw_master_down.get_or_insert(false);
         let accepted: [&[u8]; 4] = [b"+", b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted"];
         if !accepted.iter().any(|start| line.starts_with(start)) {
             let text = String::from_utf8_lossy(line);

@@ -6,11 +6,12 @@
 //! | the master | who it is | what it holds | it is told |
 //! |---|---|---|---|
 //! | Redoubt | from its introduction | from its introduction, before PSYNC | `REPLCONF ahead`, and refuses writes (`guard.rs`) |
-//! | Redis, Valkey | from the cluster's bus | from the offset of the snapshot that it offers | nothing |
+//! | Redis, Valkey | from the cluster's bus | from the offset and size of the snapshot that it offers | nothing |
 //!
 //! A name and an offset do not always tell who is behind. A master's history that is unknown here may also be a later one, which
 //! this replica has missed. So it counts against the master only if the link was up until about the restart. Two cases need no such
-//! witness: the master holds a shorter part of this replica's own history, or it started with nothing.
+//! witness: the master holds a shorter part of this replica's own history, or it started with nothing. If the unknown history is
+//! the longer one, the master may have been restarted twice, so the replica must also have seen it down all the time.
 
 use super::Level;
 use super::introduction::Introduction;
@@ -71,6 +72,10 @@ pub(super) struct Custody {
     followed: Option<Followed>,
     /// A redoubt-sentinel has spoken to this node.
     has_sentinels: bool,
+    /// When that master was last heard on an earlier link, at another address.
+    heard_ms: Option<u64>,
+    /// The offset of the snapshot on its way says that the master may have forgotten. Its size will tell.
+    doubts_snapshot: bool,
     standing: Standing,
     hold: Option<Hold>,
 }
@@ -154,6 +159,24 @@ impl Replication {
         !self.feed.lineage.is_within(introduced.chain(link.offered()))
     }
 
+    /// Whether [`Replication::refuses_snapshot`] has to be asked before the snapshot on its way is loaded.
+    pub fn doubts_snapshot(&self) -> bool {
+        self.custody.doubts_snapshot
+    }
+
+    /// The doubted snapshot has `offered` keys where this replica has `own`. Returns whether the replica holds back, and has closed the
+    /// link. A master that has all its data may still have fewer keys, by those that expired meanwhile.
+    pub fn refuses_snapshot(&mut self, now_ms: u64, offered: u64, own: u64) -> bool {
+        if !std::mem::take(&mut self.custody.doubts_snapshot) || offered >= own - own / 10 {
+            return false;
+        }
+        self.custody.hold = self.meet_forgetful_master(now_ms);
+        if self.custody.hold.is_some() {
+            self.with_link(|link| link.retry_later(now_ms));
+        }
+        self.custody.hold.is_some()
+    }
+
     fn master_name(&self) -> Option<String> {
         let config = self.link()?.config();
         let address = || format!("{}:{}", config.host.escape_debug(), config.port).to_ascii_lowercase();
@@ -167,13 +190,18 @@ impl Replication {
         self.custody.hold = None;
     }
 
+    /// The link is about to be replaced. In a cluster the new one may lead to the same master.
+    pub(super) fn note_link_ends(&mut self) {
+        self.custody.heard_ms = self.link().and_then(ReplicaLink::in_sync_until).or(self.custody.heard_ms);
+    }
+
     /// Somebody has given this node a role or a master. That decision stands, unless it only repeats the last one.
     pub(super) fn forget_other_master(&mut self) {
         if self.link().is_none() {
             self.custody.node = None;
         }
         if !self.follows_as_before() {
-            (self.custody.followed, self.custody.hold) = (None, None);
+            (self.custody.followed, self.custody.heard_ms, self.custody.hold) = (None, None, None);
         }
     }
 
@@ -203,6 +231,7 @@ impl Replication {
         if !is_greeted && !is_offered {
             return false;
         }
+        self.custody.doubts_snapshot = false;
         let (introduction, offered) = (link.introduction.clone(), link.offered());
         let hold = match &introduction {
             Some(_) if !is_greeted => None,
@@ -243,19 +272,27 @@ impl Replication {
         }
         let is_proved = started.empty || master.histories().any(|(replid, _)| lineage.knows(replid));
         let is_recent = started.age_ms < self.feed.config.hold_timeout_ms;
-        let saw_restart = self.was_linked_until(now_ms.saturating_sub(started.age_ms));
+        let may_be_later = master.former.is_some_and(|(_, end)| end >= lineage.changed_at());
+        let saw_it_down = self.link().is_some_and(|link| link.retry.saw_master_down == Some(true));
+        let saw_restart =
+            self.was_linked_until(now_ms.saturating_sub(started.age_ms)) && (saw_it_down || !may_be_later);
         let has_forgotten = is_recent && (is_proved || saw_restart);
         let begun = self.custody.hold.filter(|hold| *hold != Hold::Stranger);
         begun.or_else(|| if has_forgotten { self.meet_forgetful_master(now_ms) } else { None })
     }
 
-    /// Judges a master that does not introduce itself. Its offset only ever grows, unless it was restarted.
+    /// Judges a master that does not introduce itself. Its offset only ever grows, unless it was restarted. Then it goes on from that
+    /// of its snapshot, or from zero: Redis forgets its offset also when it loads all its data from an append-only file.
     fn judge_offer(&mut self, now_ms: u64, offered: Option<(ReplId, u64)>) -> Option<Hold> {
         if self.is_unidentified() {
             return self.meet_stranger("it has not answered on the cluster's bus yet");
         }
-        let is_shorter = offered.is_some_and(|(_, offset)| offset < self.feed.lineage.changed_at());
-        if is_shorter && self.was_linked_until(now_ms) { self.meet_forgetful_master(now_ms) } else { None }
+        let ((_, offset), changed_at) = (offered?, self.feed.lineage.changed_at());
+        if offset >= changed_at || !self.was_linked_until(now_ms) {
+            return None;
+        }
+        self.custody.doubts_snapshot = offset <= changed_at / 2;
+        if self.custody.doubts_snapshot { None } else { self.meet_forgetful_master(now_ms) }
     }
 
     fn is_unidentified(&self) -> bool {
@@ -264,7 +301,7 @@ impl Replication {
 
     /// Whether the link was up until about this time.
     fn was_linked_until(&self, at_ms: u64) -> bool {
-        let heard_ms = self.link().and_then(|link| link.fed_until);
+        let heard_ms = self.link().and_then(|link| link.fed_until).or(self.custody.heard_ms);
         heard_ms.is_some_and(|heard_ms| at_ms <= heard_ms + self.feed.config.hold_timeout_ms)
     }
 

@@ -152,17 +152,19 @@ impl Lineage {
         self.second.map(|(replid, limit)| (replid, limit - 1))
     }
 
-    /// Whether `replid` is the current or the former id.
+    /// Whether `replid` is the current id or a former one.
     pub fn knows(&self, replid: ReplId) -> bool {
-        self.replid == replid || self.former().is_some_and(|(former, _)| former == replid)
+        self.replid == replid || self.earlier.iter().chain(&self.second).any(|(former, _)| *former == replid)
     }
 
     /// Whether a node that holds each of `histories` up to its offset has all changes that were made here.
     pub fn is_within(&self, mut histories: impl Iterator<Item = (ReplId, u64)>) -> bool {
-        let former =
-            self.former().filter(|(_, left_at)| self.changed_at <= *left_at).map(|(former, _)| former);
-        histories
-            .any(|(replid, end)| (replid == self.replid || Some(replid) == former) && self.changed_at <= end)
+        let has_last_change = |replid| {
+            let mut formers = self.earlier.iter().chain(&self.second);
+            replid == self.replid
+                || formers.any(|(former, limit)| *former == replid && self.changed_at < *limit)
+        };
+        histories.any(|(replid, end)| has_last_change(replid) && self.changed_at <= end)
     }
 
     /// Promotion: a new history that shares everything up to here with the old one.

@@ -306,6 +306,7 @@ impl ReplicaLink {
     /// The connection could not be made, for this reason.
     pub fn connect_failed(&mut self, now_ms: u64, reason: &str) {
         if matches!(self.state, State::Connecting) {
+            self.retry.saw_master_down.get_or_insert(true);
             self.log(Level::Warning, format!("Error condition on socket for SYNC: {reason}"));
             self.retry_later(now_ms);
         }
@@ -447,6 +448,7 @@ impl ReplicaLink {
                 self.connect(now_ms);
             }
             State::Connecting | State::Handshake(_) if silent => {
+                self.retry.saw_master_down = Some(false);
                 self.retry.hung_connects += u32::from(matches!(self.state, State::Connecting));
                 self.log(Level::Warning, "Timeout connecting to the MASTER...".into());
                 self.reconnect_after(now_ms, 0);

@@ -52,6 +52,8 @@ pub(super) struct Retry {
     short_continuations: u32,
     /// Attempts in a row in which no connection was made in time.
     pub(super) hung_connects: u32,
+    /// Whether the master has been seen to be down since the link was lost: the first attempt found nobody, and none hung.
+    pub(super) saw_master_down: Option<bool>,
     up_since: u64,
     /// The link came up with a snapshot.
     took_snapshot: bool,
@@ -64,6 +66,7 @@ impl Retry {
     pub(super) fn link_up(&mut self, now_ms: u64, took_snapshot: bool) {
         self.failed_syncs = 0;
         self.astray_since = None;
+        self.saw_master_down = None;
         self.up_since = now_ms;
         self.took_snapshot = took_snapshot;
     }
@@ -114,6 +117,7 @@ impl ReplicaLink {
 
     /// The reply that the handshake waits for will not come.
     pub(super) fn no_reply(&mut self, now_ms: u64, reason: &str) {
+        self.retry.saw_master_down.get_or_insert(true);
         self.log(Level::Warning, format!("Failed to read response from the server: {reason}"));
         let text = match self.state {
             State::Handshake(Step::Psync) => "Master did not reply to PSYNC, will try later",

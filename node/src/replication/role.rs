@@ -192,6 +192,7 @@ impl Replication {
     /// The driver unblocks its blocked clients if we were a master.
     pub fn follow(&mut self, now_ms: u64, config: LinkConfig) {
         self.may_differ = self.may_differ();
+        self.note_link_ends();
         let resumable = match self.link.take() {
             Some(old) => self.part(old),
             None => {

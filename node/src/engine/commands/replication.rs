@@ -9,8 +9,9 @@ use redoubt_wire::resp::reply::Reply;
 use super::args::{self, is};
 use super::{Cx, Row, client, persistence, table};
 use crate::engine::Role;
-use crate::engine::error::{CommandError, Handled, SYNTAX};
+use crate::engine::error::{CommandError, Handled, LOADING, SYNTAX};
 use crate::engine::insync::HANDOVER_MS;
+use crate::engine::load::Loading;
 use crate::engine::request::{Output, Task};
 use crate::engine::session::Class;
 use crate::engine::wait::{Done, Wait};
@@ -199,6 +200,7 @@ fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             reply.simple(&format!("OK {terms}"))
         }
         Replconf::Ok => reply.ok(),
+        Replconf::Introduce if cx.engine.loading == Loading::Exclusive => return Err(LOADING),
         Replconf::Introduce => {
             let node =
                 cx.engine.cluster.as_ref().map(|member| member.visit(|cluster, _| cluster.id().to_string()));

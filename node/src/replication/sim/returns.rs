@@ -39,7 +39,7 @@ impl World {
     /// Kills a node, and starts it as a master from `files`.
     fn restart(&mut self, who: usize, files: Files) {
         self.isolate(who, true);
-        self.run_for(1);
+        self.run_for(50);
         let config = self.nodes[who].repl.feed.config.clone();
         let mut node = Node::new(config, StdRng::from_rng(&mut self.rng));
         node.data = files.data;
@@ -206,6 +206,46 @@ fn behind_redis_the_offset_of_the_snapshot_tells() {
         assert!(world.keeps_data_against(Files::default()));
         assert_eq!(world.nodes[0].repl.feed.stats().full, 1, "it asks for no further snapshots");
     }
+}
+
+/// Redis begins at offset zero when it loads an append-only file, and nothing stops it from taking writes during a failover.
+#[test]
+fn behind_redis_a_master_with_its_keys_and_without_its_offset_is_followed() {
+    let mut world = World::supervised(9, 2);
+    world.introduces = false;
+    world.write_and_wait();
+    let files = world.save(0);
+    assert!(!world.keeps_data_against(Files { place: None, ..files }));
+}
+
+#[test]
+fn a_master_that_was_restarted_twice_unseen_keeps_its_later_writes() {
+    let mut world = World::supervised(10, 2);
+    // The replica hears nothing of it, as if it were stopped.
+    let replica =
+        std::mem::replace(&mut world.nodes[1], Node::new(FeedConfig::default(), StdRng::seed_from_u64(0)));
+    for _ in 0..2 {
+        let files = world.save(0);
+        world.restart(0, files);
+        world.write(0, 1, 9);
+    }
+    world.nodes[1] = replica;
+    world.nodes[1].repl.master_closed(world.now, "connection lost");
+    world.run_for(3_000);
+    assert!(!world.holds_back(1));
+}
+
+#[test]
+fn a_master_that_returns_at_another_address_is_judged_as_well() {
+    let mut world = World::supervised(11, 2);
+    world.introduces = false;
+    world.nodes[1].repl.set_master_node("a".repeat(40));
+    world.break_link_of(1);
+    world.write_and_wait();
+    world.restart(0, Files::default());
+    world.follow(1, 0);
+    world.run_for(15_000);
+    assert!(world.holds_back(1));
 }
 
 #[test]

@@ -22,7 +22,7 @@ use super::super::outbox::{Mail, Outbox};
 use super::super::shared::{Core, Shared};
 use super::connection::{Connection, Event};
 use super::feeding::Job;
-use super::load::{Loader, check_beginning};
+use super::load::{Loader, check_beginning, compare_sizes};
 use super::repeats::Told;
 use super::replica_file::ReplicaFile;
 use super::side_file::SideFile;
@@ -344,6 +344,20 @@ impl Driver {
             }
             // One that is cut short is the loader's to complain about.
             None | Some(Ok(())) => {
+                if core.engine.replication.doubts_snapshot() {
+                    match compare_sizes(core, &beginning) {
+                        None if !whole => {
+                            self.beginning = Some(beginning);
+                            return;
+                        }
+                        Some((offered, own))
+                            if core.engine.replication.refuses_snapshot(now_ms, offered, own) =>
+                        {
+                            return;
+                        }
+                        _ => {}
+                    }
+                }
                 let loader = Loader::start(&self.shared, core, self.same_history);
                 loader.push(beginning);
                 self.loader = Some(loader);

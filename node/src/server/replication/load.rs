@@ -27,7 +27,7 @@ use super::super::shared::{Core, Shared};
 use super::link::saves_to_end;
 use crate::config::DisklessLoad;
 use crate::engine::load::Loading;
-use crate::persist::rdb::{RdbError, RdbLoader, RdbReader};
+use crate::persist::rdb::{Item, RdbError, RdbLoader, RdbReader, Step};
 
 /// With more than this much of the payload pending the socket is not read.
 const PENDING_BYTES: usize = 4 << 20;
@@ -90,6 +90,31 @@ pub(super) fn check_beginning(core: &Core, bytes: &[u8]) -> Option<Result<(), Rd
     match reader.next() {
         Err(error) => Some(Err(error)),
         Ok(_) => (reader.version() > 0).then_some(Ok(())),
+    }
+}
+
+/// How far into a payload its first database is looked for, in bytes. Only notes and functions stand before it.
+const FIRST_DATABASE_BYTES: usize = 4 << 20;
+
+/// The keys that the beginning of a payload announces for its first database, and those that this node has up to that database.
+/// `None` while more bytes are needed; equal numbers if the payload does not tell.
+pub(super) fn compare_sizes(core: &Core, bytes: &[u8]) -> Option<(u64, u64)> {
+    let keyspace = &core.engine.keyspace;
+    let mut reader = RdbReader::new(&read_options(core));
+    reader.feed(bytes.to_vec());
+    let mut db = 0;
+    loop {
+        match reader.next() {
+            Ok(Step::NeedMore) if bytes.len() < FIRST_DATABASE_BYTES => return None,
+            Ok(Step::Item(Item::Aux { .. } | Item::Function(_) | Item::ModuleAux { .. })) => {}
+            Ok(Step::Item(Item::SelectDb(selected))) => db = selected as usize,
+            Ok(Step::Item(Item::ResizeDb { keys, .. })) => {
+                let own = (0..keyspace.databases().min(db + 1)).map(|db| keyspace.table(db).len() as u64);
+                return Some((keys, own.sum()));
+            }
+            Ok(Step::Item(Item::End(_))) => return Some((0, keyspace.len() as u64)),
+            _ => return Some((0, 0)),
+        }
     }
 }
 

@@ -103,7 +103,9 @@ pub(super) fn reset(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handl
         [_] => return Err(SYNTAX),
         _ => return Err(unknown_form(args)),
     };
-    order(cx, Command::Reset { hard, holds_keys: !cx.engine.keyspace.is_empty() }, reply)
+    order(cx, Command::Reset { hard, holds_keys: !cx.engine.keyspace.is_empty() }, reply)?;
+    cx.engine.replication.feed.confirm("it was reset");
+    Ok(())
 }
 
 /// SET-CONFIG-EPOCH epoch.

@@ -81,6 +81,12 @@ impl World {
                     node.loading.as_mut().expect("a load has started").payload.extend_from_slice(&part);
                 }
                 MasterEvent::PayloadEnd => {
+                    let payload = &node.loading.as_ref().expect("a load has started").payload;
+                    let keys = u64::from(payload.get(4..12).is_some_and(|digest| digest != [0; 8]));
+                    if node.repl.refuses_snapshot(now, keys, 1) {
+                        input = &[];
+                        break;
+                    }
                     let ends_at = now + node.rng.random_range(0..3_000);
                     node.loading.as_mut().expect("a load has started").ends_at = Some(ends_at);
                     node.repl.load_starting(now, true);
