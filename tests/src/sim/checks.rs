@@ -9,6 +9,7 @@
 //! - Only a leader promotes, and only one node in each epoch; a configuration epoch stands for one address.
 //! - What a Sentinel tells of a master never goes back to an older epoch, also across crashes.
 //! - Who vouches for a node never says that it is longer ago than it is that it did for another (see `agents`).
+//! - No node gives up its data for a master that forgot them, or for a stranger, unless a person said so (see `last_copy`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +18,7 @@ use redoubt_sentinel::core::StateLine;
 use redoubt_sentinel::core::value::Value;
 
 use super::net::{Command, Host};
+use super::node::Node;
 use super::plan::Kind;
 use super::time::{MS, SECOND, Us};
 use super::world::World;
@@ -42,6 +44,8 @@ pub enum Rule {
     NeverBack,
     /// What a Sentinel says of when it last vouched for another is never more than the truth.
     Vouched,
+    /// No node gives up its data for a master that forgot them.
+    LastCopy,
     /// With an in-sync set, no write is lost that a client knows of.
     Kept,
     /// With an in-sync set, no read is stale.
@@ -78,6 +82,8 @@ struct Seen {
     leads_in: Option<u64>,
     /// An operator asked it for a failover.
     asked_for: bool,
+    /// The replicas that have shown it that they hold back against the present master, and when they did so last.
+    holders: BTreeMap<usize, Us>,
     /// Each Sentinel's last answer: it sees the master down, and when that arrived.
     says_down: BTreeMap<usize, Us>,
     /// The configuration epoch and the node that it last told.
@@ -105,6 +111,10 @@ pub struct Checks {
     pub failovers: u64,
     /// Elections that were won.
     pub elections: u64,
+    /// How often a replica began to hold back.
+    pub holds: u64,
+    /// When a Sentinel's clock jumped last.
+    pub(super) clock_jumped_at: Us,
 }
 
 impl Checks {
@@ -120,6 +130,8 @@ impl Checks {
             unsaved: vec![false; sentinels],
             failovers: 0,
             elections: 0,
+            holds: 0,
+            clock_jumped_at: 0,
         }
     }
 }
@@ -185,6 +197,8 @@ impl World {
                     && let Ok(text) = std::str::from_utf8(text)
                 {
                     self.check_hello(s, text);
+                } else if command.get(1).is_some_and(|channel| channel == b"__sentinel__:confirm") {
+                    self.check_confirmation(to - self.sentinels.len());
                 }
             }
             [multi, slaveof, ..]
@@ -264,6 +278,16 @@ impl World {
         }
     }
 
+    /// A node shows a Sentinel that it holds back.
+    pub(super) fn note_hold_shown(&mut self, s: usize, n: usize) {
+        self.checks.seen[s][self.nodes[n].group].holders.insert(n, self.now);
+    }
+
+    /// Whether a node has shown a Sentinel that it holds back, since that time.
+    pub(super) fn was_shown_hold(&self, s: usize, n: usize, since: Us) -> bool {
+        self.checks.seen[s][self.nodes[n].group].holders.get(&n).is_some_and(|at| *at >= since)
+    }
+
     /// A node refuses to change its role: a promotion that was ordered will not happen.
     pub(super) fn check_refused(&mut self, s: usize, n: usize) {
         let m = self.nodes[n].group;
@@ -336,6 +360,7 @@ impl World {
             let Some(m) = master_number(first) else { return };
             let seen = &mut self.checks.seen[s][m];
             seen.s_down = false;
+            seen.holders.clear();
             let ours = self.sentinels[s].kind == Kind::Redoubt;
             if ours {
                 // The original goes on to count what it was told of the old master.
@@ -376,11 +401,8 @@ impl World {
         let classic = self.sentinels[s].kind == Kind::Classic;
         let say_down = seen.says_down.values().filter(|at| classic || **at + recent >= self.now).count();
         let agreeing = u32::from(seen.s_down) + say_down as u32;
-        let overtaken = !classic
-            && self
-                .nodes
-                .iter()
-                .any(|n| n.group == m && (n.guarded || n.guarded_until + 3 * SECOND > self.now));
+        let was_guarded = |n: &Node| n.group == m && (n.guarded || n.guarded_until + 3 * SECOND > self.now);
+        let overtaken = !classic && (!seen.holders.is_empty() || self.nodes.iter().any(was_guarded));
         // Nodes with a store ask for failovers themselves.
         if !seen.asked_for
             && !overtaken

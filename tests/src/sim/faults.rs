@@ -8,6 +8,7 @@ use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 use super::agents::Agents;
+use super::files::Folder;
 use super::insync::Disk;
 use super::net::Host;
 use super::node::Life;
@@ -20,6 +21,8 @@ use super::world::World;
 #[derive(Clone, Debug)]
 enum Cure {
     StartNode(usize),
+    /// The node is started, and dies again while it loads.
+    CutStartShort(usize),
     ContinueNode(usize),
     ReturnNode(usize),
     ObeyAgain(usize),
@@ -121,7 +124,27 @@ impl Nemesis {
         if world.members().iter().any(|member| *member != n) {
             world.stores[n].disk = [Disk::Whole, Disk::Older, Disk::Empty][self.rng.random_range(0..3)];
         }
+        if world.stores.is_empty() && self.rng.random_ratio(1, 4) {
+            world.nodes[n].folder = self.some_folder(world, n);
+        }
         world.start_node(n);
+    }
+
+    /// A folder other than the one that the node left.
+    fn some_folder(&mut self, world: &World, n: usize) -> Folder {
+        let per_group = world.plan.replicas + 1;
+        let sibling = n - n % per_group + self.rng.random_range(0..per_group);
+        let node = &world.nodes[n];
+        // A master that came back as a replica would leave its deployment without any master.
+        let may_be_clone = node.of_on_disk.is_some() && world.nodes[sibling].of_on_disk != Some(n);
+        match self.rng.random_range(0..10) {
+            0..3 => Folder::Older,
+            3 => Folder::FilesOf(self.rng.random_range(0..world.nodes.len())),
+            4 | 5 if may_be_clone => Folder::CloneOf(sibling),
+            6 => Folder::Stranger,
+            7 if !node.is_redis => Folder::Restore,
+            _ => Folder::Empty,
+        }
     }
 
     /// A master is gone for long enough to be replaced.
@@ -204,9 +227,12 @@ impl Nemesis {
 
     /// Ends all faults.
     pub fn peace(&mut self, world: &mut World) {
-        for (_, cure) in std::mem::take(&mut self.cures) {
+        while let Some((_, cure)) = self.cures.pop() {
             self.cure(world, cure);
         }
+        // From now on only the Sentinels end a hold, so that those which fail to do it are found.
+        world.plan.hold_timeout_ms = u64::MAX;
+        world.nodes.iter_mut().for_each(|node| node.fails_next_sync = false);
         for s in 0..world.sentinels.len() {
             world.sentinels[s].fuse = None;
             if world.sentinels[s].life == Life::Dead {
@@ -220,6 +246,13 @@ impl Nemesis {
     fn cure(&mut self, world: &mut World, cure: Cure) {
         match cure {
             Cure::StartNode(n) if world.nodes[n].life == Life::Dead => self.start_node(world, n),
+            Cure::CutStartShort(n) if world.nodes[n].life == Life::Dead => {
+                self.start_node(world, n);
+                world.run(self.rng.random_range(0..=world.plan.sync / 10));
+                world.kill_node(n);
+                let span = self.span(1, 8);
+                self.later(world, span, Cure::StartNode(n));
+            }
             Cure::ContinueNode(n) => world.continue_node(n),
             Cure::ReturnNode(n) => {
                 world.return_node(n);
@@ -239,7 +272,7 @@ impl Nemesis {
                 ways.into_iter().for_each(|(from, to)| world.ways.mend(from, to));
                 world.ways_changed();
             }
-            Cure::StartNode(_) | Cure::StartSentinel(_) => {}
+            Cure::StartNode(_) | Cure::CutStartShort(_) | Cure::StartSentinel(_) => {}
         }
     }
 
@@ -272,7 +305,7 @@ impl Nemesis {
         if world.nodes[n].life != Life::Running {
             return;
         }
-        match self.rng.random_range(0..17) {
+        match self.rng.random_range(0..if world.stores.is_empty() { 22 } else { 17 }) {
             0 => {
                 world.nodes[n].refuses = true;
                 world.trace(|w| format!("{} refuses to change its role", w.node_name(n)));
@@ -284,14 +317,26 @@ impl Nemesis {
                 let span = self.span(2, 60);
                 self.later(world, span, Cure::StartNode(n));
             }
-            7..9 => {
+            7..9 | 17..20 => {
                 // Gone for less than it takes to be noticed.
                 world.kill_node(n);
-                if world.plan.rejoin_guard && self.rng.random_ratio(1, 2) {
-                    world.nodes[n].snapshot = Some(world.offset(n) / 2);
+                if world.stores.is_empty() && self.rng.random() {
+                    world.nodes[n].folder = self.some_folder(world, n);
                 }
                 let span = self.span(1, 8);
                 self.later(world, span, Cure::StartNode(n));
+            }
+            20 => {
+                world.kill_node(n);
+                let span = self.span(1, 8);
+                self.later(world, span, Cure::CutStartShort(n));
+            }
+            21 => {
+                let replica = self.rng.random_range(0..world.nodes.len());
+                world.nodes[replica].fails_next_sync = true;
+                if world.nodes[replica].of.is_some() && self.rng.random() {
+                    world.resync(replica);
+                }
             }
             9..13 => {
                 world.stop_node(n);

@@ -8,7 +8,7 @@
 //! [`plan`] says what a run consists of, [`world`] holds it and lets time pass, [`net`], [`node`],
 //! [`replication`] and [`sentinel`] are its parts, [`faults`] breaks them, [`agents`] ask whom Sentinels vouch for, [`checks`] are
 //! the rules that must hold all the while, [`mod@run`] tells the story of one seed and [`campaign`] of many.
-//! [`insync`] has nodes with data and clients, for the in-sync set.
+//! [`files`] has what a node finds when it starts, and `last_copy` what its replicas make of that. [`insync`] has nodes with data and clients, for the in-sync set.
 
 pub mod agents;
 pub mod brain;
@@ -16,7 +16,9 @@ pub mod campaign;
 pub mod checks;
 pub mod classic;
 pub mod faults;
+pub mod files;
 pub mod insync;
+mod last_copy;
 pub mod net;
 pub mod node;
 pub mod plan;

@@ -6,6 +6,8 @@ use std::fmt::Write;
 
 use redoubt_sentinel::core::value::Value;
 
+use super::files::{Files, Folder};
+use super::last_copy::Claim;
 use super::net::{Command, ConnKey, Message, Way};
 use super::replication::{Link, Stream};
 use super::time::{MS, SECOND, Us};
@@ -13,9 +15,6 @@ use super::world::World;
 
 /// The port of every node.
 pub const NODE_PORT: u16 = 6379;
-
-/// The id of the history of writes that all nodes of a master hold.
-const HISTORY: &str = "5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a";
 
 /// Whether a process runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +39,7 @@ pub struct Node {
     /// The node that it replicates; none for a master.
     pub of: Option<usize>,
     /// The same as its configuration file has it.
-    of_on_disk: Option<usize>,
+    pub(super) of_on_disk: Option<usize>,
     /// How far its data lag behind its master's.
     pub lag: Us,
     /// Its stream of writes while it is a master.
@@ -51,12 +50,30 @@ pub struct Node {
     pub(super) loading_until: Us,
     /// CLIENT PAUSE holds writes back until then.
     pub(super) paused_until: Us,
-    /// It was a master when it died and takes no writes before a replica or the Sentinels confirm it.
+    /// It is a redis-server.
+    pub is_redis: bool,
+    /// It is a master that takes no writes, for one of the next two reasons.
     pub guarded: bool,
+    /// `master-rejoin-guard` has it wait until the Sentinels confirm it.
+    pub(super) waits: bool,
+    /// A replica has told it that it holds back until then.
+    pub(super) told_until: Option<Us>,
     /// Until when it was guarded last.
     pub(super) guarded_until: Us,
-    /// How far its snapshot goes, to which it returns when it is started next; all that it had if none is given.
-    pub snapshot: Option<u64>,
+    /// It is the master because somebody said so in this run, not just because it was started as one.
+    pub(super) is_confirmed: bool,
+    /// Its data were declared a restore in this run.
+    pub(super) is_restored: bool,
+    /// Since when it holds back against its master.
+    pub(super) held_since: Option<Us>,
+    /// Its master really lacks writes that it has.
+    pub(super) claim: Option<Claim>,
+    /// What it keeps with its data.
+    pub(super) files: Files,
+    /// What it finds when it is started next.
+    pub folder: Folder,
+    /// Its next synchronisation leaves it empty.
+    pub fails_next_sync: bool,
     /// It refuses to change its role.
     pub refuses: bool,
     /// How far its data were when it became a master.
@@ -78,9 +95,18 @@ impl Node {
             link: Link::settled(1000),
             loading_until: 0,
             paused_until: 0,
+            is_redis: false,
             guarded: false,
+            waits: false,
+            told_until: None,
             guarded_until: 0,
-            snapshot: None,
+            is_confirmed: true,
+            is_restored: false,
+            held_since: None,
+            claim: None,
+            files: Files::of_group(group),
+            folder: Folder::Whole,
+            fails_next_sync: false,
             refuses: false,
             promoted_at: 0,
             run_id: number << 32,
@@ -105,6 +131,7 @@ impl World {
     /// The process of a node dies.
     pub fn kill_node(&mut self, n: usize) {
         self.trace(|w| format!("{} dies", w.node_name(n)));
+        self.note_witnesses(n);
         self.nodes[n].life = Life::Dead;
         self.drop_all_servers(self.host_of_node(n));
         self.close_links(n);
@@ -114,7 +141,10 @@ impl World {
     /// A node's process is started, with what its files hold.
     pub fn start_node(&mut self, n: usize) {
         self.trace(|w| format!("{} starts", w.node_name(n)));
-        let offset = self.nodes[n].snapshot.take().unwrap_or_else(|| self.offset(n));
+        let folder = std::mem::take(&mut self.nodes[n].folder);
+        let offset = self.load_folder(n, folder);
+        self.lift_guard(n);
+        self.reset_links_to(n);
         let loading = self.plan.sync / 10;
         let now = self.now;
         let node = &mut self.nodes[n];
@@ -126,9 +156,19 @@ impl World {
         // The role that it died with may be younger than its file.
         node.of = None;
         node.stream = Stream::at(offset);
-        node.guarded = self.plan.rejoin_guard && of.is_none();
+        node.held_since = None;
+        node.is_restored = folder == Folder::Restore && of.is_none();
+        node.is_confirmed = node.is_restored;
+        // Only its files tell a node that it was a master.
+        let was_master = of.is_none() && !matches!(folder, Folder::Empty | Folder::Restore);
+        node.waits = self.plan.rejoin_guard && was_master && !node.is_redis;
+        node.guarded = node.waits;
+        if of.is_none() {
+            self.begin_history(n, offset);
+        }
         self.set_role(n, of);
         self.start_store(n);
+        self.note_claims(n);
         self.replication_changed();
     }
 
@@ -154,6 +194,7 @@ impl World {
     /// A node's machine vanishes with all that ran on it: nobody resets its connections.
     pub fn lose_node(&mut self, n: usize) {
         self.trace(|w| format!("the machine of {} is gone", w.node_name(n)));
+        self.note_witnesses(n);
         self.nodes[n].life = Life::Dead;
         self.ways.set_gone(self.host_of_node(n), true);
         self.replication_changed();
@@ -216,6 +257,9 @@ impl World {
             return if self.now < self.nodes[n].loading_until { loading() } else { simple(b"PONG") };
         }
         if is(command, 0, "info") {
+            if let Some(s) = self.conns.get(key).map(|conn| conn.sentinel).filter(|_| self.holds_back(n)) {
+                self.note_hold_shown(s, n);
+            }
             return Value::Bulk(self.info(n).into_bytes());
         }
         if is(command, 0, "publish") {
@@ -273,10 +317,14 @@ impl World {
             self.trace(|w| format!("{} becomes a master, by {}", w.node_name(n), w.sentinel_name(from)));
             self.lift_guard(n);
             self.nodes[n].promoted_at = self.offset(n);
+            self.nodes[n].is_confirmed = true;
+            self.note_order(from, n, None);
             if self.nodes[n].of.is_some() {
                 self.promotions.push((self.now, n));
+                self.begin_history(n, self.offset(n));
             }
             self.set_role(n, None);
+            self.replication_changed();
             return simple(b"OK");
         }
         let host = command.get(1).map(|w| String::from_utf8_lossy(w)).unwrap_or_default();
@@ -290,12 +338,15 @@ impl World {
             self.lost_writes += self.offset(n).saturating_sub(self.nodes[of].promoted_at);
         }
         self.lift_guard(n);
+        self.nodes[n].is_restored = false;
+        self.note_order(from, n, Some(of));
         self.set_role(n, Some(of));
         simple(b"OK")
     }
 
     pub(super) fn lift_guard(&mut self, n: usize) {
         let node = &mut self.nodes[n];
+        (node.waits, node.told_until) = (false, None);
         if std::mem::take(&mut node.guarded) {
             node.guarded_until = self.now;
         }
@@ -320,9 +371,11 @@ impl World {
         if channel == b"__sentinel__:confirm" && self.nodes[n].guarded && text.starts_with(run_id.as_bytes())
         {
             self.trace(|w| format!("{} is confirmed", w.node_name(n)));
+            self.nodes[n].is_confirmed = true;
             self.lift_guard(n);
             self.replication_changed();
         }
+        self.nodes[n].files.is_supervised |= channel == b"__sentinel__:watch";
         let mut heard = 0;
         for at in 0..self.accepted[self.host_of_node(n)].len() {
             let key = self.accepted[self.host_of_node(n)][at];
@@ -354,6 +407,12 @@ impl World {
         if self.nodes[n].guarded {
             text.write_str("master_rejoin_guard:waiting\r\n")?;
         }
+        if self.nodes[n].told_until.is_some() {
+            text.write_str("master_forgot:1\r\n")?;
+        }
+        if self.nodes[n].is_restored {
+            text.write_str("master_restored:1\r\n")?;
+        }
         let mut count = 0;
         for r in (0..self.nodes.len()).filter(|r| self.nodes[*r].of == Some(n) && self.link_up(*r)) {
             let at = self.offset(r);
@@ -362,16 +421,19 @@ impl World {
             count += 1;
         }
         write!(text, "connected_slaves:{count}\r\nmaster_repl_offset:{offset}\r\n")?;
-        // A master that was started again begins a new history.
-        match self.nodes[n].guarded {
-            true => write!(
-                text,
-                "master_replid:{:040x}\r\nmaster_replid2:{HISTORY}\r\nsecond_repl_offset:{}\r\n",
-                self.nodes[n].run_id,
-                offset + 1
-            ),
-            false => write!(text, "master_replid:{HISTORY}\r\n"),
-        }
+        self.info_of_history(n, text)
+    }
+
+    fn info_of_history(&self, n: usize, text: &mut String) -> std::fmt::Result {
+        let node = &self.nodes[n];
+        let (id, before) = match self.stores.get(n) {
+            // The nodes with a store share one name, but for a master that waits after its start.
+            Some(store) if node.guarded => (node.run_id, Some((node.files.history, store.offset()))),
+            _ => (node.files.history, self.histories.before(node.files.history)),
+        };
+        write!(text, "master_replid:{id:040x}\r\n")?;
+        let Some((id, end)) = before else { return Ok(()) };
+        write!(text, "master_replid2:{id:040x}\r\nsecond_repl_offset:{}\r\n", end + 1)
     }
 
     fn info_of_replica(&self, n: usize, of: usize, offset: u64, text: &mut String) -> std::fmt::Result {
@@ -386,6 +448,13 @@ impl World {
         if !up {
             write!(text, "master_link_down_since_seconds:{}\r\n", self.link_down_for(n) / SECOND)?;
         }
-        write!(text, "connected_slaves:0\r\nmaster_repl_offset:{offset}\r\nmaster_replid:{HISTORY}\r\n")
+        if self.holds_back(n) {
+            text.write_str("master_sync_held:master-forgot\r\n")?;
+        }
+        if self.nodes[n].link.is_copying(self.now) {
+            text.write_str("master_sync_in_progress:1\r\n")?;
+        }
+        write!(text, "connected_slaves:0\r\nmaster_repl_offset:{offset}\r\n")?;
+        self.info_of_history(n, text)
     }
 }

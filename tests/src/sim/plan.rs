@@ -72,6 +72,10 @@ pub struct Plan {
     pub down_on_refused_ms: Ms,
     /// Nodes have `master-rejoin-guard yes`.
     pub rejoin_guard: bool,
+    /// `repl-hold-timeout` of every node.
+    pub hold_timeout_ms: Ms,
+    /// The nodes that are redis-servers, which neither hold back nor can be told to wait.
+    pub redis_nodes: Vec<usize>,
     /// `parallel-syncs` of every master.
     pub parallel_syncs: u32,
     /// The other periods.
@@ -102,6 +106,8 @@ pub struct Plan {
     pub insync: Option<Settings>,
     /// The deliberate mistake in those nodes.
     pub mistake: Option<Mistake>,
+    /// The deliberate mistake in the other nodes: a replica copies whoever answers at its master's address.
+    pub copies_any_master: bool,
 }
 
 impl Plan {
@@ -118,6 +124,8 @@ impl Plan {
             failover_timeout_ms: 180_000,
             down_on_refused_ms: 0,
             rejoin_guard: false,
+            hold_timeout_ms: 60_000,
+            redis_nodes: Vec::new(),
             parallel_syncs: 1,
             timers: Timers::default(),
             introduced: false,
@@ -133,6 +141,7 @@ impl Plan {
             planted: None,
             insync: None,
             mistake: None,
+            copies_any_master: false,
         }
     }
 
@@ -188,7 +197,10 @@ impl Plan {
             (plan.masters, plan.replicas) = (1, *pick(&mut rng, &[1, 1, 2, 2, 4]));
             // A replica that is always late never joins.
             plan.lag = plan.lag.min(plan.down_after_ms.min(2000) * MS / 10);
+        } else if rng.random_ratio(1, 4) {
+            plan.redis_nodes = (0..plan.nodes()).filter(|_| rng.random()).collect();
         }
+        plan.hold_timeout_ms /= scale;
         plan
     }
 

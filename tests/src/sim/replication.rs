@@ -1,6 +1,6 @@
 //! Writes and replication among the model data nodes.
 //!
-//! Nothing here is an event. A master takes writes at a steady rate while it runs and is not
+//! Only the start and the end of a synchronisation are events (`last_copy`). A master takes writes at a steady rate while it runs and is not
 //! paused, so its offset is a function of time in a few straight pieces; a replica holds what its master
 //! had a lag ago. Only when something changes (a process, a way, a role) is what holds until then
 //! written down.
@@ -19,7 +19,7 @@ const WRITES: u64 = 100_000;
 /// A replica whose master fell silent gives the connection up after this, as `repl-timeout` says.
 const SILENCE: Us = 10 * SECOND;
 /// A replica tries to connect so often.
-const RETRY: Us = SECOND;
+pub(super) const RETRY: Us = SECOND;
 /// Replicas of replicas: longer chains are cut off, so that a ring of them has an end.
 const DEEPEST: usize = 4;
 /// Pieces of a stream that are remembered; older ones are beyond any lag.
@@ -59,13 +59,17 @@ impl Stream {
 #[derive(Clone, Debug)]
 pub struct Link {
     /// What it held when this was last written down.
-    held: u64,
+    pub(super) held: u64,
     /// The stream of its present master has not replaced what it held before.
-    stale: bool,
+    pub(super) stale: bool,
     /// Whether bytes flow, or would.
-    flows: bool,
+    pub(super) flows: bool,
+    /// When it asks for the stream next, if they flow.
+    pub(super) asks_at: Us,
+    /// It could not continue where it was.
+    pub(super) is_full_sync: bool,
     /// When the synchronisation is over, if they flow.
-    ready_at: Us,
+    pub(super) ready_at: Us,
     /// Since when they do not flow.
     broken_at: Us,
     /// When it notices that.
@@ -77,7 +81,22 @@ pub struct Link {
 impl Link {
     /// A link that has been up for long.
     pub fn settled(held: u64) -> Self {
-        Link { held, stale: false, flows: true, ready_at: 0, broken_at: 0, noticed_at: 0, down_since: 0 }
+        Link {
+            held,
+            stale: false,
+            flows: true,
+            asks_at: Us::MAX,
+            is_full_sync: false,
+            ready_at: 0,
+            broken_at: 0,
+            noticed_at: 0,
+            down_since: 0,
+        }
+    }
+
+    /// Whether a snapshot is on its way.
+    pub(super) fn is_copying(&self, now: Us) -> bool {
+        self.flows && self.is_full_sync && (now + 1..Us::MAX).contains(&self.ready_at)
     }
 }
 
@@ -148,9 +167,7 @@ impl World {
         let runs = |node: &Node| node.life == Life::Running;
         let (own, its) = (self.host_of_node(n), self.host_of_node(of));
         let ways = self.ways.open(own, its) && self.ways.open(its, own);
-        // A master that waits to be confirmed feeds nobody who holds more than it does.
-        let refused = self.nodes[of].guarded && self.offset(n) > self.offset(of);
-        let flows = ways && runs(&self.nodes[n]) && runs(&self.nodes[of]) && !refused;
+        let flows = ways && runs(&self.nodes[n]) && runs(&self.nodes[of]);
         if flows == self.nodes[n].link.flows {
             return;
         }
@@ -158,10 +175,9 @@ impl World {
             let link = &self.nodes[n].link;
             let survived = link.ready_at <= link.broken_at && self.now < link.noticed_at;
             if !survived {
-                let at = self.now + self.rng.random_range(0..RETRY) + self.sync_time();
+                let at = self.now + self.rng.random_range(0..RETRY);
+                self.ask_later(n, at);
                 let link = &mut self.nodes[n].link;
-                link.ready_at = at;
-                link.stale = true;
                 link.down_since = link.down_since.max(link.noticed_at.min(self.now));
             }
             self.nodes[n].link.flows = true;
@@ -181,7 +197,7 @@ impl World {
         }
     }
 
-    fn sync_time(&mut self) -> Us {
+    pub(super) fn sync_time(&mut self) -> Us {
         let most = self.plan.sync;
         self.rng.random_range(most / 10..=most)
     }
@@ -193,46 +209,53 @@ impl World {
             return;
         }
         let offset = self.offset(n);
-        let ready_at = self.now + self.rng.random_range(MS..10 * MS) + self.sync_time();
+        let asks_at = self.now + self.rng.random_range(MS..10 * MS);
+        // They keep what they have of its old data.
+        self.resync_replicas(n);
         let now = self.now;
         let node = &mut self.nodes[n];
         node.of = of;
         match of {
             None => node.stream = Stream::at(offset),
             Some(_) => {
-                node.link = Link {
-                    held: offset,
-                    stale: true,
-                    flows: true,
-                    ready_at,
-                    broken_at: now,
-                    noticed_at: now,
-                    down_since: now,
-                };
+                node.link =
+                    Link { broken_at: now, noticed_at: now, down_since: now, ..Link::settled(offset) };
+                self.ask_later(n, asks_at);
             }
         }
         if !self.stores.is_empty() {
             self.store_changes_role(n);
         }
-        // Its own replicas lose it for a moment, and continue with its new history.
+        self.replication_changed();
+    }
+
+    /// The replicas of a node lose it for a moment, and ask for its new history.
+    pub(super) fn resync_replicas(&mut self, n: usize) {
         for r in 0..self.nodes.len() {
             if self.nodes[r].of == Some(n) {
                 self.resync(r);
             }
         }
-        self.replication_changed();
     }
 
-    fn resync(&mut self, n: usize) {
+    /// A replica's connection is closed, and it makes a new one.
+    pub fn resync(&mut self, n: usize) {
         let held = self.offset(n);
-        let ready_at = self.now + self.rng.random_range(MS..10 * MS) + self.sync_time() / 10;
+        let asks_at = self.now + self.rng.random_range(MS..10 * MS);
         let (now, link) = (self.now, &mut self.nodes[n].link);
         if now >= link.ready_at && link.flows {
             link.down_since = now;
         }
         link.held = held;
-        link.stale = true;
-        link.ready_at = ready_at;
+        self.ask_later(n, asks_at);
+    }
+
+    /// A node starts: no connection to its last process outlives that.
+    pub(super) fn reset_links_to(&mut self, n: usize) {
+        for node in self.nodes.iter_mut().filter(|node| node.of == Some(n)) {
+            node.link.noticed_at = node.link.noticed_at.min(self.now);
+            node.link.down_since = node.link.down_since.min(self.now);
+        }
     }
 }
 

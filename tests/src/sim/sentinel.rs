@@ -251,6 +251,7 @@ impl World {
         self.trace(|w| format!("the clock of {} jumps by {by_ms} ms", w.sentinel_name(s)));
         let now = self.now;
         self.sentinels[s].clock.jump(now, by_ms);
+        self.checks.clock_jumped_at = now;
         self.set_wake(s);
     }
 

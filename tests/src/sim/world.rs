@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use super::checks::{Checks, Rule, Violation};
+use super::files::Histories;
 use super::insync::{Promise, Store};
 use super::net::{Command, ConnKey, Conns, Host, Way, Ways};
 use super::node::{Life, Node};
@@ -34,6 +35,10 @@ pub(super) enum Event {
     Tick(usize),
     /// Another node's message arrives there.
     Work(usize),
+    /// A replica without a store asks for its master's stream, or has synchronised.
+    Replicate(usize),
+    /// A master may have waited for as long as its replicas hold back.
+    GuardEnds(usize),
     /// The name server answers.
     LookedUp { sentinel: usize, life: u32, host: String, node: Option<usize> },
 }
@@ -89,6 +94,7 @@ pub struct World {
     pub violation: Option<Violation>,
     /// A moment at which a fault would hurt most: this Sentinel has just sent this node its promotion.
     pub critical: Option<(usize, usize)>,
+    pub(super) histories: Histories,
     pub(super) conns: Conns,
     /// The connections that each process has accepted.
     pub(super) accepted: Vec<Vec<ConnKey>>,
@@ -115,7 +121,9 @@ impl World {
             .map(|n| {
                 let group = n / per_group;
                 let of = (n % per_group != 0).then_some(group * per_group);
-                Node::new(group, of, rng.random_range(0..=plan.lag), n as u64 + 1)
+                let mut node = Node::new(group, of, rng.random_range(0..=plan.lag), n as u64 + 1);
+                node.is_redis = plan.redis_nodes.contains(&n);
+                node
             })
             .collect();
         let clocks: Vec<Clock> =
@@ -138,6 +146,7 @@ impl World {
             lost_writes: 0,
             violation: None,
             critical: None,
+            histories: Histories::new(plan.masters),
             conns: Conns::default(),
             accepted: vec![Vec::new(); hosts],
             queue: Queue::new(),
@@ -203,6 +212,8 @@ impl World {
         match event {
             Event::Tick(n) => self.tick(n),
             Event::Work(n) => self.work(n),
+            Event::Replicate(n) => self.replicate(n),
+            Event::GuardEnds(n) => self.end_told_guard(n),
             Event::Syn(key) => self.syn(key),
             Event::Deliver(key, way) => self.deliver(key, way),
             Event::Written { sentinel, life } if self.sentinels[sentinel].lives == life => {
@@ -374,6 +385,9 @@ impl World {
                 return Err(format!("m{m} has the masters {masters:?}"));
             };
             self.serves(*master)?;
+            if self.nodes[*master].guarded {
+                return Err(format!("m{m}: node {master} waits to be confirmed"));
+            }
             let astray = |n: &usize| n != master && (self.nodes[*n].of != Some(*master) || !self.link_up(*n));
             if let Some(n) = group.clone().find(astray) {
                 let of = self.nodes[n].of;

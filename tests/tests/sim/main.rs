@@ -2,6 +2,7 @@
 
 mod commands;
 mod insync;
+mod last_copy;
 mod rules;
 mod seeds;
 mod stories;

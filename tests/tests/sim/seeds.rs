@@ -4,8 +4,8 @@
 
 use redoubt_lab::sim::campaign::{Campaign, Summary, run_campaign, run_seed};
 use redoubt_lab::sim::checks::Rule;
-use redoubt_lab::sim::plan::{Planted, Scenario};
-use redoubt_lab::sim::run::Trace;
+use redoubt_lab::sim::plan::{Plan, Planted, Scenario};
+use redoubt_lab::sim::run::{Trace, run};
 
 /// Runs of each test. The long scenarios come in parts, so that all processors have work and no part comes near the time limit of a test
 /// on a slow machine.
@@ -71,8 +71,8 @@ fn storms_lose_no_more_than_the_bound_allows() {
 #[test]
 fn a_seed_replays_exactly() {
     for scenario in Scenario::ALL {
-        let run = || run_seed(11, Some(scenario), None, Trace::default());
-        let (once, again) = (run(), run());
+        let replay = || run_seed(11, Some(scenario), None, Trace::default());
+        let (once, again) = (replay(), replay());
         let told = |o: &redoubt_lab::sim::run::Outcome| (o.failovers, o.virtual_ms, o.agreed_in_ms);
         assert_eq!(told(&once), told(&again), "{scenario:?}");
     }
@@ -108,4 +108,13 @@ fn a_second_promotion_in_the_same_epoch_is_found() {
 #[test]
 fn a_sentinel_that_forgets_whom_it_vouched_for_is_found() {
     assert_eq!(found(Planted::ForgetVouches), Rule::Vouched);
+}
+
+#[test]
+fn a_replica_that_copies_a_master_which_forgot_is_found() {
+    let violation = (0..TO_FIND).find_map(|seed| {
+        let plan = Plan { copies_any_master: true, ..Plan::draw(seed, Scenario::Storm) };
+        run(plan, Scenario::Storm, Trace::default()).violation
+    });
+    assert_eq!(violation.map(|violation| violation.rule), Some(Rule::LastCopy));
 }

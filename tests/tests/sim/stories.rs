@@ -1,5 +1,6 @@
 //! Simulated deployments in which one thing happens at a time.
 
+use redoubt_lab::sim::files::Folder;
 use redoubt_lab::sim::node::Life;
 use redoubt_lab::sim::plan::{Kind, Plan};
 use redoubt_lab::sim::sentinel::Fuse;
@@ -7,7 +8,7 @@ use redoubt_lab::sim::time::{MS, SECOND, Us};
 use redoubt_lab::sim::world::World;
 
 /// The deployment of a plan, connected and in good health.
-fn settled(plan: Plan) -> World {
+pub fn settled(plan: Plan) -> World {
     let mut world = World::new(plan);
     world.history = Some(Vec::new());
     world.start();
@@ -16,7 +17,7 @@ fn settled(plan: Plan) -> World {
     world
 }
 
-fn introduced(seed: u64, sentinels: usize, nodes: usize) -> Plan {
+pub fn introduced(seed: u64, sentinels: usize, nodes: usize) -> Plan {
     Plan { introduced: true, failover_timeout_ms: 10_000, ..Plan::calm(seed, sentinels, nodes) }
 }
 
@@ -26,7 +27,7 @@ fn times(world: &World, event: &str, from: Us) -> Vec<u64> {
     history.iter().filter(|p| p.event == event && p.at >= from).map(|p| (p.at - from) / MS).collect()
 }
 
-fn await_agreement(world: &mut World, bound: Us) {
+pub fn await_agreement(world: &mut World, bound: Us) {
     let mut passed = 0;
     while let Err(why) = world.agreed() {
         assert!(passed < bound, "{why}");
@@ -176,7 +177,7 @@ fn a_guarded_master_that_nobody_replaced_is_confirmed_and_goes_on() {
 /// The master was killed and comes back within down-after, with a snapshot that is older than what its replicas hold.
 fn overtaken(plan: Plan) -> (World, u64) {
     let mut world = settled(Plan { rejoin_guard: true, down_after_ms: 5_000, ..plan });
-    world.nodes[0].snapshot = Some(world.offset(0) / 2);
+    world.nodes[0].folder = Folder::Older;
     world.kill_node(0);
     world.run(300 * MS);
     let held = world.offset(1);

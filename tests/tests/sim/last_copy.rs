@@ -1,0 +1,92 @@
+//! A master returns with less than its replicas hold, sooner than the Sentinels would take it for down.
+
+use redoubt_lab::sim::files::Folder;
+use redoubt_lab::sim::plan::{Kind, Plan};
+use redoubt_lab::sim::time::{MS, SECOND};
+use redoubt_lab::sim::world::World;
+
+use super::stories::{await_agreement, introduced, settled};
+
+fn patient(seed: u64) -> Plan {
+    Plan { down_after_ms: 10_000, ..introduced(seed, 3, 3) }
+}
+
+/// Kills the master, does `meanwhile`, and starts the master with that folder. Also returns what node 2 holds.
+fn returned(plan: Plan, folder: Folder, meanwhile: impl FnOnce(&mut World)) -> (World, u64) {
+    let mut world = settled(plan);
+    world.kill_node(0);
+    meanwhile(&mut world);
+    world.run(300 * MS);
+    let held = world.offset(2);
+    world.nodes[0].folder = folder;
+    world.start_node(0);
+    (world, held)
+}
+
+/// Waits for the one failover, and returns the new master.
+fn successor(world: &mut World) -> usize {
+    assert!(
+        world.run_until(5 * SECOND, |w| !w.promotions.is_empty()),
+        "nobody took over: {:?}",
+        world.violation
+    );
+    await_agreement(world, 40 * SECOND);
+    assert_eq!((world.checks.failovers, world.count("+odown")), (1, 0));
+    world.promotions[0].1
+}
+
+#[test]
+fn a_replica_takes_over_from_a_master_that_returns_with_other_data_than_it_had() {
+    for (seed, folder) in [Folder::Empty, Folder::Older, Folder::Stranger].into_iter().enumerate() {
+        for (rejoin_guard, redis_nodes) in [(false, vec![]), (true, vec![]), (false, vec![0])] {
+            let (mut world, held) =
+                returned(Plan { rejoin_guard, redis_nodes, ..patient(seed as u64) }, folder, |_| {});
+            let new = successor(&mut world);
+            assert!(world.nodes[new].promoted_at.abs_diff(held) < 1000, "{folder:?}, {rejoin_guard}");
+        }
+    }
+}
+
+#[test]
+fn a_replica_takes_over_although_it_and_all_sentinels_were_restarted_too() {
+    let (mut world, held) =
+        returned(Plan { redis_nodes: vec![0, 1], ..patient(1) }, Folder::Empty, |world| {
+            world.nodes[1].priority = 1;
+            world.kill_node(2);
+            (0..3).for_each(|s| world.crash_sentinel(s));
+        });
+    assert!(world.run_until(2 * SECOND, |w| w.link_up(1)), "the Redis has copied the empty master");
+    world.start_node(2);
+    world.start();
+    assert_eq!((successor(&mut world), world.nodes[2].promoted_at), (2, held));
+}
+
+#[test]
+fn redis_sentinels_vote_for_the_replica_that_holds_back() {
+    let plan = Plan { sentinels: vec![Kind::Classic, Kind::Classic, Kind::Redoubt], ..patient(2) };
+    successor(&mut returned(plan, Folder::Empty, |_| {}).0);
+}
+
+#[test]
+fn a_master_that_returns_whole_or_restored_stays_the_master() {
+    for folder in [Folder::Whole, Folder::Restore] {
+        let (mut world, _) = returned(patient(3), folder, |_| {});
+        world.run(15 * SECOND);
+        assert_eq!(
+            (world.agreed(), world.checks.holds, world.checks.failovers),
+            (Ok(()), 0, 0),
+            "{folder:?}"
+        );
+    }
+}
+
+#[test]
+fn without_a_majority_of_sentinels_a_hold_ends_by_its_timeout() {
+    let plan = Plan { hold_timeout_ms: 20_000, ..patient(4) };
+    let (mut world, _) = returned(plan, Folder::Empty, |world| (0..2).for_each(|s| world.crash_sentinel(s)));
+    world.run(19 * SECOND);
+    assert!(world.nodes[0].guarded && world.holds_back(1) && world.holds_back(2));
+    world.run(5 * SECOND);
+    assert!(!world.nodes[0].guarded && world.link_up(1) && world.link_up(2));
+    assert_eq!(world.violation, None);
+}
