@@ -237,6 +237,7 @@ impl Cluster {
             return;
         }
         self.log(Level::Notice, "Failover election won: I'm the new master.".into());
+        self.state.was_elected = true;
         let me = &mut self.members[self.me];
         if me.config_epoch < epoch {
             me.config_epoch = epoch;

@@ -29,6 +29,8 @@ pub(super) struct State {
     /// A dataset is being loaded. A promotion would call that off, and leave the shard empty.
     pub loading: bool,
     started_at: Ms,
+    /// We have won an election in this run, so our role is newer than our start.
+    pub was_elected: bool,
     /// Whether a majority is out of reach.
     cut_off: bool,
     /// When we last came back to it.
@@ -43,6 +45,7 @@ impl State {
             due: Ms::MAX,
             loading: false,
             started_at: now,
+            was_elected: false,
             cut_off: false,
             returned_at: None,
         }
@@ -114,7 +117,9 @@ impl Cluster {
     pub(super) fn is_in_doubt(&self) -> bool {
         let patience = self.config.node_timeout_ms.clamp(*AFTER_RETURN_MS.start(), *AFTER_RETURN_MS.end());
         let since = self.state.returned_at.map_or(0, |at| at + patience);
-        self.state.cut_off || self.now.ms < since.max(self.state.started_at + AFTER_START_MS)
+        let has_just_started =
+            !self.state.was_elected && self.now.ms < self.state.started_at + AFTER_START_MS;
+        self.state.cut_off || self.now.ms < since || has_just_started
     }
 
     pub(super) fn judge_state(&mut self) {

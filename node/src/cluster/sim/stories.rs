@@ -161,6 +161,21 @@ fn a_failover_by_hand_asks_again_in_time_when_voters_have_just_started() {
 }
 
 #[test]
+fn a_master_that_was_elected_right_after_its_start_votes_at_once() {
+    let mut world = World::peaceful(4, Plan { node_timeout_ms: 15_000, ..Plan::small(3, 1) });
+    let samples = world.plan.samples();
+    for replica in [4, 5] {
+        world.kill(replica, false);
+        world.start(replica);
+    }
+    for (replica, shard) in [(4, 1), (5, 2), (3, 0)] {
+        world.run_until(world.now + 200, |_| false);
+        world.do_well(replica, Command::Failover(Takeover::Forced));
+        assert!(world.run_until(world.now + 200, |world| world.hosts[replica].serves(samples[shard])));
+    }
+}
+
+#[test]
 fn a_failover_by_hand_that_cannot_end_lets_the_clients_go_on() {
     let mut world = World::peaceful(5, Plan::small(3, 1));
     world.hosts[3].data.offset = 0;
