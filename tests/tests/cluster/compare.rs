@@ -228,7 +228,8 @@ fn a_master_that_returns_without_its_files_is_replaced_and_copies_its_successor(
         assert_eq!(round.not_recovered, None);
         let mut copies = round.events.iter().filter(|event| event.text.contains("Finished with success"));
         assert!(copies.all(|event| event.source == "node-1"), "{:?}", round.events);
-        // Only what the empty master acknowledged before it heard of its replica may be lost.
-        assert!(round.findings.lost < 20 && round.findings.acknowledged > 60, "{:?}", round.findings);
+        assert!(round.full_syncs() > 0 && !round.unchecked, "{:?}", round.events);
     }
+    // Under Sentinels the empty master takes writes until it hears of its replica, and those are lost.
+    assert_eq!(comparison.series[1].rounds[0].findings.lost, 0);
 }
