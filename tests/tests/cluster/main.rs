@@ -20,6 +20,7 @@ mod migration;
 mod mixed;
 mod planted;
 mod readme;
+mod restore;
 mod repairs;
 mod typing;
 mod verbs;

@@ -12,6 +12,8 @@
 //! So a start that is cut short still counts as the restore, and no later one does.
 
 mod seal;
+#[cfg(test)]
+mod tests;
 
 use std::ffi::OsString;
 use std::fs::{self, File};
