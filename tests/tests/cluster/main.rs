@@ -20,8 +20,8 @@ mod migration;
 mod mixed;
 mod planted;
 mod readme;
-mod restore;
 mod repairs;
+mod restore;
 mod typing;
 mod verbs;
 
