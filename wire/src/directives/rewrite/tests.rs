@@ -134,3 +134,23 @@ fn utf16_becomes_utf8() {
     let new = rewritten(Path::new("s.conf"), &old, &[line("loglevel", "loglevel notice")], &key_of).unwrap();
     assert_eq!(String::from_utf8(new).unwrap(), "# Zürich\r\nloglevel notice\n");
 }
+
+#[test]
+fn a_value_that_yaml_would_take_for_something_else_is_read_back_as_it_is() {
+    let key_of = |directive: &Directive| Some(directive.name.clone());
+    let words = "null Null NULL ~ true False TRUE yes no on y 0 007 -1 +1 1.0 1e3 0x1f 0o7 1_000 .inf .nan inf NaN \
+                 4294967296 340282366920938463463374607431768211456 1:30 2026-01-01 - --- ? a: #a *a &a !a [a] {a} << = | >";
+    for word in words.split(' ') {
+        // One text, words, and a list.
+        for name in ["requirepass", "cluster-announce-hostname", "user"] {
+            for (file, old) in [("n.yaml", ""), ("n.json", "{}")] {
+                let wanted = [line(name, &format!("{name} {word}"))];
+                let new = rewritten(Path::new(file), old.as_bytes(), &wanted, &key_of);
+                let new = new.unwrap_or_else(|why| panic!("{name} {word} in {file}: {why}"));
+                let read = crate::directives::yaml::parse_yaml(&new, Path::new(file)).unwrap();
+                assert_eq!(read[0].args, [word.as_bytes()], "{name} in {file}");
+                assert_eq!(rewritten(Path::new(file), &new, &wanted, &key_of), Ok(new));
+            }
+        }
+    }
+}

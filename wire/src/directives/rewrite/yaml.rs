@@ -221,7 +221,8 @@ fn scalar(text: &str) -> String {
     let bare = text.chars().all(harmless)
         && text.starts_with(|c: char| c.is_ascii_alphabetic())
         && !text.contains(": ")
-        && !text.ends_with([':', ' ']);
+        && !text.ends_with([':', ' '])
+        && !["null", "true", "false"].iter().any(|word| text.eq_ignore_ascii_case(word));
     if bare || whole_number(text) { text.to_string() } else { format!("'{}'", text.replace('\'', "''")) }
 }
 
