@@ -235,7 +235,6 @@ impl Engine {
     fn answer(&mut self, session: &mut Session, wait: &KeyWait, reply: Reply) {
         self.forget_wait(session.id, wait);
         session.blocked = false;
-        self.answered.push(session.id);
         self.output(Output::Unblock { client: session.id, how: EndOfWait::Answer(reply.buf) });
     }
 
@@ -332,15 +331,6 @@ impl Engine {
             self.clients.put(session);
         }
         refused.into_keys().collect()
-    }
-
-    /// The answers that the last batch gave to clients that waited may leave when the append-only file has reached `place`.
-    pub fn hold_answers(&mut self, place: Option<u64>) {
-        for client in std::mem::take(&mut self.answered) {
-            if let Some(session) = self.clients.get_mut(client) {
-                session.answer_on_disk_at = place.unwrap_or_default();
-            }
-        }
     }
 
     /// What INFO tells of clients that wait for keys or cache them.

@@ -178,8 +178,6 @@ pub struct Engine {
     has_begun_to_wait: bool,
     /// The running command is one that has waited.
     is_serving: bool,
-    /// Clients whose waits have ended and that were not told yet when their replies may leave.
-    answered: Vec<ClientId>,
     outputs: Vec<Output>,
     holes: Vec<Hole>,
     /// Pushes to the running client, which follow the reply of the running command.
@@ -271,7 +269,6 @@ impl Engine {
             tracker: None,
             has_begun_to_wait: false,
             is_serving: false,
-            answered: Vec::new(),
             outputs: Vec::new(),
             holes: Vec::new(),
             own_pushes: Vec::new(),

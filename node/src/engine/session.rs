@@ -110,8 +110,6 @@ pub struct Session {
     pub in_wait: bool,
     /// It waits for keys.
     pub wait: Option<Box<KeyWait>>,
-    /// The reply that ended its last wait may leave when the append-only file has reached this place.
-    pub answer_on_disk_at: u64,
     /// CLIENT TRACKING, if it is on. While the client's batch runs, `Engine::tracker` is newer.
     pub tracking: Option<Arc<Tracking>>,
     /// SCRIPT DEBUG SYNC.
@@ -184,7 +182,6 @@ impl Session {
             blocked: false,
             in_wait: false,
             wait: None,
-            answer_on_disk_at: 0,
             tracking: None,
             debugger: None,
             monitor: false,

@@ -55,9 +55,7 @@ impl Shared {
                     for object in Arc::into_inner(parcel).into_iter().flat_map(|parcel| parcel.objects) {
                         core.engine.keyspace.discard(object);
                     }
-                    let delivered = self.deliver(&mut core);
-                    core.engine.hold_answers(delivered.on_disk_at);
-                    break delivered;
+                    break self.deliver(&mut core);
                 }
             }
             self.pause_over(client).await;

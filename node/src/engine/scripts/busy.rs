@@ -145,7 +145,7 @@ impl Engine {
         let time = (self.now_ms, self.us_of_ms);
         let client = (self.current.take(), self.applying, self.no_touch, self.tracker.take());
         let replies = (take(&mut self.holes), take(&mut self.own_pushes), take(&mut self.early_pushes));
-        let to_tell = (take(&mut self.dirty_watchers), take(&mut self.answered), self.attention);
+        let to_tell = (take(&mut self.dirty_watchers), self.attention);
         self.scripts.is_calling = false;
         let slot = self.replace_routed_slot(None);
         outside.lend(self);
@@ -156,6 +156,6 @@ impl Engine {
         (self.now_ms, self.us_of_ms) = time;
         (self.current, self.applying, self.no_touch, self.tracker) = client;
         (self.holes, self.own_pushes, self.early_pushes) = replies;
-        (self.dirty_watchers, self.answered, self.attention) = to_tell;
+        (self.dirty_watchers, self.attention) = to_tell;
     }
 }

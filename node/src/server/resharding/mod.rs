@@ -50,7 +50,6 @@ impl Shared {
         core.engine.take_orders();
         let result = act(&mut core.engine);
         let delivered = self.deliver(&mut core);
-        core.engine.hold_answers(delivered.on_disk_at);
         drop(core);
         if delivered.fed {
             self.flush_replicas();
