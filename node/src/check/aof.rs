@@ -7,6 +7,8 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
+use redoubt_wire::directives::decoded;
+
 use super::{Failed, Terminal, rdb};
 use crate::persist::aof::scan::{Damage, Ending, Scanner, Step};
 use crate::persist::aof::{Annotation, Manifest, lock};
@@ -80,7 +82,7 @@ fn beginning(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Whether the first line that is neither blank nor a comment is one of a manifest.
 fn is_manifest(beginning: &[u8]) -> bool {
-    let text = beginning.strip_prefix("\u{feff}".as_bytes()).unwrap_or(beginning);
+    let text = decoded(beginning);
     let mut lines = text.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii);
     let first = lines.find(|line| !line.is_empty() && !line.starts_with(b"#"));
     first.is_some_and(|line| line.to_ascii_lowercase().starts_with(b"file"))

@@ -17,6 +17,7 @@
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
+use redoubt_wire::directives::decoded;
 use redoubt_wire::quoting::{quote, split};
 
 /// Longest line of a manifest in bytes, as in Redis.
@@ -89,9 +90,9 @@ impl Manifest {
     /// Reads the text of a manifest.
     ///
     /// # Errors
-    /// The first line that Redis would refuse as well. But what editors add is taken: a byte order mark, and blank lines at either end.
+    /// The first line that Redis would refuse as well. But what editors make of it is taken: their encodings, and blank lines at either end.
     pub fn parse(stem: &str, text: &[u8]) -> Result<Manifest, ManifestError> {
-        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+        let text = decoded(text);
         if text.trim_ascii().is_empty() {
             return Err(ManifestError::Empty);
         }
@@ -324,6 +325,7 @@ mod tests {
         let text = "file a seq 1 type b\nfile b seq 1 type i\n";
         for saved in [
             format!("{text}\n"),
+            text.replace('\n', "\r"),
             format!("{text} \t\n\n# edited\n\n"),
             format!("\u{feff}\n{text}\n").replace('\n', "\r\n"),
         ] {
