@@ -29,6 +29,7 @@ use super::save::{preamble, write_options};
 use super::shared::{Core, Shared};
 use crate::config::Config;
 use crate::engine::facts::{AsideFigures, AsideFile};
+use crate::engine::load::Loading;
 use crate::persist::rdb::{FileOptions, RdbError, RdbFileWriter, WriteOptions};
 use crate::persist::snapshot::Replaced;
 
@@ -149,6 +150,16 @@ impl Shared {
         if let Err(error) = started {
             warning!("The data could not be set aside, and are gone: no thread can be started: {error}");
             self.aside.queue.advance(&figures, false);
+        }
+    }
+
+    /// Blocks until data that were given up are on disk. If the files hold a dataset that the memory has lost, they will be kept.
+    pub(super) fn prepare_to_replace_files(&self) {
+        self.aside.wait();
+        let core = self.lock();
+        // A replica that was promoted after a load had failed would save next to nothing over them.
+        if core.engine.loading == Loading::No && self.aside.only_in_files.lock().take().is_some() {
+            self.aside.disown_files();
         }
     }
 

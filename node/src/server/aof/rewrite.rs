@@ -136,7 +136,7 @@ fn rewrite(shared: &Shared, config: &Config, mode: FileMode, cancel: &Cancel) ->
         return Err(Failed::Cancelled);
     }
     // Until data that were given up are on disk, the files that this replaces are their only copy there.
-    shared.aside.wait();
+    shared.prepare_to_replace_files();
     shared.aside.clear_folder(config, &folder, mode == FileMode::On);
     let result = write_files(shared, config, mode, cancel, &mut folder);
     shared.aside.note_own(&folder.manifest_path());

@@ -184,7 +184,7 @@ impl Shared {
         path: &Path,
         replace: impl FnOnce() -> Result<T, E>,
     ) -> Result<T, E> {
-        self.aside.wait();
+        self.prepare_to_replace_files();
         if self.lock().engine.config.set_aside_replaced_data {
             self.aside.keep_foreign_snapshot(path);
         }

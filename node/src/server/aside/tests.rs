@@ -2,7 +2,6 @@ use std::fs::{self, File};
 use std::time::{Instant, UNIX_EPOCH};
 
 use super::*;
-use crate::engine::load::Loading;
 use crate::persist::aof::Folder;
 use crate::server::aof;
 use crate::server::load::Dataset;
@@ -246,4 +245,18 @@ async fn files_that_are_kept_do_not_grow_with_the_nodes_own() {
     let snapshot = start(dir.path(), |config| config.dbfilename = name(0));
     let file = start(dir.path(), |config| (config.appendonly, config.appenddirname) = (true, name(1)));
     assert_eq!(snapshot.run("GET n") + &file.run("GET n"), "$1\r\n2\r\n$1\r\n2\r\n");
+}
+
+#[tokio::test]
+async fn files_are_kept_that_hold_what_the_memory_lost_for_a_load_that_failed() {
+    let dir = tempfile::tempdir().unwrap();
+    let stage = start(dir.path(), |_| {});
+    stage.run("SET k v");
+    stage.shared.save(false).unwrap();
+    stage.shared.lock().engine.flush_all();
+    *stage.shared.aside.only_in_files.lock() = Some("5a".repeat(20));
+    stage.shared.save(false).unwrap();
+    stage.shared.save(false).unwrap();
+    let [name] = &kept(dir.path(), "dump.rdb.unloaded-")[..] else { panic!("{:?}", names(dir.path())) };
+    assert_eq!(start(dir.path(), |config| config.dbfilename.clone_from(name)).run("DBSIZE"), ":1\r\n");
 }
