@@ -15,6 +15,7 @@ mod lab;
 mod lab_clients;
 mod lab_report;
 mod lab_up;
+mod last_copy;
 mod member;
 mod migration;
 mod mixed;

@@ -54,9 +54,18 @@ fn markers(config: &Config) -> [PathBuf; 3] {
         .map(|path| marker_of(&path))
 }
 
+/// A marker is removed after the start, so a file that may hold data is none. `echo` leaves a line break.
+fn is_marker(found: &fs::Metadata) -> bool {
+    found.is_file() && found.len() <= 2
+}
+
 fn is_there(marker: &Path) -> Result<bool, String> {
     match marker.symlink_metadata() {
-        Ok(_) => Ok(true),
+        Ok(found) if is_marker(&found) => Ok(true),
+        Ok(_) => Err(format!(
+            "{} has the name of the empty file that declares a restore, but it may hold data. Move it away. To restore it, give it the name without '.restore', and create the empty file beside it.",
+            marker.display()
+        )),
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(false),
         Err(error) => Err(format!(
             "Can't tell whether {} exists: {error}. It would declare a restore. Give this node the right to read that folder.",
@@ -110,7 +119,8 @@ impl Restore {
         }
         for marker in [&of_folder, &of_single_file] {
             // A folder that is not loaded need not be readable.
-            let is_declared = if config.appendonly { is_there(marker)? } else { marker.exists() };
+            let is_declared =
+                if config.appendonly { is_there(marker)? } else { is_there(marker) == Ok(true) };
             match (is_declared, usual) {
                 (false, _) => {}
                 (true, Dataset::AppendOnly) => {
@@ -127,7 +137,10 @@ impl Restore {
         }
         let folder = config.dir.join(&config.appenddirname);
         Ok(by_option.then(|| {
-            if seal::is_broken(config) || aside::is_newer(&rdb_file(config), &folder).unwrap_or(false) {
+            // A folder that was put back with its old times is older than the node's own last snapshot.
+            let is_newer =
+                !seal::is_intact(config) && aside::is_newer(&rdb_file(config), &folder).unwrap_or(false);
+            if seal::is_broken(config) || is_newer {
                 return from_snapshot;
             }
             Restore { dataset: usual, marker: if folder.is_dir() { of_folder } else { of_single_file } }
@@ -195,7 +208,7 @@ impl Restore {
 /// A marker or a broken seal stays. Each later start would undo what was written meanwhile.
 pub fn end_declarations(config: &Config, was_declared: bool) -> Result<(), String> {
     for path in [seal::path(config)].into_iter().chain(markers(config)) {
-        if path.symlink_metadata().is_err() {
+        if !path.symlink_metadata().is_ok_and(|found| path == seal::path(config) || is_marker(&found)) {
             continue;
         }
         let Err(error) = fs::remove_file(&path).and_then(|()| sync_beside(&path)) else { continue };

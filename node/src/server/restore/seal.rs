@@ -47,11 +47,18 @@ pub fn fingerprint(config: &Config) -> Option<(u64, u64)> {
     Some((length, u64::from_le_bytes(checksum)))
 }
 
+fn read(config: &Config) -> Option<Seal> {
+    Seal::parse(&fs::read_to_string(path(config)).ok()?)
+}
+
+/// Whether the snapshot is the one that the node left at its shutdown.
+pub(super) fn is_intact(config: &Config) -> bool {
+    read(config).is_some_and(|seal| seal.snapshot == fingerprint(config))
+}
+
 /// Whether the snapshot was put there after the node's shutdown. A seal that is missing or damaged proves nothing.
 pub(super) fn is_broken(config: &Config) -> bool {
-    let Some(seal) = fs::read_to_string(path(config)).ok().and_then(|text| Seal::parse(&text)) else {
-        return false;
-    };
+    let Some(seal) = read(config) else { return false };
     fingerprint(config).is_some_and(|found| Some(found) != seal.snapshot)
         && creation_time(config).is_some_and(|time| time <= seal.time)
 }
@@ -99,8 +106,9 @@ impl Core {
         let has_peers = replication.link().is_some()
             || replication.feed.backlog().is_some()
             || replication.feed.insync.is_on();
-        // A start that is cut short leaves the seal of the shutdown before.
-        if replication.is_starting() || !has_peers {
+        // A start that is cut short leaves the seal of the shutdown before. A save that was called off too late may still replace
+        // the snapshot, which would then pass for a restore.
+        if replication.is_starting() || !has_peers || self.is_cut() {
             return;
         }
         let seal = Seal { time: clock::unix_ms() / 1000, snapshot: fingerprint(config) };

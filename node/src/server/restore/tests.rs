@@ -64,6 +64,25 @@ fn make_newest(path: &Path) {
 }
 
 #[test]
+fn a_backup_under_the_name_of_the_marker_is_neither_a_declaration_nor_removed() {
+    let disk = Disk::new(false);
+    let backup = disk.put("dump.rdb.restore", "REDIS0010");
+    let error = Restore::find(&disk.config, Dataset::None, false).unwrap_err();
+    assert!(error.contains("may hold data"), "{error}");
+    end_declarations(&disk.config, false).unwrap();
+    assert!(backup.exists());
+}
+
+#[test]
+fn the_option_does_not_choose_the_snapshot_that_the_node_left_itself() {
+    let disk = Disk::new(true);
+    disk.put_append_only_file();
+    make_newest(&disk.put_snapshot(1));
+    disk.seal(200);
+    disk.restores_once(true, Dataset::AppendOnly);
+}
+
+#[test]
 fn the_option_and_the_marker_hold_for_one_start_with_any_files() {
     let disk = Disk::new(true);
     assert_eq!(disk.start(false), None);
