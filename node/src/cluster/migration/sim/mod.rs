@@ -58,17 +58,20 @@ type Blow = (Phase, Ms, usize, Fault);
 const OFFERING: Phase = Phase::Offering(0);
 const TAKING: Phase = Phase::Taking(None);
 
-fn random_blows(rng: &mut Xoshiro256PlusPlus, replicas: usize) -> Vec<Blow> {
+fn random_blows(rng: &mut Xoshiro256PlusPlus) -> Vec<Blow> {
     use Phase::{Clearing, Closing, Copying, Given, Holding, Receiving, Serving};
     let phases =
         [Receiving, Copying, OFFERING, Holding, Holding, TAKING, TAKING, Serving, Given, Closing, Clearing];
     let mut blows = Vec::new();
     for host in [SOURCE, TARGET] {
         let long = *[30, 400, 3000].choose(rng).unwrap();
-        // Replication is a model here, and lacks the hold of a replica whose master returns before the failover.
-        let old_snapshot = Fault::OldSnapshot(if replicas == 0 { long } else { 3000 });
-        let grave =
-            [Fault::Crash(long), Fault::Crash(long), old_snapshot, Fault::Freeze(long), Fault::Failover];
+        let grave = [
+            Fault::Crash(long),
+            Fault::Crash(long),
+            Fault::OldSnapshot(long),
+            Fault::Freeze(long),
+            Fault::Failover,
+        ];
         let slight = [
             Fault::Delay(Channel::Bus, 200),
             Fault::Delay(Channel::Stream, 200),
@@ -102,13 +105,16 @@ fn no_fault_loses_a_write_or_leaves_two_owners() {
     for seed in seeds {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let replicas = usize::from(rng.random_bool(0.7));
-        let blows = random_blows(&mut rng, replicas);
-        let mut world = World::new(rng, replicas, &blows, None);
+        let blows = random_blows(&mut rng);
+        let is_new = rng.random_bool(0.4);
+        let world = World::new(rng, replicas, &blows, None);
+        let mut world = if is_new { world.with_new_target() } else { world };
         world.traces = one.is_some();
         match world.run() {
             Ok(TARGET) => moved += 1,
             Ok(_) => stayed += 1,
-            Err(rule) => broken.push(format!("seed {seed}: {rule}; {blows:?}")),
+            Err(rule) => broken
+                .push(format!("seed {seed}: {rule}; {replicas} replicas, new target: {is_new}, {blows:?}")),
         }
     }
     println!("the slots moved in {moved} runs, and stayed in {stayed}");
@@ -165,5 +171,20 @@ fn a_target_without_a_replica_has_the_keys_on_disk_before_the_source_gives_them_
             run(Some(mistake)).is_err_and(|rule| rule.contains("without write")),
             "{mistake:?} went unnoticed"
         );
+    }
+}
+
+#[test]
+fn the_replica_of_a_new_shard_settles_the_handover_at_which_its_master_died() {
+    for (phase, fault) in [
+        (Phase::Holding, Fault::Crash(6000)),
+        (TAKING, Fault::Crash(6000)),
+        (Phase::Serving, Fault::Crash(6000)),
+        (Phase::Serving, Fault::OldSnapshot(30)),
+    ] {
+        let rng = Xoshiro256PlusPlus::seed_from_u64(1);
+        let mut world = World::new(rng, 1, &[(phase, 0, TARGET, fault)], None).with_new_target();
+        assert_eq!(world.run().err(), None, "{phase:?}, {fault:?}");
+        assert!(world.longest_outage_ms < 4000, "{phase:?}, {fault:?}: the slot waited for the old master");
     }
 }

@@ -65,6 +65,8 @@ pub struct Node {
     pub fails_to_sync: bool,
     /// The dataset is on its way to the disk.
     pub is_saving: bool,
+    /// Its master has returned with less, so it takes nothing from it.
+    pub holds_back: bool,
     pub is_up: bool,
     pub frozen_until: Ms,
     /// The request that its job waits for: number, verb, and when the wait ends.
@@ -83,6 +85,7 @@ impl Node {
             snapshot: dataset.clone(),
             fails_to_sync: false,
             is_saving: false,
+            holds_back: false,
             bus,
             migrations,
             store: Store { dataset, ..Store::default() },

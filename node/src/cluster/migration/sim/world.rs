@@ -59,6 +59,9 @@ enum Event {
 pub struct World {
     pub traces: bool,
     pub disk_mistake: Option<DiskMistake>,
+    /// The longest virtual time in which nobody served the slot, since the migration began.
+    pub longest_outage_ms: Ms,
+    served_at: Ms,
     rng: Xoshiro256PlusPlus,
     plan: Plan,
     planted: Option<Mistake>,
@@ -86,6 +89,8 @@ impl World {
         let mut world = World {
             traces: false,
             disk_mistake: None,
+            longest_outage_ms: 0,
+            served_at: BEGIN_MS,
             rng,
             plan: Plan::small(SHARDS, replicas),
             planted,
@@ -108,13 +113,23 @@ impl World {
         world
     }
 
+    /// The target's shard is new: it has no slots yet.
+    pub fn with_new_target(mut self) -> World {
+        for host in 0..self.nodes.len() {
+            let mut conf = NodesConf::parse(&self.nodes[host].file, false).unwrap();
+            let slots = std::mem::take(&mut conf.nodes[TARGET].slots);
+            conf.nodes[TARGET + 1].slots.extend(&slots);
+            self.nodes[host] = self.start(host, conf.to_text(), Dataset::default());
+        }
+        self
+    }
+
     fn start(&mut self, host: usize, file: String, mut dataset: Dataset) -> Node {
         let conf = NodesConf::parse(&file, false).unwrap();
         let mut bus = Cluster::new(self.plan.config(host), Some(conf), self.rng.random(), self.now);
         bus.planted = Planted(self.planted);
-        // A master drops the keys of another shard's slot at its start, unless a migration answers for them.
-        let is_foreign = bus.members[bus.me].is_master() && bus.table.owner(SLOT) != Some(bus.me);
-        if is_foreign && dataset.records.is_empty() && !dataset.writes.is_empty() {
+        let has_visible_keys = !dataset.writes.is_empty() && dataset.records.is_empty();
+        if has_visible_keys && !bus.data_loaded(self.now, &[SLOT].into_iter().collect()).is_empty() {
             dataset.writes.clear();
             dataset.offset += 1;
         }
@@ -172,6 +187,8 @@ impl World {
             [host] => host,
             _ => return Err(format!("hosts {serving:?} serve the slot")),
         };
+        self.longest_outage_ms = self.longest_outage_ms.max(self.now.ms.saturating_sub(self.served_at));
+        self.served_at = self.now.ms;
         // Often around the handover, seldom later.
         if self.now.ms.abs_diff(BEGIN_MS + 40) > 60 && !self.now.ms.is_multiple_of(25) {
             return Ok(());
@@ -236,6 +253,7 @@ impl World {
             Event::Start(dataset) => {
                 let file = node.file.clone();
                 self.nodes[host] = self.start(host, file, dataset);
+                self.hold_if_forgotten(host);
             }
             _ if !node.is_up => return,
             Event::Fault(fault) => return self.strike(host, fault),
@@ -255,7 +273,7 @@ impl World {
                 let result = if reports { Err("the sync failed".into()) } else { Ok(()) };
                 node.with(now, |all, host| all.saved(host, name, result));
             }
-            Event::Stream(dataset) if node.store.master == Some(from) => {
+            Event::Stream(dataset) if node.store.master == Some(from) && !node.holds_back => {
                 let offset = dataset.offset;
                 node.migrations.load(dataset.records.clone());
                 node.store.dataset = dataset;
@@ -285,6 +303,16 @@ impl World {
             Event::Answer(..) => {}
         }
         self.carry_out(host);
+    }
+
+    /// A replica that has more than its restarted master keeps its data and stands for election. The master takes no writes.
+    fn hold_if_forgotten(&mut self, master: usize) {
+        let offset = self.nodes[master].store.dataset.offset;
+        let is_ahead = |node: &Node| node.store.master == Some(master) && node.store.dataset.offset > offset;
+        let Some(replica) = self.nodes.iter().position(is_ahead) else { return };
+        self.nodes[master].store.paused = true;
+        self.nodes[replica].holds_back = true;
+        self.nodes[replica].bus.set_master_forgot(self.now, true);
     }
 
     fn answered(&mut self, host: usize, answer: Answer) {
@@ -456,9 +484,15 @@ impl World {
                     self.send(host, host, Channel::Disk, Event::Written(seq, text))
                 }
                 Output::Follow { node: master, .. } => {
-                    self.nodes[host].store.master = Some(self.host_of(master))
+                    let master = Some(self.host_of(master));
+                    let node = &mut self.nodes[host];
+                    if std::mem::replace(&mut node.store.master, master) != master {
+                        (node.holds_back, node.store.paused) = (false, false);
+                    }
                 }
-                Output::Promote => (node.store.master, node.store.acknowledged) = (None, 0),
+                Output::Promote => {
+                    (node.store.master, node.store.acknowledged, node.holds_back) = (None, 0, false)
+                }
                 Output::DropKeys { slots }
                     if slots.contains(SLOT) && node.migrations.records().is_empty() =>
                 {
