@@ -32,7 +32,7 @@ pub(super) struct Table {
     pub migrating: BTreeMap<u16, Key>,
     /// Slots on their way to us.
     pub importing: BTreeMap<u16, Key>,
-    /// While this node takes part in atomic migrations: the slots that it has just taken.
+    /// While this node takes part in atomic migrations: the slots that its shard has just taken.
     pub defended: Option<SlotSet>,
 }
 
@@ -220,7 +220,11 @@ impl Cluster {
         self.assign(&taken, Some(of));
         let replaced = !lost.is_empty() && self.members[ours].slot_count == 0;
         let heir = if replaced { self.heir(ours, of) } else { None };
-        let may_leave = replaced && (self.config.allow_replica_migration || claimed.len() == lost.len());
+        // Our master outbids this claim if it has just taken the slots by a migration. They may be its only ones.
+        let is_contested = ours != self.me
+            && self.table.defended.as_ref().is_some_and(|taken| !taken.common(&lost).is_empty());
+        let may_leave =
+            replaced && !is_contested && (self.config.allow_replica_migration || claimed.len() == lost.len());
         if let Some(master) = heir.or(may_leave.then_some(of)) {
             let text = format!(
                 "Configuration change detected. Reconfiguring myself as a replica of {}",

@@ -1,6 +1,6 @@
 //! What a migration reads from the membership, and the one thing that it changes there: it claims slots.
 
-use super::{Host, Job, Mark};
+use super::{Host, Mark, Migrations, Stage};
 use crate::cluster::id::NodeId;
 use crate::cluster::members::{Key, Node};
 use crate::cluster::message::Heartbeat;
@@ -8,14 +8,21 @@ use crate::cluster::mistakes::Mistake;
 use crate::cluster::slot_set::SlotSet;
 use crate::cluster::{Cluster, Level};
 
-impl Cluster {
-    /// Claims of other shards do not take from us the slots that these jobs have taken; see [`Cluster::defends`].
-    pub(super) fn defend(&mut self, jobs: &[Job]) {
+impl Migrations {
+    /// Tells the bus which slots our shard has just taken. A master keeps them against other shards' claims, and a replica stays
+    /// with its master meanwhile. A replica calls this when its records have changed.
+    pub fn defend(&self, bus: &mut Cluster) {
         let mut taken = SlotSet::default();
-        jobs.iter().filter(|job| job.phase.has_taken()).for_each(|job| taken.extend(&job.slots));
-        self.table.defended = (!jobs.is_empty()).then_some(taken);
+        self.jobs.iter().filter(|job| job.phase.has_taken()).for_each(|job| taken.extend(&job.slots));
+        if bus.members[bus.me].is_replica() {
+            let records = self.records.iter().filter(|record| record.stage == Stage::Taken);
+            records.for_each(|record| taken.extend(&record.slots));
+        }
+        bus.table.defended = (!self.jobs.is_empty() || !taken.is_empty()).then_some(taken);
     }
+}
 
+impl Cluster {
     /// Whether we keep a slot against a newer claim. The source of a migration claims the slot until it hears of us, and may get a
     /// new epoch just before.
     pub(in crate::cluster) fn defends(&self, slot: u16, against: Key) -> bool {

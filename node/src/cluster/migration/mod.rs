@@ -232,7 +232,7 @@ impl Migrations {
         if matches!(next, Next::End) {
             self.past.push(self.jobs.remove(at));
         }
-        host.bus.defend(&self.jobs);
+        self.defend(host.bus);
         next
     }
 

@@ -163,6 +163,11 @@ impl Engine {
             .filter(|_| is_master)
             .map(|(slots, service)| (slots.clone(), service))
             .collect();
+        if let Some(member) =
+            self.cluster.as_ref().filter(|_| self.resharding.stale && !is_master && is_loaded)
+        {
+            member.visit(|bus, _| self.resharding.migrations.defend(bus));
+        }
         // Records that are being loaded are inherited afterwards.
         if std::mem::replace(&mut self.resharding.stale, !is_loaded) || services != self.resharding.services {
             self.resharding.services = services;

@@ -188,3 +188,14 @@ fn the_replica_of_a_new_shard_settles_the_handover_at_which_its_master_died() {
         assert!(world.longest_outage_ms < 4000, "{phase:?}, {fault:?}: the slot waited for the old master");
     }
 }
+
+#[test]
+fn the_replica_of_a_new_shard_stays_while_its_master_outbids_the_source() {
+    let late = (Phase::Copying, 1, TARGET, Fault::Delay(Channel::Bus, 200));
+    let blows = [(Phase::Copying, 1, SOURCE, Fault::Bump), late, (Phase::Given, 2, SOURCE, Fault::Failover)];
+    for seed in 0..4 {
+        let mut world =
+            World::new(Xoshiro256PlusPlus::seed_from_u64(seed), 1, &blows, None).with_new_target();
+        assert_eq!(world.run(), Ok(TARGET), "seed {seed}");
+    }
+}

@@ -276,6 +276,7 @@ impl World {
             Event::Stream(dataset) if node.store.master == Some(from) && !node.holds_back => {
                 let offset = dataset.offset;
                 node.migrations.load(dataset.records.clone());
+                node.migrations.defend(&mut node.bus);
                 node.store.dataset = dataset;
                 node.bus.handle(now, Input::Replication { offset, master_heard_at: now.ms });
                 self.send(host, from, Channel::Stream, Event::Ack(offset));
