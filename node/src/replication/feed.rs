@@ -521,7 +521,7 @@ impl Feed {
     }
 
     /// Begins to keep the stream.
-    pub fn create_backlog(&mut self) {
+    pub(super) fn create_backlog(&mut self) {
         // One that there was ends first: the stream keeps bytes for one at a time.
         self.backlog = None;
         let backlog = Backlog::of(self.stream.clone(), self.lineage.offset(), self.config.backlog_size);

@@ -170,10 +170,12 @@ impl Replication {
     /// A master was restarted, likewise. To be called before anything is appended to the stream
     /// (the deletion of keys that expired while it was down).
     pub fn restore_master(&mut self, replid: ReplId, offset: u64, db: u32) {
-        if self.feed.is_restored() || self.files_differ {
+        if self.feed.is_restored() {
             return;
         }
-        self.feed.lineage.restore_master(replid, offset);
+        if !self.files_differ {
+            self.feed.lineage.restore_master(replid, offset);
+        }
         self.feed.create_backlog();
         self.stream = StreamReader::at_db(db);
     }
@@ -185,6 +187,9 @@ impl Replication {
             self.feed.set_restored(true);
             self.feed.confirm("its data were restored");
             self.feed.renew_history();
+            // Only with a backlog does the append-only file note the new history. It would else pass for more of the old one.
+            self.feed.create_backlog();
+            self.feed.insync.declare_restore();
         }
     }
 

@@ -302,12 +302,7 @@ async fn run(
     let is_restore = stored.as_ref().is_ok_and(|stored| stored.restore.is_some());
     if is_restore {
         engine.replication.declare_restore();
-        if engine.is_master() {
-            // Only with a backlog does the append-only file note the new history. It would else pass for more of the old one.
-            engine.replication.feed.create_backlog();
-            engine.replication.feed.insync.declare_restore();
-            engine.settle_stream();
-        }
+        engine.settle_stream();
     }
     if stored.as_ref().is_ok_and(|stored| stored.lineage) && engine.is_master() {
         engine.replication.feed.set_guard();
