@@ -8,6 +8,19 @@ use std::fmt::Write;
 use super::hold::Hold;
 use super::lineage::ReplId;
 
+/// Appends a line of INFO. A line's end in the value becomes a space: tools would read what follows it as further fields, and values
+/// such as host names come from clients.
+pub fn write_field(out: &mut String, name: &str, value: &dyn std::fmt::Display) {
+    const LINE_ENDS: [char; 2] = ['\r', '\n'];
+    let start = out.len();
+    let _ = write!(out, "{name}:{value}");
+    if out[start..].contains(LINE_ENDS) {
+        let line = out.split_off(start).replace(LINE_ENDS, " ");
+        out.push_str(&line);
+    }
+    out.push_str("\r\n");
+}
+
 /// The state of a replica's link to its master, by the names that ROLE uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkState {
@@ -171,10 +184,7 @@ pub struct ReplicationInfo {
 impl ReplicationInfo {
     /// Appends the section's lines (without its title) to `out`.
     pub fn format(&self, out: &mut String) {
-        // Writing to a String cannot fail, so that the results carry nothing.
-        let mut field = |name: &str, value: &dyn std::fmt::Display| {
-            let _ = write!(out, "{name}:{value}\r\n");
-        };
+        let mut field = |name: &str, value: &dyn std::fmt::Display| write_field(out, name, value);
         field("role", &if self.upstream.is_some() { "slave" } else { "master" });
         if self.guarded {
             field("master_rejoin_guard", &"waiting");
@@ -331,6 +341,15 @@ mod tests {
              repl_backlog_size:1048576\r\nrepl_backlog_first_byte_offset:1\r\nrepl_backlog_histlen:42\r\n"
         );
         assert_eq!(text, expected);
+    }
+
+    #[test]
+    fn a_host_name_adds_no_lines() {
+        let mut info = master();
+        info.replicas[0].ip = "a\r\nrole:slave".into();
+        let mut text = String::new();
+        info.format(&mut text);
+        assert!(text.contains("\r\nslave0:ip=a  role:slave,port="), "{text}");
     }
 
     #[test]

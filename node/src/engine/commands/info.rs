@@ -16,7 +16,7 @@ use crate::engine::facts::{
     Cut, FileMode, LoadProgress, Purpose, REDIS_VERSION, REDOUBT_VERSION, ShutdownPhase,
 };
 use crate::engine::load::Loading;
-use crate::replication::info::ReplicationInfo;
+use crate::replication::info::{ReplicationInfo, write_field};
 use crate::replication::role::ReplicaSettings;
 
 /// The rows of this family.
@@ -57,9 +57,9 @@ pub(super) struct Lines {
 }
 
 impl Lines {
-    /// Appends a line. Writing to a String cannot fail, so that the result carries nothing.
+    /// Appends a line.
     pub(super) fn field(&mut self, name: &str, value: &dyn Display) {
-        let _ = write!(self.text, "{name}:{value}\r\n");
+        write_field(&mut self.text, name, value);
     }
 
     /// Appends several.
@@ -205,7 +205,7 @@ fn persistence(cx: &Cx<'_>, out: &mut Lines) {
     out.fields(&[
         ("aside_in_progress", &u8::from(aside.in_progress)),
         ("aside_last_status", &status(aside.failed)),
-        ("aside_file", &kept.path.to_string_lossy().replace(['\r', '\n'], " ")),
+        ("aside_file", &kept.path.display()),
         ("aside_time", &kept.time_s),
         ("aside_size", &kept.bytes),
     ]);
