@@ -10,7 +10,7 @@
 //! - The replica is a Redis, is empty, may not be promoted, has not heard from a Sentinel of ours, had lost its link before
 //!   the master died, has lost its own files, or was restarted as a master.
 //! - `repl-hold-timeout` has passed, or Sentinels have waited for the replica before they confirmed the master.
-//! - A person has declared a restore, or Sentinels have chosen another master.
+//! - A person has declared a restore, or Sentinels have promoted that master or another.
 //! - The order to follow comes from a redis-sentinel, or from a Sentinel that has never seen the replica hold back.
 
 use rand::Rng;
@@ -194,8 +194,8 @@ impl World {
     /// Sentinel `s` gives a node a master, or none. A promoted replica keeps its claim: it must not be demoted again.
     pub(super) fn note_order(&mut self, s: usize, n: usize, of: Option<usize>) {
         self.end_hold(n);
-        let Some(of) = of else { return };
         self.end_claims(n);
+        let Some(of) = of else { return };
         let knows_better = |claim: &Claim| {
             claim.against == of
                 && self.sentinels[s].kind == Kind::Redoubt
