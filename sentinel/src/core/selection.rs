@@ -28,7 +28,14 @@ impl Core {
         let can_catch_up = |r: &Replica| !self.is_leaving(m) || (r.link_up && r.follows(&master.me.addr));
         let eligible = master.replicas.iter().filter(|(name, r)| {
             let has_data = match has_forgotten {
-                true => self.holds_more(m, name, now),
+                true if self.holds_more(m, name, now) => true,
+                // The master is gone, and perhaps the holder too: any replica that has not copied the master will do.
+                true => {
+                    cause == Cause::Down
+                        && !r.syncing
+                        && master.is_remembered_by(r, now)
+                        && is_current(master, r, now)
+                }
                 false => is_current(master, r, now) && can_catch_up(r),
             };
             let may_lose = has_forgotten || r.may_differ;

@@ -133,6 +133,23 @@ fn a_master_that_forgot_and_dies_is_replaced_by_the_holder_however_long_its_link
 }
 
 #[test]
+fn if_master_and_holder_die_only_a_replica_of_the_old_history_takes_over() {
+    for (other, expected) in [(cut_off(1, 890), vec![1]), (copied(1), vec![])] {
+        let mut solo = after_restart();
+        solo.kill(&node(0));
+        solo.infos.insert(node(1), other);
+        solo.infos.insert(node(2), holding(2, 900));
+        solo.run(200);
+        solo.kill(&node(2));
+        solo.agree(2);
+        solo.answer_all();
+        solo.run_to("+odown");
+        solo.answers.clear();
+        assert_eq!(promoted(&mut solo), expected);
+    }
+}
+
+#[test]
 fn a_restored_master_is_confirmed_and_never_overtaken() {
     let mut solo = after_restart();
     solo.infos.insert(node(0), restarted("master_restored:1\r\nmaster_rejoin_guard:waiting\r\n"));
