@@ -95,6 +95,7 @@ impl Core {
         master.serves_since = Some(now);
         master.guard = None;
         master.comeback = Default::default();
+        master.replicas.values_mut().for_each(|replica| replica.hold = None);
         master.due = now;
         for peer in master.peers.values_mut() {
             peer.says_down = false;

@@ -150,6 +150,19 @@ fn if_master_and_holder_die_only_a_replica_of_the_old_history_takes_over() {
 }
 
 #[test]
+fn a_hold_counts_no_more_once_its_master_was_promoted_anew() {
+    let mut solo = after_restart();
+    solo.infos.insert(node(2), holding(2, 900));
+    solo.run_to("+try-failover");
+    solo.infos.insert(node(2), master_info(2, 900) + &history('c', Some(('a', 900))));
+    solo.run(200);
+    // The others have replaced the master, and later made it the master again.
+    solo.hello(1, 5, 0, 5);
+    solo.run(5_000);
+    assert_eq!(solo.count("+try-failover"), 1);
+}
+
+#[test]
 fn a_restored_master_is_confirmed_and_never_overtaken() {
     let mut solo = after_restart();
     solo.infos.insert(node(0), restarted("master_restored:1\r\nmaster_rejoin_guard:waiting\r\n"));
