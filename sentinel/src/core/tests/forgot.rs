@@ -47,7 +47,7 @@ fn after_restart() -> Solo {
 /// Lets the Sentinel stand and win, and returns the nodes that it promotes.
 fn promoted(solo: &mut Solo) -> Vec<usize> {
     solo.run_to("+try-failover");
-    solo.elect(2, 1);
+    solo.elect(2, solo.core.failover_epoch("m").unwrap());
     solo.run(300);
     (1..3).filter(|n| !solo.sent_to(&node(*n), "SLAVEOF NO ONE").is_empty()).collect()
 }
