@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn the_stored_file_is_recalled_and_reads_back() {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/next");
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/b19631d");
         let text = std::fs::read_to_string(dir.join("dump.rdb.replica")).unwrap();
         assert_eq!(Record::parse(&text).text(), text);
         assert_eq!(Record::parse(&format!("\u{feff}{}later 1", text.replace('\n', "\r\n"))).text(), text);

@@ -8,7 +8,7 @@ use crate::config::MasterAddress;
 
 const MANIFEST: &str = "appendonlydir/appendonly.aof.manifest";
 /// As the first version with the file wrote it.
-const STORED_SEAL: &str = include_str!("../../../tests/stored/next/dump.rdb.seal");
+const STORED_SEAL: &str = include_str!("../../../tests/stored/72f8ff5/dump.rdb.seal");
 
 struct Disk {
     config: Config,

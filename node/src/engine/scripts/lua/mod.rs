@@ -1,6 +1,6 @@
 //! Lua 5.1's C interface behind a safe one: an interpreter ([`Lua`]) and the stack of one call ([`Stack`]).
 //!
-//! mlua builds Lua and declares its functions. Its safe layer is not used: that layer registers each string and table that crosses the
+//! mlua-sys builds Lua and declares its functions. The safe layer of mlua is not used: that layer registers each string and table that crosses the
 //! border, and it raises errors as userdata, where scripts expect strings and tables.
 //!
 //! # Invariants of the unsafe code
