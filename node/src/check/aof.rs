@@ -132,6 +132,14 @@ impl Part<'_> {
         if size == 0 {
             return Ok(Found::Empty);
         }
+        if let Some((made, time)) =
+            restore::creation_time(path).zip(order.until).filter(|(made, time)| made > time)
+        {
+            terminal.say(format_args!(
+                "AOF {name} begins with the dataset of timestamp {made}, so it cannot go back to {time}. Nothing was changed. Restore an older backup."
+            ));
+            return Err(Failed);
+        }
         let mut start = 0;
         if is_snapshot(&beginning(path).unwrap_or_default()) {
             start = rdb::check(terminal, path)

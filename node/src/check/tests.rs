@@ -133,6 +133,16 @@ fn only_the_last_part_is_cut() {
 }
 
 #[test]
+fn a_file_is_not_cut_back_to_a_time_before_its_base() {
+    let disk = Disk::new();
+    let increment = commands(&["SET a 1", "#TS:101", "SET b 2"]);
+    let manifest = disk.parts(&[&b"REDIS0010\xfa\x05ctime\x03100\xff"[..], &[0; 8]].concat(), &increment);
+    let (ok, said) = run(check_aof, &["--truncate-to-timestamp", "99", manifest.to_str().unwrap()], "");
+    assert!(!ok && said.contains("cannot go back to 99"), "{said}");
+    assert_eq!(fs::read(manifest.with_file_name("a.1.incr.aof")).unwrap(), increment);
+}
+
+#[test]
 fn a_file_is_cut_back_to_a_time() {
     let disk = Disk::new();
     let lines = ["#TS:70", "SET a 1", "#TS:71", "SET b 2", "#TS:72", "#TS:73", "SET c 3", "#TS:74"];

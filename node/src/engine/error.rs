@@ -86,6 +86,8 @@ errors! {
     /// Writes on a master that was one before it was started (`master-rejoin-guard`). The code is the one
     /// at which clients ask who the master is now, which is what they have to find out.
     FORMER_MASTER = "READONLY You can't write against a former master that waits to be confirmed: a replica that continues with it, a Sentinel, or REPLICAOF NO ONE does that (master-rejoin-guard).";
+    /// Writes on a master that a replica holds back against.
+    FORGETFUL_MASTER = "READONLY You can't write against a former master that has lost data in its restart: wait for the failover to the replica that has them (repl-hold-timeout).";
     /// `min-replicas-to-write` is not met.
     NO_REPLICAS = "NOREPLICAS Not enough good replicas to write.";
     /// `replica-serve-stale-data no` and the link is down.

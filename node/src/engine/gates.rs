@@ -167,7 +167,8 @@ impl Engine {
             return Err(error::READ_ONLY);
         }
         if self.replication.feed.is_guarded() {
-            return Err(error::FORMER_MASTER);
+            let has_forgotten = self.replication.feed.has_forgotten();
+            return Err(if has_forgotten { error::FORGETFUL_MASTER } else { error::FORMER_MASTER });
         }
         self.replication.feed.insync.may_write(self.boot_ms).map_err(refused)
     }

@@ -390,7 +390,8 @@ mod tests {
         for decision in ["REPLICAOF NO ONE", "CONFIG SET repl-hold-timeout 0"] {
             let mut h = Harness::new();
             assert_eq!(h.run("REPLCONF ahead 60000"), "+OK\r\n");
-            assert!(h.run("SET key 1").starts_with("-READONLY"));
+            assert!(h.run("SET key 1").contains("has lost data in its restart"));
+            assert!(h.run("INFO replication").contains("master_rejoin_guard:waiting\r\nmaster_forgot:1"));
             h.run(decision);
             assert_eq!(h.run("SET key 1"), "+OK\r\n", "{decision}");
         }

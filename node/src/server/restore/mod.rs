@@ -27,7 +27,7 @@ use super::load::Dataset;
 use super::save::rdb_file;
 use crate::config::Config;
 use crate::persist::aof::{Folder, FolderError};
-pub use seal::fingerprint;
+pub use seal::{creation_time, fingerprint};
 
 /// The option of the command line.
 pub const OPTION: &str = "--restore";

@@ -12,7 +12,7 @@
 use std::fs::{self, File};
 use std::io::Read;
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use redoubt_wire::replace::replace;
 use redoubt_wire::warning;
@@ -60,13 +60,13 @@ pub(super) fn is_intact(config: &Config) -> bool {
 pub(super) fn is_broken(config: &Config) -> bool {
     let Some(seal) = read(config) else { return false };
     fingerprint(config).is_some_and(|found| Some(found) != seal.snapshot)
-        && creation_time(config).is_some_and(|time| time <= seal.time)
+        && creation_time(&rdb_file(config)).is_some_and(|time| time <= seal.time)
 }
 
-/// When the snapshot says that it was made, as a Unix time in seconds.
-fn creation_time(config: &Config) -> Option<i64> {
+/// When the snapshot at `path` says that it was made, as a Unix time in seconds.
+pub fn creation_time(path: &Path) -> Option<i64> {
     let mut notes = Vec::new();
-    File::open(rdb_file(config)).ok()?.take(NOTES_BYTES).read_to_end(&mut notes).ok()?;
+    File::open(path).ok()?.take(NOTES_BYTES).read_to_end(&mut notes).ok()?;
     let mut reader = RdbReader::new(&ReadOptions::with_limits(ValueLimits::with_seed(0)));
     reader.feed(notes);
     while let Ok(Step::Item(Item::Aux { name, value })) = reader.next() {
