@@ -48,6 +48,9 @@ fn node() -> Command {
         .long("sentinel")
         .action(ArgAction::SetTrue)
         .help("Run as a Sentinel, as redoubt-sentinel FILE does");
+    let restore = Arg::new("restore").long("restore").action(ArgAction::SetTrue).help(
+        "The node's files are a backup that you have chosen: its replicas copy it instead of taking over",
+    );
     program("redoubt-node", "A data node that clients use as Redis")
         .arg(
             file("Configuration: directives as in redis.conf, or YAML if the name ends in .yaml, .yml or .json")
@@ -55,6 +58,7 @@ fn node() -> Command {
         )
         .arg(Arg::new("stdin").value_name("-").help("Read more directives from standard input"))
         .arg(sentinel)
+        .arg(restore)
         .arg(directives("Directives that follow those of the file: --port 7000 --save 60 1000"))
         .subcommands([cluster(), check_rdb(), check_aof()])
         .after_help(files("/etc/redoubt/node-6379.conf", "the configuration of the service redoubt-node@6379", "node"))
