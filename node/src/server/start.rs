@@ -244,6 +244,11 @@ impl Stored {
 
     /// Loads the dataset, and opens the append-only file. Blocks.
     fn load(&self, shared: &Shared, config: &Config) -> Result<(), String> {
+        if !shared.lock().engine.replication.is_starting() {
+            // With nothing to load the node serves already. A client may have turned the append-only file on, which is not ours to open.
+            shared.find_aside();
+            return restore::end_declarations(config, false);
+        }
         let loaded = shared.load_dataset(self.dataset).map_err(|error| error.to_string());
         loaded.and_then(|()| shared.open_file_at_start()).map_err(|error| match &self.restore {
             Some(restore) => restore.explain(&error),
@@ -311,6 +316,9 @@ async fn run(
     if !is_empty || engine.config.appendonly || is_restore {
         engine.loading = Loading::Exclusive;
         engine.replication.load_from_start();
+    } else {
+        // An append-only file of an earlier time holds another dataset.
+        engine.facts.persistence.file.stale = true;
     }
     let mut shared = Shared::new(engine, config_file, pidfile, service, control, trash);
     shared.cluster = member.as_ref().map(|member| member.bus.clone());
@@ -407,6 +415,16 @@ mod tests {
         std::fs::write(dir.path().join("dump.rdb.insync"), claim).unwrap();
         Stored::look(&config, false).unwrap().prepare(&config).unwrap();
         assert!(Stored::look(&config, false).unwrap().copy.is_some());
+    }
+
+    #[tokio::test]
+    async fn an_empty_start_leaves_a_file_alone_that_a_client_has_turned_on_meanwhile() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = Config { dir: dir.path().to_path_buf(), ..Config::default() };
+        let stored = Stored::look(&config, false).unwrap();
+        let stage = crate::server::testing::Stage::new(Config { appendonly: true, ..config.clone() });
+        stored.load(&stage.shared, &config).unwrap();
+        assert!(!dir.path().join("appendonlydir").exists());
     }
 
     #[test]
