@@ -219,8 +219,10 @@ fn events_reach_pattern_subscribers_and_settings_reach_the_file() {
 #[test]
 fn a_state_that_cannot_be_written_is_an_error_of_the_command() {
     let (s, _dir) = start("");
-    fs::remove_file(&s.file).unwrap();
-    fs::create_dir(&s.file).unwrap();
+    // The Sentinel may save its state between the two calls.
+    wait_for("a folder in the file's place", || {
+        fs::remove_file(&s.file).and_then(|()| fs::create_dir(&s.file)).is_ok()
+    });
     let reply = text(&ask(s.port, "SENTINEL FLUSHCONFIG").unwrap());
     assert_eq!(reply, "ERR Failed to save config file. Check server logs.");
     fs::remove_dir(&s.file).unwrap();
