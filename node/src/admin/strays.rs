@@ -16,7 +16,7 @@ use super::{Admin, Result};
 use crate::cluster::slot_set::SlotSet;
 use crate::persist::rdb::{Head, KeyMeta, RdbWriter, ReadOptions, ValueLimits, WriteOptions, parse_payload};
 
-/// So many keys are read or deleted in one round trip.
+/// The number of keys that one round trip reads or deletes.
 const KEYS_PER_BATCH: usize = 100;
 /// The RDB version that holds every value, also hashes with fields that expire.
 const RDB_VERSION: u32 = 12;

@@ -24,7 +24,7 @@ pub struct Clients {
     next_id: ClientId,
     /// Our address on the newest connection, which most others share.
     laddr: Arc<str>,
-    /// Of all sessions but `lent`.
+    /// The sums over all sessions but `lent`.
     census: Census,
     /// The session that [`Clients::get_mut`] gave out last, and that may have changed since.
     lent: Option<ClientId>,
@@ -266,7 +266,7 @@ mod tests {
     use crate::engine::steps::{assert_proportional, steps_of};
     use crate::engine::testing::Harness;
 
-    /// So many clients, each of which has sent `line` with its number in the place of `{}`.
+    /// Connects `count` clients, each of which sends `line` with its number in the place of `{}`.
     fn crowd(count: usize, line: &str) -> (Harness, Vec<ClientId>) {
         let mut h = Harness::new();
         let clients: Vec<_> = (0..count).map(|_| h.connect()).collect();

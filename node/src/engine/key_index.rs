@@ -74,7 +74,7 @@ struct Interest {
 struct InDb {
     db: usize,
     watching: ClientSet,
-    /// Those who watch and have been told of a change. They need not hear of another.
+    /// The watching clients that have been told of a change. They need not hear of another.
     told: ClientSet,
     /// Those who began to watch when the key had expired and was still there: that it is deleted then is no change.
     watching_expired: ClientSet,

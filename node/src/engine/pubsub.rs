@@ -113,7 +113,7 @@ impl PubSub {
         self.channels.is_empty() && self.patterns.is_empty()
     }
 
-    /// Those who listen to exactly this channel.
+    /// The clients that subscribe to exactly this channel.
     pub fn subscribers(&self, channel: &[u8]) -> &ClientSet {
         static NOBODY: ClientSet = ClientSet::new();
         self.channels.get(channel).unwrap_or(&NOBODY)

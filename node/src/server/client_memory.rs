@@ -56,7 +56,7 @@ impl Core {
         self.engine.clients.leaving_bytes = leaving.iter().map(|(_, bytes)| bytes).sum();
     }
 
-    /// What the table of cached keys leaves of the limit, if one applies.
+    /// The bytes of the limit that the table of tracked keys leaves to clients, if a limit applies.
     #[inline]
     fn room_for_clients(&self) -> Option<usize> {
         self.engine.clients_limit().map(|limit| limit - self.engine.cached_bytes(limit).0)
@@ -87,7 +87,7 @@ impl Core {
         self.client_memory = kept;
     }
 
-    /// What counts of a client. Replicas, our master, the source of a slot migration, and who said CLIENT NO-EVICT are never
+    /// A client's bytes that count. Replicas, our master, the source of a slot migration, and clients with NO-EVICT are never
     /// closed, and do not count.
     fn weight(&self, session: &Session) -> usize {
         let hands_over = session.last_command.is_some_and(|command| command.spec.name == "handover");

@@ -21,7 +21,7 @@ impl Shared {
                 }
                 self.load_file(false).map_err(|error| error.to_string())
             });
-            // What the append-only file went through has led elsewhere.
+            // The append-only file no longer replays to the dataset in memory.
             self.lock().engine.facts.persistence.file.stale |= no_save || no_flush;
             loaded
         })

@@ -46,13 +46,13 @@ pub struct Guard {
     pub loaded_at: Ms,
     /// When we last confirmed it.
     pub confirmed_at: Option<Ms>,
-    /// What it holds now.
+    /// The master's present history and offset.
     pub place: Place,
     /// It was loading its dataset when it said so.
     pub was_loading: bool,
     /// A replica has told it that it forgot writes. We may not know that replica.
     pub forgot: bool,
-    /// What it held before it was started again, if we know.
+    /// The master's history and offset before its restart, if we know them.
     pub held: Option<Place>,
     /// The log tells of a replica that holds more: that we wait for it, or no longer.
     pub explained: Option<bool>,
@@ -63,7 +63,7 @@ pub struct Guard {
 pub struct Comeback {
     /// When we saw that it was restarted, or saw it load after that.
     seen_at: Option<Ms>,
-    /// What it held before that restart.
+    /// The master's history and offset before that restart.
     pub(super) held: Option<Place>,
     /// A person has chosen its data.
     restored: bool,

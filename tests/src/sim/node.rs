@@ -70,7 +70,7 @@ pub struct Node {
     pub(super) claim: Option<Claim>,
     /// What it keeps with its data.
     pub(super) files: Files,
-    /// What it finds when it is started next.
+    /// The folder that the node finds at its next start.
     pub folder: Folder,
     /// Its next synchronisation leaves it empty.
     pub fails_next_sync: bool,

@@ -33,9 +33,9 @@ pub struct Tracking {
 /// What a call has done to a client's prefixes.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct PrefixChange {
-    /// Those that are new.
+    /// The prefixes that the call has added.
     pub added: Vec<Vec<u8>>,
-    /// Those that are gone.
+    /// The prefixes that the call has removed.
     pub removed: BTreeSet<Vec<u8>>,
 }
 

@@ -100,7 +100,7 @@ impl Folder {
 
     /// The regular files that are named as parts, with their sizes in bytes: the bases first, and each kind by its numbers.
     pub fn list(&self) -> Vec<(Kind, OsString, u64)> {
-        // Who cannot list the folder fails when it comes to write there.
+        // A folder that cannot be listed is reported at the first write to it.
         let entries = fs::read_dir(&self.path).into_iter().flatten().flatten();
         let mut files: Vec<_> = entries
             .filter_map(|entry| {

@@ -38,7 +38,7 @@ impl Kind {
 /// One such file. It is a regular one, and not empty.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stray {
-    /// What it is.
+    /// The kind of file, judged by its name.
     pub kind: Kind,
     /// Its name within the folder.
     pub name: OsString,

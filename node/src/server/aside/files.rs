@@ -70,7 +70,7 @@ impl Aside {
     /// Calls `load`, and if that succeeds the snapshot that was at `path` before is the node's own.
     ///
     /// # Errors
-    /// That of `load`.
+    /// The error that `load` returns.
     pub fn load_own<T, E>(&self, path: &Path, load: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         let identity = Identity::of(path);
         let loaded = load()?;
@@ -178,7 +178,7 @@ impl Shared {
     /// Calls `replace`, which puts another snapshot at `path`, once nothing is lost by that. Blocks.
     ///
     /// # Errors
-    /// That of `replace`.
+    /// The error that `replace` returns.
     pub fn replace_snapshot<T, E>(
         &self,
         path: &Path,

@@ -1,3 +1,5 @@
+//! Data and files that a node replaces are kept, and INFO shows them.
+
 use std::fs::{self, File};
 use std::time::{Instant, UNIX_EPOCH};
 

@@ -105,7 +105,7 @@ pub fn recall(engine: &mut Engine) {
 #[derive(Debug)]
 pub(super) struct ReplicaFile {
     file: SideFile,
-    /// What was last handed to `file`, and the directives `dir` and `dbfilename` that its path was made of.
+    /// The record that was last handed to `file`, and the directives `dir` and `dbfilename` that its path was made of.
     wanted: (Record, PathBuf, String),
     contents: Option<Contents>,
     /// While the data files may differ: the count of saves when the data in memory last did.

@@ -59,7 +59,7 @@ pub struct Node {
     pub map: Option<Arc<SlotMap>>,
     /// Its `nodes.conf`.
     pub file: String,
-    /// What it has saved last.
+    /// The dataset of the node's last save.
     pub snapshot: Dataset,
     /// Its disk loses what it is asked to sync, and says so.
     pub fails_to_sync: bool,

@@ -12,7 +12,7 @@ use crate::engine::types::rope::{Leaf, Rope};
 /// The most items of a chunk.
 const CHUNK: usize = 64;
 
-/// What is filed by a key.
+/// An item that is sorted and found by a key.
 pub trait Keyed: Clone {
     /// An ID or a name.
     type Key: Ord + ?Sized;
