@@ -5,7 +5,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use redoubt_node::engine::acl::CATALOG;
+use redoubt_engine::acl::CATALOG;
 use redoubt_wire::acl::Users;
 use redoubt_wire::quoting::split;
 

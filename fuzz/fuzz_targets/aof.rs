@@ -1,8 +1,11 @@
 //! Bytes that claim to be an append-only file or its manifest, in chunks of any size: commands, or what is wrong with them,
 //! the same however they arrive; never a panic.
 #![no_main]
-use redoubt_node::persist::aof::Manifest;
-use redoubt_node::persist::aof::scan::{Damage, Ending, Scanner, Step};
+use redoubt_persist::aof::Manifest;
+use redoubt_persist::aof::scan::Damage;
+use redoubt_persist::aof::scan::Ending;
+use redoubt_persist::aof::scan::Scanner;
+use redoubt_persist::aof::scan::Step;
 
 fn scan(bytes: &[u8], size: usize) -> (Vec<Vec<u8>>, Result<Ending, Damage>, u64) {
     let mut scanner = Scanner::new(0, 0);

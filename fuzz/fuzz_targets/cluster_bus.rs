@@ -1,7 +1,10 @@
 //! Bytes that claim to be messages of the cluster bus: an error or a message that is written back as it was read,
 //! never a panic.
 #![no_main]
-use redoubt_node::cluster::codec::{HEADER_LEN, decode, encode, frame_len};
+use redoubt_cluster::codec::HEADER_LEN;
+use redoubt_cluster::codec::decode;
+use redoubt_cluster::codec::encode;
+use redoubt_cluster::codec::frame_len;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let _ = frame_len(data, 1 << 20);

@@ -1,6 +1,6 @@
 //! Bytes that claim to be an intset: refused, or sorted, complete, and valid after changes.
 #![no_main]
-use redoubt_node::engine::types::IntSet;
+use redoubt_values::IntSet;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     if let Ok(mut set) = IntSet::from_bytes(data.to_vec()) {

@@ -1,7 +1,7 @@
 //! Bytes that claim to be a listpack: refused, or a listpack that reads the same both ways and
 //! stays valid when it is changed.
 #![no_main]
-use redoubt_node::engine::types::ListPack;
+use redoubt_values::ListPack;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     if let Ok(mut pack) = ListPack::from_bytes(data.to_vec()) {

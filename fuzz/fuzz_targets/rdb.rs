@@ -1,7 +1,11 @@
 //! Bytes that claim to be an RDB file or a DUMP payload, in chunks of any size: an error or a
 //! value, never a panic.
 #![no_main]
-use redoubt_node::persist::rdb::{RdbReader, ReadOptions, Step, ValueLimits, parse_payload};
+use redoubt_persist::rdb::RdbReader;
+use redoubt_persist::rdb::ReadOptions;
+use redoubt_persist::rdb::Step;
+use redoubt_persist::rdb::ValueLimits;
+use redoubt_persist::rdb::parse_payload;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let options = ReadOptions { checksum: false, ..ReadOptions::with_limits(ValueLimits::with_seed(1)) };

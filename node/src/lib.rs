@@ -1,18 +1,15 @@
-//! The data node: a keyspace that speaks RESP, saves itself, and follows or feeds
-//! other nodes.
+//! The sockets, threads and files of `redoubt-node`, around the database of `redoubt-engine`.
 //!
-//! Data flows through the folders in this order: `server` reads sockets and hands
-//! complete commands to `engine`, which answers and appends what changed to its stream of
-//! effects; `persist` and `replication` read that stream and the cuts taken of the keyspace.
+//! One control thread accepts connections and keeps the timers. `io-threads` workers serve the connections, each with a
+//! readiness loop of its own, so that a connection's wake-ups never cross threads. A small pool does what may block. All of them
+//! meet at the engine's lock, in [`shared`]. Nothing here knows what a command does.
 
-pub mod admin;
-mod bytes;
 pub mod check;
 pub mod cluster;
-pub mod config;
-pub mod engine;
-pub mod memory;
-pub mod persist;
+pub mod connection;
+pub mod persistence;
+pub mod process;
 pub mod replication;
-pub mod server;
-pub mod stream;
+pub mod shared;
+#[cfg(test)]
+mod testing;

@@ -3,10 +3,10 @@
 use std::process::ExitCode;
 
 #[global_allocator]
-static ALLOCATOR: redoubt_node::memory::CountingAllocator = redoubt_node::memory::CountingAllocator;
+static ALLOCATOR: redoubt_values::memory::CountingAllocator = redoubt_values::memory::CountingAllocator;
 
 fn main() -> ExitCode {
     redoubt_node::check::run(std::env::args_os())
-        .or_else(|| redoubt_node::admin::run(std::env::args_os()))
-        .unwrap_or_else(|| redoubt_node::server::start::main(std::env::args_os().skip(1)))
+        .or_else(|| redoubt_admin::run(std::env::args_os()))
+        .unwrap_or_else(|| redoubt_node::process::start::main(std::env::args_os().skip(1)))
 }

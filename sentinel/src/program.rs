@@ -20,11 +20,10 @@ use crate::core::config::Config;
 use crate::core::{Core, ScriptCall};
 use crate::driver::acl::Acl;
 use crate::driver::info::Facts;
-use crate::driver::listener;
 use crate::driver::server::Terms;
 use crate::driver::settings::{Settings, usual_lines};
 use crate::driver::state_file::{self, ScriptsFile, StateFile, clear_leftovers};
-use crate::driver::{Driver, Event, Events, resolver};
+use crate::driver::{Driver, Event, Events, listener, resolver};
 
 const USAGE: &str = "usage: redoubt-sentinel FILE [--name value ...]
 

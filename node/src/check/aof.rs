@@ -7,12 +7,13 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
+use redoubt_persist::aof::scan::{Damage, Ending, Scanner, Step};
+use redoubt_persist::aof::{Annotation, Manifest, lock};
 use redoubt_wire::directives::decoded;
 
 use super::{Failed, Terminal, rdb};
-use crate::persist::aof::scan::{Damage, Ending, Scanner, Step};
-use crate::persist::aof::{Annotation, Manifest, lock};
-use crate::server::{insync, restore};
+use crate::persistence::restore;
+use crate::replication::insync;
 
 /// What may be changed.
 #[derive(Clone, Copy, Debug, Default)]

@@ -7,8 +7,9 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::path::Path;
 
+use redoubt_persist::aof::{Folder, FolderError, Kind, Manifest, Part, lock};
+
 use super::{Failed, Terminal};
-use crate::persist::aof::{Folder, FolderError, Kind, Manifest, Part, lock};
 
 /// Makes sure that the manifest at `path` can be read and names all files that count; with `fix`, by writing it anew. One that is not
 /// named as a node names it is left to the caller.
@@ -17,7 +18,7 @@ pub(super) fn check(terminal: &mut Terminal<'_>, path: &Path, fix: bool) -> Resu
         return Ok(());
     };
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let opened = Folder::open_at(dir.into(), stem.into());
+    let opened = Folder::open(dir.into(), stem.into());
     let history = opened.as_ref().map_or(Vec::new(), |folder| folder.manifest().history().to_vec());
     match opened.and_then(|folder| folder.check_complete()) {
         // A file that cannot be opened is the caller's to report.
@@ -101,7 +102,7 @@ fn write(folder: &mut Folder, manifest: Manifest) -> Result<(), Box<dyn std::err
     let last = manifest.parts().last().map(|part| folder.path_of(part)).unwrap_or_default();
     let _locked = File::open(&last).and_then(lock)?;
     // Nobody can tell whether a last increment was lost with the manifest.
-    crate::server::insync::end_claims(&last)?;
+    crate::replication::insync::end_claims(&last)?;
     let path = folder.manifest_path();
     if path.metadata().is_ok_and(|old| old.len() > 0) {
         fs::copy(&path, path.with_extension("manifest.old"))?;

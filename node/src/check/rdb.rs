@@ -5,11 +5,12 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use redoubt_engine::Engine;
+use redoubt_engine::config::Config;
+use redoubt_engine::scripts::library_name;
+use redoubt_persist::rdb::{Checksum, Item, RdbError, RdbReader, ReadOptions, Step};
+
 use super::{Failed, Terminal};
-use crate::config::Config;
-use crate::engine::Engine;
-use crate::engine::scripts::functions::library_name;
-use crate::persist::rdb::{Checksum, Item, RdbError, RdbReader, ReadOptions, Step};
 
 const CHUNK_BYTES: u64 = 1 << 20;
 

@@ -3,8 +3,9 @@
 use std::fs;
 use std::path::PathBuf;
 
+use redoubt_wire::resp::value::encode_command;
+
 use super::*;
-use crate::engine::effects::encode;
 
 struct Disk(tempfile::TempDir);
 
@@ -49,7 +50,7 @@ fn commands(lines: &[&str]) -> Vec<u8> {
     for line in lines {
         match line.starts_with('#') {
             true => bytes.extend(format!("{line}\r\n").bytes()),
-            false => encode(&mut bytes, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>()),
+            false => encode_command(&mut bytes, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>()),
         }
     }
     bytes

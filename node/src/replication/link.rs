@@ -1,615 +1,544 @@
-//! The following side of a node: its link to the master.
+//! The task that drives replication by the clock, and holds the link to the master.
 //!
-//! [`ReplicaLink`] speaks the replica's part of PSYNC version 2: greet, authenticate, say who
-//! we are, ask to continue or for everything, take the payload, then the stream, and
-//! acknowledge it. It opens no connection and reads no clock. The driver gives it what arrived
-//! ([`ReplicaLink::handle_bytes`], again and again until it takes no more) and carries out what
-//! [`ReplicaLink::poll_output`] says. While a payload is being loaded the link takes no bytes:
-//! the driver keeps what it has read and stops reading.
-//!
-//! What the replica has applied is not this file's business; it is passed in when an
-//! acknowledgement is due, so that one never says more than what holds at that moment.
+//! It runs on the control thread, so that the link's liveness waits for no client. A turn holds
+//! the engine's lock for a bounded number of commands: it first carries out what the machine
+//! has decided meanwhile (so that a connection that was given up is not listened to), hands in
+//! what has arrived, and only then lets the timers act. Bytes are read outside of the lock, and
+//! while the machine takes none only as far ahead as it allows.
 
-use std::borrow::Cow;
-use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::future::poll_fn;
+use std::io;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
 
-use redoubt_insync::{Receipt, Terms};
+use redoubt_engine::config::PropagationErrors;
+use redoubt_engine::execute::Executed;
+use redoubt_engine::facts::ShutdownPhase;
+use redoubt_engine::session::ClientId;
+use redoubt_replication::info::LinkState;
+use redoubt_replication::link::LinkOutput;
+use redoubt_replication::role::MasterEvent;
+use redoubt_replication::second::Channel;
+use redoubt_wire::resp::reply::{Protocol, Reply};
+use redoubt_wire::{log, warning};
+use smallvec::SmallVec;
 
-use super::info::LinkState;
-use super::introduction::Introduction;
-use super::lineage::ReplId;
-use super::payload::{Framing, Payload};
-use super::retry::Retry;
-use super::second::{Dialect, SecondStep};
-use super::{Level, LogLine};
-use crate::config::Secret;
+use super::super::shared::{Core, Shared};
+use super::connection::{Connection, Event};
+use super::feeding::Job;
+use super::load::{Loader, check_beginning, compare_sizes};
+use super::repeats::Told;
+use super::replica_file::ReplicaFile;
+use super::side_file::SideFile;
+use super::{lineage_file, snapshot};
+use crate::connection::outbox::{Mail, Outbox};
+use crate::process::clock;
+use crate::process::fault::Vital;
 
-/// The master to follow, and the directives that concern the link.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LinkConfig {
-    /// Host name or address of the master.
-    pub host: String,
-    /// Its port.
-    pub port: u16,
-    /// `masteruser`.
-    pub user: Option<String>,
-    /// `masterauth`.
-    pub password: Option<Secret>,
-    /// The port that we announce: `replica-announce-port`, or the one we listen on.
-    pub listening_port: u16,
-    /// `replica-announce-ip`.
-    pub announce_ip: Option<String>,
-    /// `repl-timeout`, in milliseconds.
-    pub timeout_ms: u64,
-    /// Payloads are parsed as they arrive instead of being put in a file first; only for log lines.
-    pub diskless_load: bool,
-    /// `repl-rdb-channel`: we offer to take a snapshot on a second connection.
-    pub two_channels: bool,
-    /// So many bytes of the stream wait here meanwhile, at most.
-    pub ahead_bytes: u64,
+/// A turn ends after this many commands of the stream, so that clients get theirs.
+const COMMANDS_PER_TURN: usize = 256;
+
+/// Drives replication for ever; follows the configured master first of all.
+pub async fn run(shared: Arc<Shared>) {
+    let _vital = Vital::new("replication");
+    {
+        let mut core = shared.lock();
+        core.engine.follow_from_start();
+        let _ = shared.deliver(&mut core);
+    }
+    let mut driver = Driver::new(shared);
+    loop {
+        driver.step().await;
+    }
 }
 
-/// What the replica has at this moment: what it acknowledges, and what it continues from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Applied {
-    /// The id of its history.
-    pub replid: ReplId,
-    /// Offset applied.
-    pub offset: u64,
-    /// Offset that the AOF has on disk, if there is an AOF.
-    pub fsynced: Option<u64>,
-    /// What it vouches for as a member of the in-sync set.
-    pub receipt: Option<Receipt>,
-    /// Its data may differ from the master's.
-    pub may_differ: bool,
+struct Driver {
+    shared: Arc<Shared>,
+    first: Connection,
+    /// For a snapshot, while the stream comes on the first.
+    second: Connection,
+    /// The snapshot is through: the master closes the second connection.
+    second_is_spent: bool,
+    loader: Option<Loader>,
+    /// The beginning of a payload that is not yet known to be readable.
+    beginning: Option<Vec<u8>>,
+    /// The payload that arrives is a later state of our own history.
+    same_history: bool,
+    /// A loader whose payload will not be completed.
+    abandoned: Option<Loader>,
+    /// The client that the stream's commands run as, while the link is up.
+    client: Option<(ClientId, Arc<Outbox>)>,
+    /// What has happened since the last turn.
+    event: Option<Event>,
+    /// Whose bytes the machine takes.
+    listens_to: Option<Channel>,
+    /// How many bytes of the first connection may wait for it.
+    reads_ahead: u64,
+    /// There are more commands in the stream that arrived.
+    more: bool,
+    command: Command,
+    /// A pause holds the command back; whether it ends its unit.
+    held: Option<bool>,
+    reply: Reply,
+    lineage_file: SideFile,
+    replica_file: ReplicaFile,
+    /// What the log has of the attempts to follow.
+    told: Told,
 }
 
-/// What the bytes from the master mean.
-#[derive(Debug, PartialEq, Eq)]
-pub enum LinkEvent<'a> {
-    /// The master continues our history, under this name if it gave one.
-    Continue(Option<ReplId>),
-    /// A payload begins; our history will be `lineage` at its end.
-    StartLoad {
-        /// Id and offset of the snapshot; `None` from a master too old to have them.
-        lineage: Option<(ReplId, u64)>,
-        /// Its frame.
-        payload: Framing,
-    },
-    /// A part of the payload.
-    Payload(Cow<'a, [u8]>),
-    /// The payload is complete: load it, then call `load_succeeded` or `load_failed`. Until then nothing is taken.
-    PayloadEnd,
-    /// Bytes of the stream.
-    Stream(&'a [u8]),
-}
-
-/// What the driver has to do.
-#[derive(Debug, PartialEq, Eq)]
-pub enum LinkOutput {
-    /// Connect to the configured master, then call `connected` or `connect_failed`.
-    Connect,
-    /// Write this to the master.
-    Send(Vec<u8>),
-    /// Make a second connection to the same master; call `closed` if that fails.
-    ConnectSecond,
-    /// Write this to it, once it is made.
-    SendSecond(Vec<u8>),
-    /// Close the connections (or give up making them). A payload under way is void.
-    Close,
-    /// Log this.
-    Log(LogLine),
-}
-
-/// Whether the peer is asked to take over the mastership (FAILOVER).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Takeover {
-    /// It is not.
-    #[default]
-    None,
-    /// The next PSYNC asks for it.
-    Wanted {
-        /// How often it was asked already, without an answer.
-        asked: u32,
-    },
-    /// The peer is the master now.
-    Granted,
-    /// The peer will not.
-    Refused,
-}
-
-#[derive(Debug)]
-pub(super) enum State {
-    /// Not connected; connects at `retry_at`, which is `u64::MAX` for a link that waits to be begun or
-    /// that was given up.
-    Connect {
-        retry_at: u64,
-    },
-    Connecting,
-    /// Waits for a line that answers what was sent.
-    Handshake(Step),
-    /// The payload was granted; waits for its announcement.
-    Announce {
-        lineage: Option<(ReplId, u64)>,
-    },
-    Transfer {
-        payload: Payload,
-        lineage: Option<(ReplId, u64)>,
-    },
-    /// The payload is complete; the node is loading it.
-    Loading {
-        framing: Framing,
-        received: u64,
-        lineage: Option<(ReplId, u64)>,
-    },
-    Connected,
-}
-
-/// The reply that the handshake waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
-    Pong,
-    Auth,
-    Port,
-    Ip,
-    Capa,
-    Version,
-    /// The replica holds back, and has told the master instead of asking for its data.
-    Ahead,
-    Psync,
-    Second(SecondStep),
-}
-
-/// An output that is worded only when it is taken.
-#[derive(Debug)]
-pub(super) enum Queued {
-    Ready(LinkOutput),
-    /// PSYNC, with what we have at that moment.
-    Psync,
-    /// REPLCONF ACK, likewise.
-    Ack,
-}
-
-/// The link of a replica to its master.
-#[derive(Debug)]
-pub struct ReplicaLink {
-    pub(super) config: LinkConfig,
-    pub(super) state: State,
-    /// Our history may be the master's, so that it is worth asking to continue.
-    pub(super) resumable: bool,
-    pub(super) takeover: Takeover,
-    /// What the master has just said of the in-sync set, or its error.
-    pub(super) greeting: Option<Result<Terms, String>>,
-    /// What the master has said of itself on this connection.
-    pub(super) introduction: Option<Introduction>,
-    /// The handshake has just come as far as PSYNC, and `hold.rs` has not looked at it yet.
-    pub(super) is_greeted: bool,
-    /// `hold.rs` has looked at the snapshot that was granted on this connection.
-    pub(super) offer_is_judged: bool,
-    /// The master has greeted with terms. Redis passes beats on, but cannot vouch for them at the next connection.
-    pub(super) heeds_beats: bool,
-    /// The master numbers its stream, so that acknowledging makes sense.
-    numbered: bool,
-    failed: Failed,
-    /// This attempt has a second connection.
-    pub(super) second: Option<Dialect>,
-    pub(super) second_failed: bool,
-    /// How long to wait before the next connection.
-    pub(super) retry: Retry,
-    /// A line that has not arrived whole, and when it began.
-    pub(super) line: Vec<u8>,
-    pub(super) line_since: u64,
-    pub(super) last_io: u64,
-    /// When the master was last heard before the link was lost.
-    pub(super) fed_until: Option<u64>,
-    pub(super) down_since: Option<u64>,
-    next_tick: u64,
-    pub(super) outputs: VecDeque<Queued>,
-}
-
-/// Commands of the master that failed here, since we copied its dataset. Whoever executes them has the link only to look at.
+/// A copy of a command, since executing it changes what holds the original.
 #[derive(Debug, Default)]
-struct Failed {
-    count: AtomicU64,
-    /// A new copy of the dataset would be better than to go on.
-    copy_helps: AtomicBool,
+struct Command {
+    bytes: Vec<u8>,
+    ends: Vec<usize>,
 }
 
-/// Time for the rest of a handshake line to arrive, in milliseconds (Redis: fixed at 5 s).
-const LINE_TIMEOUT_MS: u64 = 5_000;
-/// Interval of acknowledgements, of newlines while loading, and of attempts to connect, in milliseconds.
-pub(super) const TICK_MS: u64 = 1_000;
-
-impl ReplicaLink {
-    /// A link that connects at once. `resumable` says whether what we hold may be the beginning of
-    /// what the master holds: true after following or being a master.
-    pub fn new(now_ms: u64, config: LinkConfig, resumable: bool) -> ReplicaLink {
-        let mut link = ReplicaLink::waiting(now_ms, config, resumable);
-        link.begin(now_ms);
-        link
-    }
-
-    /// A link that connects when [`ReplicaLink::begin`] is called: a node that was told to follow by its
-    /// configuration is a replica from the first moment, and loads its own file before it connects.
-    pub fn waiting(now_ms: u64, config: LinkConfig, resumable: bool) -> ReplicaLink {
-        ReplicaLink {
-            config,
-            state: State::Connect { retry_at: u64::MAX },
-            resumable,
-            takeover: Takeover::None,
-            greeting: None,
-            introduction: None,
-            is_greeted: false,
-            offer_is_judged: false,
-            heeds_beats: false,
-            numbered: true,
-            failed: Failed::default(),
-            second: None,
-            second_failed: false,
-            retry: Retry::default(),
-            line: Vec::new(),
-            line_since: now_ms,
-            last_io: now_ms,
-            down_since: None,
-            fed_until: None,
-            next_tick: now_ms + TICK_MS,
-            outputs: VecDeque::new(),
+impl Command {
+    fn copy(&mut self, args: &[&[u8]]) {
+        self.bytes.clear();
+        self.ends.clear();
+        for arg in args {
+            self.bytes.extend_from_slice(arg);
+            self.ends.push(self.bytes.len());
         }
     }
 
-    /// Connects, if the link has waited to be begun.
-    pub fn begin(&mut self, now_ms: u64) {
-        if self.is_waiting() {
-            self.announce_connect();
-            self.connect(now_ms);
+    fn args(&self) -> SmallVec<[&[u8]; 8]> {
+        let starts = std::iter::once(0).chain(self.ends.iter().copied());
+        starts.zip(&self.ends).map(|(start, end)| &self.bytes[start..*end]).collect()
+    }
+}
+
+impl Driver {
+    fn new(shared: Arc<Shared>) -> Driver {
+        let replica_file = ReplicaFile::new(&shared.lock().engine);
+        Driver {
+            shared,
+            first: Connection::default(),
+            second: Connection::default(),
+            second_is_spent: false,
+            loader: None,
+            beginning: None,
+            same_history: false,
+            abandoned: None,
+            client: None,
+            event: None,
+            listens_to: None,
+            reads_ahead: 0,
+            more: false,
+            command: Command::default(),
+            held: None,
+            reply: Reply::new(Protocol::Resp2),
+            lineage_file: SideFile::default(),
+            replica_file,
+            told: Told::default(),
         }
     }
 
-    /// Whether the link waits to be begun.
-    pub(super) fn is_waiting(&self) -> bool {
-        matches!(self.state, State::Connect { retry_at: u64::MAX })
-    }
-
-    /// An RDB file says that what we hold may be the beginning of what the master holds.
-    pub fn history_restored(&mut self) {
-        self.resumable = true;
-    }
-
-    /// Takes over changed directives; what the handshake says is said anew with the next connection.
-    pub fn configure(&mut self, config: LinkConfig) {
-        self.config = config;
-    }
-
-    /// Makes the next PSYNC ask the peer to take over the mastership.
-    pub fn request_takeover(&mut self) {
-        self.takeover = Takeover::Wanted { asked: 0 };
-    }
-
-    /// How far that has come.
-    pub fn takeover(&self) -> Takeover {
-        self.takeover
-    }
-
-    /// The connection was made.
-    pub fn connected(&mut self, now_ms: u64) {
-        if !matches!(self.state, State::Connecting) {
+    /// One turn, and the wait for the next.
+    async fn step(&mut self) {
+        let (deadline_ms, jobs) = self.turn();
+        self.shared.flush_replicas();
+        for job in jobs {
+            self.start(job);
+        }
+        if let Some(loader) = self.abandoned.take() {
+            loader.abandon().await;
             return;
         }
-        self.last_io = now_ms;
-        self.log(Level::Notice, "Non blocking connect for SYNC fired the event.".into());
-        self.retry.hung_connects = 0;
-        self.send(&[b"PING"]);
-        self.state = State::Handshake(Step::Pong);
-    }
-
-    /// The connection could not be made, for this reason.
-    pub fn connect_failed(&mut self, now_ms: u64, reason: &str) {
-        if matches!(self.state, State::Connecting) {
-            self.retry.saw_master_down.get_or_insert(true);
-            self.log(Level::Warning, format!("Error condition on socket for SYNC: {reason}"));
-            self.retry_later(now_ms);
+        if self.more {
+            return tokio::task::yield_now().await;
+        }
+        if self.first.ahead_bytes() > 0 {
+            // What was read ahead is always ready.
+            tokio::task::yield_now().await;
+        }
+        let wait_ms = deadline_ms.map_or(u64::MAX, |at| at.saturating_sub(clock::monotonic_ms()));
+        let shared = self.shared.clone();
+        tokio::select! {
+            biased;
+            event = self.next_event() => self.event = Some(event),
+            () = shared.replication.notified() => {}
+            () = tokio::time::sleep(Duration::from_millis(wait_ms.min(3_600_000))) => {}
         }
     }
 
-    /// The connection is gone, for this reason. What the stream gave and was not applied is void.
-    pub fn closed(&mut self, now_ms: u64, reason: &str) {
-        match self.state {
-            State::Connect { .. } => {}
-            State::Connecting => self.connect_failed(now_ms, reason),
-            State::Handshake(_) => self.no_reply(now_ms, reason),
-            State::Announce { .. } => {
-                self.log(Level::Warning, format!("I/O error reading bulk count from MASTER: {reason}"));
-                self.sync_failed(now_ms);
+    fn start(&self, job: Job) {
+        let shared = self.shared.clone();
+        tokio::task::spawn_blocking(move || match job {
+            Job::Snapshot(job) => job.run(&shared),
+            Job::SendFile { replica, writer, file } => snapshot::send_file(&shared, replica, &writer, &file),
+        });
+    }
+
+    /// What is done under the lock. Returns when the timers want to be looked at next.
+    fn turn(&mut self) -> (Option<u64>, Vec<Job>) {
+        let shared = self.shared.clone();
+        let mut core = shared.lock();
+        let now_ms = core.engine.monotonic_ms();
+        core.engine.now_ms = clock::unix_ms();
+        self.carry_out(&mut core);
+        self.take_event(&mut core, now_ms);
+        self.carry_out(&mut core);
+        self.take_bytes(&mut core, now_ms);
+        self.carry_out(&mut core);
+        if !self.more && core.engine.replication.poll_timeout().is_some_and(|at| at <= now_ms) {
+            core.engine.replication.handle_timeout(now_ms);
+            self.carry_out(&mut core);
+        }
+        let _ = shared.deliver(&mut core);
+        self.keep_client(&mut core);
+        self.told.settle(now_ms, core.engine.replication.link().map(|link| link.state()));
+        lineage_file::update(&mut self.lineage_file, &core.engine);
+        self.replica_file.update(&core.engine);
+        log::set_role(if core.engine.is_master() { log::Role::Master } else { log::Role::Replica });
+        core.engine.replication.ahead_bytes = self.first.ahead_bytes();
+        let replication = &core.engine.replication;
+        let link = replication.link().filter(|_| !saves_to_end(&core));
+        self.listens_to = link.filter(|link| link.wants_bytes()).map(|link| link.listens_to());
+        self.reads_ahead = link.map_or(0, |link| link.reads_ahead());
+        let tick_ms =
+            replication.feed.insync.tick_ms((core.engine.boot_ms)()).map(|ms| now_ms.saturating_add(ms));
+        let due_ms = [replication.poll_timeout(), self.hold_ends_ms(&core, now_ms), tick_ms]
+            .into_iter()
+            .flatten()
+            .min();
+        (due_ms, std::mem::take(&mut core.feeding.jobs))
+    }
+
+    /// When the pause that holds the stream back may let it go on.
+    fn hold_ends_ms(&self, core: &Core, now_ms: u64) -> Option<u64> {
+        self.held?;
+        let unix_ms = core.engine.now_ms;
+        let end_ms = core.engine.pauses.next_end_ms(unix_ms)?;
+        Some(now_ms.saturating_add((end_ms - unix_ms) as u64))
+    }
+
+    /// Does what the link wants done.
+    fn carry_out(&mut self, core: &mut Core) {
+        let receipt = core.receipt();
+        core.engine.replication.set_receipt(receipt);
+        while let Some(output) = core.engine.replication.poll_master_output(None) {
+            match output {
+                LinkOutput::Connect => {
+                    if let Some(link) = core.engine.replication.link() {
+                        let (host, port) = (link.config().host.clone(), link.config().port);
+                        let source = core.engine.config.bind_source_addr;
+                        self.first = Connection::to(host, port, source);
+                    }
+                }
+                LinkOutput::Send(bytes) => self.first.output.extend_from_slice(&bytes),
+                LinkOutput::ConnectSecond => {
+                    self.second = self.first.another(core.engine.config.bind_source_addr)
+                }
+                LinkOutput::SendSecond(bytes) => self.second.output.extend_from_slice(&bytes),
+                LinkOutput::Close => self.close(core),
+                LinkOutput::Log(line) => self.told.log(core.engine.monotonic_ms(), line),
             }
-            State::Transfer { .. } | State::Loading { .. } => {
-                self.log(Level::Warning, format!("I/O error trying to sync with MASTER: {reason}"));
-                self.sync_failed(now_ms);
-            }
-            State::Connected => self.link_lost(now_ms),
         }
     }
 
-    /// Bytes from the master: takes what it can off the front of `input` and says what that means.
-    /// To be called until it returns `None`. What is left in `input` then has to be offered again
-    /// after loading, before anything newer.
-    pub fn handle_bytes<'i>(&mut self, now_ms: u64, input: &mut &'i [u8]) -> Option<LinkEvent<'i>> {
-        if !input.is_empty() && self.wants_bytes() {
-            self.last_io = now_ms;
+    /// Nothing of the connection counts any more.
+    fn close(&mut self, core: &mut Core) {
+        (self.first, self.second, self.second_is_spent) = Default::default();
+        self.event = None;
+        self.more = false;
+        self.held = None;
+        self.beginning = None;
+        self.abandoned = self.loader.take().or(self.abandoned.take());
+        self.drop_client(core);
+    }
+
+    fn drop_client(&mut self, core: &mut Core) {
+        if let Some((client, _)) = self.client.take() {
+            core.disconnect(client);
         }
-        let channel = self.listens_to();
-        while matches!(self.state, State::Handshake(_) | State::Announce { .. }) {
-            let line = self.take_line(now_ms, input)?;
-            let event = self.handle_line(now_ms, &line);
-            if event.is_some() || self.listens_to() != channel {
-                return event;
+    }
+
+    fn take_event(&mut self, core: &mut Core, now_ms: u64) {
+        let replication = &mut core.engine.replication;
+        match self.event.take() {
+            None | Some(Event::Read) => {}
+            Some(Event::Connected) => replication.master_connected(now_ms),
+            Some(Event::Lost(reason)) => {
+                // What arrived before the end counts.
+                self.take_bytes(core, now_ms);
+                while self.more {
+                    self.more = self.apply(core, now_ms);
+                }
+                self.close(core);
+                core.engine.replication.master_closed(now_ms, &reason);
+            }
+            Some(Event::Killed) => {
+                self.close(core);
+                core.engine.replication.master_closed(now_ms, "Connection closed by CLIENT KILL");
             }
         }
-        if let State::Transfer { payload, lineage } = &mut self.state {
-            if let Some(part) = payload.take(input) {
-                return Some(LinkEvent::Payload(part));
+    }
+
+    /// Hands in what was read, and applies what it means.
+    fn take_bytes(&mut self, core: &mut Core, now_ms: u64) {
+        if saves_to_end(core) {
+            return;
+        }
+        core.engine.prepare_for_master();
+        let mut last = None;
+        while let Some(link) = core.engine.replication.link()
+            && last != Some(link.listens_to())
+        {
+            let channel = *last.insert(link.listens_to());
+            self.take_input(core, now_ms, channel);
+        }
+        self.more = self.apply(core, now_ms);
+    }
+
+    /// Hands in the bytes of one connection, for as long as the link listens to it.
+    fn take_input(&mut self, core: &mut Core, now_ms: u64, channel: Channel) {
+        let mut bytes = std::mem::take(self.input_of(channel));
+        let mut input = bytes.as_slice();
+        while let Some(event) = core.engine.replication.handle_master_bytes(now_ms, &mut input) {
+            match event {
+                MasterEvent::Continued => self.keep_client(core),
+                MasterEvent::StartLoad { same_history, .. } => {
+                    self.same_history = same_history;
+                    self.beginning = Some(Vec::new());
+                }
+                MasterEvent::Payload(part) => {
+                    if let Some(loader) = &self.loader {
+                        loader.push(part.into_owned());
+                    } else if let Some(beginning) = &mut self.beginning {
+                        beginning.extend_from_slice(&part);
+                        self.start_loader(core, now_ms, false);
+                    }
+                }
+                MasterEvent::PayloadEnd => {
+                    self.second_is_spent = true;
+                    self.start_loader(core, now_ms, true);
+                    if let Some(loader) = &self.loader {
+                        loader.end();
+                    }
+                }
+                MasterEvent::Stream => {}
             }
-            if !payload.has_ended() {
-                return None;
+        }
+        core.engine.stats.net_repl_input_bytes += (bytes.len() - input.len()) as u64;
+        let taken = bytes.len() - input.len();
+        bytes.drain(..taken);
+        *self.input_of(channel) = bytes;
+    }
+
+    /// Begins to take a payload in once its beginning shows that it can be read; until then nothing is dropped or written
+    /// for it. `whole` says that nothing of it is still to come.
+    fn start_loader(&mut self, core: &mut Core, now_ms: u64, whole: bool) {
+        let Some(beginning) = self.beginning.take() else { return };
+        match check_beginning(core, &beginning) {
+            None if !whole => self.beginning = Some(beginning),
+            Some(Err(error)) => {
+                // What the link has to say of the snapshot comes first.
+                self.carry_out(core);
+                warning!(
+                    "The master's snapshot cannot be read: {error}. This node keeps the data that it has. Follow a master whose snapshots it can read, or update this node."
+                );
+                core.engine.replication.load_failed(now_ms);
             }
-            self.state = State::Loading {
-                framing: payload.framing(),
-                received: payload.received(),
-                lineage: *lineage,
+            // One that is cut short is the loader's to complain about.
+            None | Some(Ok(())) => {
+                if core.engine.replication.doubts_snapshot() {
+                    match compare_sizes(core, &beginning) {
+                        None if !whole => {
+                            self.beginning = Some(beginning);
+                            return;
+                        }
+                        Some((offered, own))
+                            if core.engine.replication.refuses_snapshot(now_ms, offered, own) =>
+                        {
+                            return;
+                        }
+                        _ => {}
+                    }
+                }
+                let loader = Loader::start(&self.shared, core, self.same_history);
+                loader.push(beginning);
+                self.loader = Some(loader);
+            }
+        }
+    }
+
+    /// The stream's commands run as a client of their own for as long as the link is up.
+    fn keep_client(&mut self, core: &mut Core) {
+        let up = core.engine.replication.link().is_some_and(|link| link.state() == LinkState::Connected);
+        match (up, self.first.stream()) {
+            (false, _) => self.drop_client(core),
+            (true, Some(stream)) if self.client.is_none() => {
+                let address =
+                    |addr: io::Result<std::net::SocketAddr>| addr.map_or(String::new(), |a| a.to_string());
+                let fd = std::os::fd::AsRawFd::as_raw_fd(stream);
+                let (peer, local) = (address(stream.peer_addr()), address(stream.local_addr()));
+                let (client, outbox) = core.connect(&peer, &local, fd, clock::unix_ms());
+                let db = core.engine.replication.stream_db() as usize;
+                if let Some(session) = core.engine.clients.get_mut(client) {
+                    session.become_master();
+                    session.db = if db < core.engine.config.databases as usize { db } else { 0 };
+                }
+                self.client = Some((client, outbox));
+            }
+            (true, _) => {}
+        }
+    }
+
+    /// Executes commands of the stream. Returns whether there may be more.
+    fn apply(&mut self, core: &mut Core, now_ms: u64) -> bool {
+        self.keep_client(core);
+        let Some((client, _)) = &self.client else { return false };
+        let (client, unix_ms) = (*client, clock::unix_ms());
+        for _ in 0..COMMANDS_PER_TURN {
+            let ends_unit = match self.held.take() {
+                Some(ends_unit) => ends_unit,
+                None => {
+                    let Some(command) = core.engine.replication.next_command(now_ms) else { return false };
+                    self.command.copy(&command.args);
+                    let (ends_unit, db) = (command.ends_unit, command.db_after);
+                    drop(command);
+                    if db >= core.engine.config.databases {
+                        core.engine.replication.refuse_database(now_ms, db);
+                        return false;
+                    }
+                    ends_unit
+                }
             };
-            self.next_tick = now_ms + TICK_MS;
-            return Some(LinkEvent::PayloadEnd);
-        }
-        if matches!(self.state, State::Connected) && !input.is_empty() {
-            return Some(LinkEvent::Stream(std::mem::take(input)));
-        }
-        None
-    }
-
-    /// Whether the driver should read from the connection.
-    pub fn wants_bytes(&self) -> bool {
-        !matches!(self.state, State::Connect { .. } | State::Connecting | State::Loading { .. })
-    }
-
-    /// What we held was given up for what is being loaded, so that there is nothing to continue.
-    pub fn history_dropped(&mut self) {
-        self.resumable = false;
-    }
-
-    /// The payload was loaded; returns the lineage that the node has to adopt before it takes the
-    /// stream. `None` if no payload is awaited any more, or the master is too old to name one.
-    pub fn load_succeeded(&mut self, now_ms: u64) -> Option<(ReplId, u64)> {
-        let State::Loading { framing, lineage, .. } = self.state else { return None };
-        self.log(Level::Notice, "MASTER <-> REPLICA sync: Finished with success".into());
-        self.failed = Failed::default();
-        self.follow(now_ms, true);
-        self.numbered = lineage.is_some();
-        self.resumable = self.numbered;
-        if matches!(framing, Framing::EofMarked(_)) || self.second.is_some() {
-            // The master holds the stream until it hears from us, also one that numbers nothing.
-            self.outputs.push_back(Queued::Ack);
-        }
-        lineage
-    }
-
-    /// The payload could not be loaded (the loader has logged why).
-    pub fn load_failed(&mut self, now_ms: u64) {
-        if matches!(self.state, State::Transfer { .. } | State::Loading { .. }) {
-            self.sync_failed(now_ms);
-        }
-    }
-
-    /// The stream cannot be understood: what we hold may be wrong, so that it is not continued.
-    pub fn stream_corrupt(&mut self, now_ms: u64) {
-        if matches!(self.state, State::Connected) {
-            self.resumable = false;
-            self.link_lost(now_ms);
-        }
-    }
-
-    /// Acknowledges as soon as outputs are polled (REPLCONF GETACK).
-    pub fn request_ack(&mut self) {
-        let already = self.outputs.iter().any(|queued| matches!(queued, Queued::Ack));
-        if self.numbered && !already && matches!(self.state, State::Connected) {
-            self.outputs.push_back(Queued::Ack);
-        }
-    }
-
-    /// Gives up the link for good (promotion, or another master).
-    pub fn shut(&mut self) {
-        self.outputs.clear();
-        if !matches!(self.state, State::Connect { .. }) {
-            self.put(LinkOutput::Close);
-        }
-        self.state = State::Connect { retry_at: u64::MAX };
-    }
-
-    /// When `handle_timeout` wants to be called next. Bytes that have arrived are to be handed in first.
-    pub fn poll_timeout(&self) -> Option<u64> {
-        let silence = self.last_io + self.patience_ms();
-        let line = if self.line.is_empty() { u64::MAX } else { self.line_since + LINE_TIMEOUT_MS };
-        Some(match self.state {
-            State::Connect { retry_at: u64::MAX } => return None,
-            State::Connect { retry_at } => retry_at,
-            State::Connecting | State::Transfer { .. } => silence,
-            State::Handshake(_) | State::Announce { .. } => silence.min(line),
-            State::Loading { .. } => self.next_tick,
-            State::Connected => silence.min(self.next_tick),
-        })
-    }
-
-    /// Does what is due.
-    pub fn handle_timeout(&mut self, now_ms: u64) {
-        let silent = now_ms >= self.last_io + self.patience_ms();
-        let cut_line = !self.line.is_empty() && now_ms >= self.line_since + LINE_TIMEOUT_MS;
-        match self.state {
-            State::Connect { retry_at } if now_ms >= retry_at => {
-                self.announce_connect();
-                self.connect(now_ms);
+            let errors = core.engine.stats.error_replies;
+            let Some(mut batch) = core.engine.begin(client, unix_ms) else { return false };
+            let executed = batch.execute(&self.command.args(), &mut self.reply);
+            batch.session().blocked = executed == Executed::Paused;
+            drop(batch);
+            if executed == Executed::Paused {
+                self.held = Some(ends_unit);
+                return false;
             }
-            State::Connecting | State::Handshake(_) if silent => {
-                self.retry.saw_master_down = Some(false);
-                self.retry.hung_connects += u32::from(matches!(self.state, State::Connecting));
-                self.log(Level::Warning, "Timeout connecting to the MASTER...".into());
-                self.reconnect_after(now_ms, 0);
+            if core.engine.stats.error_replies != errors || self.reply.buf.starts_with(b"-") {
+                self.check_reply(core, now_ms);
             }
-            State::Handshake(_) if cut_line => self.no_reply(now_ms, "Connection timed out"),
-            State::Announce { .. } if cut_line => self.closed(now_ms, "Connection timed out"),
-            State::Announce { .. } | State::Transfer { .. } if silent => {
-                let text = "Timeout receiving bulk data from MASTER... If the problem persists try to set the 'repl-timeout' parameter in redis.conf to a larger value.";
-                self.log(Level::Warning, text.into());
-                self.sync_failed(now_ms);
+            self.reply.buf.clear();
+            // Nobody waits for what would fill a hole.
+            drop(core.engine.take_holes());
+            if ends_unit {
+                core.engine.replication.finish_unit(now_ms);
             }
-            State::Connected if silent => {
-                self.log(Level::Warning, "MASTER timeout: no data nor PING received...".into());
-                self.link_lost(now_ms);
+        }
+        true
+    }
+
+    /// Replies to the master are dropped; an error among them means that the two differ from now on.
+    fn check_reply(&mut self, core: &Core, now_ms: u64) {
+        // That of a transaction stands among its other replies.
+        if let Some(error) =
+            String::from_utf8_lossy(&self.reply.buf).lines().find_map(|line| line.strip_prefix('-'))
+        {
+            let name = self.command.args().first().copied().unwrap_or_default();
+            let name = String::from_utf8_lossy(name).into_owned();
+            let is_unknown = error.starts_with("ERR unknown");
+            if let Some(link) = core.engine.replication.link() {
+                link.note_failed_command(!is_unknown);
             }
-            State::Loading { .. } if now_ms >= self.next_tick => {
-                self.next_tick = now_ms + TICK_MS;
-                self.put(LinkOutput::Send(b"\n".to_vec()));
+            let mend = match is_unknown {
+                true => {
+                    "This node does not have that command, so its data differ from the master's, and a new copy would soon differ as well. Let a program that has the command follow this master, or do not use it."
+                }
+                false => {
+                    "The data of this replica differ from its master's. CLIENT KILL TYPE master makes it copy them anew."
+                }
+            };
+            let text = format!(
+                "== CRITICAL == This replica is sending an error to its master: '{error}' after processing the command '{name}'. {mend}"
+            );
+            // The text of an error may hold the command's arguments.
+            let kind = error.split(' ').next().unwrap_or_default();
+            if let Some(text) = self.told.failures.tell(now_ms, 1, &format!("{kind} {name}"), &text) {
+                warning!("{text}");
             }
-            State::Connected if now_ms >= self.next_tick => {
-                self.next_tick = now_ms + TICK_MS;
-                self.request_ack();
+            let config = &core.engine.config;
+            if config.propagation_error_behavior != PropagationErrors::Ignore && config.replica_read_only {
+                warning!(
+                    "This replica panicked sending an error to its master after processing the command '{name}' (propagation-error-behavior). Start it without its data files, so that it copies the master's data anew."
+                );
+                std::process::abort();
             }
+        }
+    }
+
+    /// Waits for the connection: to be made, for bytes from it, for room for bytes to it.
+    async fn next_event(&mut self) -> Event {
+        poll_fn(|cx| self.poll_event(cx)).await
+    }
+
+    fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
+        if let Some((_, outbox)) = &self.client {
+            let mut unwanted = Vec::new();
+            while let Poll::Ready(mail) = outbox.poll(cx, &mut unwanted) {
+                if matches!(mail, Mail::Close(_)) {
+                    return Poll::Ready(Event::Killed);
+                }
+            }
+        }
+        let reads = self.listens_to.filter(|_| self.loader.as_ref().is_none_or(Loader::has_room));
+        let read_ahead = self.first.read_ahead(cx, self.reads_ahead);
+        if let Poll::Ready(event) = self.first.poll(cx, reads == Some(Channel::First)) {
+            return Poll::Ready(event);
+        }
+        match self.second.poll(cx, reads == Some(Channel::Second) || self.second_is_spent) {
+            Poll::Ready(_) if self.second_is_spent => self.second = Connection::default(),
+            Poll::Ready(Event::Lost(reason)) => {
+                return Poll::Ready(Event::Lost(format!("{reason} (second connection)")));
+            }
+            Poll::Pending if !read_ahead => return Poll::Pending,
             _ => {}
         }
+        Poll::Ready(Event::Read)
     }
 
-    /// The next thing to do, in order. `applied` is what the node has at this moment.
-    pub fn poll_output(&mut self, applied: &Applied) -> Option<LinkOutput> {
-        Some(match self.outputs.pop_front()? {
-            Queued::Ready(output) => output,
-            Queued::Ack => {
-                let (offset, fsynced) = (applied.offset.to_string(), applied.fsynced.map(|o| o.to_string()));
-                let mut words: Vec<&[u8]> = vec![b"REPLCONF", b"ACK", offset.as_bytes()];
-                if let Some(fsynced) = &fsynced {
-                    words.extend([b"FACK" as &[u8], fsynced.as_bytes()]);
-                }
-                let receipt = applied.receipt.map(|receipt| receipt.to_string());
-                words.extend(receipt.iter().flat_map(|receipt| [b"COPY", receipt.as_bytes()]));
-                if applied.may_differ {
-                    words.extend([b"DIFFERS" as &[u8], b"1"]);
-                }
-                LinkOutput::Send(command(&words))
-            }
-            Queued::Psync => {
-                let (replid, offset, text) = match self.is_resumable() {
-                    true => {
-                        let (replid, offset) = (applied.replid.to_string(), (applied.offset + 1).to_string());
-                        let text = format!("Trying a partial resynchronization (request {replid}:{offset}).");
-                        (replid, offset, text)
-                    }
-                    false => (
-                        "?".into(),
-                        "-1".into(),
-                        "Partial resynchronization not possible (no cached master)".into(),
-                    ),
-                };
-                let mut words: Vec<&[u8]> = vec![b"PSYNC", replid.as_bytes(), offset.as_bytes()];
-                if let Takeover::Wanted { asked } = &mut self.takeover {
-                    *asked += 1;
-                    words.push(b"FAILOVER");
-                }
-                self.outputs.push_front(Queued::Ready(LinkOutput::Send(command(&words))));
-                LinkOutput::Log(LogLine { level: Level::Notice, text })
-            }
-        })
-    }
-
-    /// The name of the state in ROLE.
-    pub fn state(&self) -> LinkState {
-        match self.state {
-            State::Connect { .. } => LinkState::Connect,
-            State::Connecting => LinkState::Connecting,
-            State::Handshake(_) => LinkState::Handshake,
-            State::Announce { .. } | State::Transfer { .. } | State::Loading { .. } => LinkState::Sync,
-            State::Connected => LinkState::Connected,
+    fn input_of(&mut self, channel: Channel) -> &mut Vec<u8> {
+        match channel {
+            Channel::First => &mut self.first.input,
+            Channel::Second => &mut self.second.input,
         }
-    }
-
-    /// Whether a complete payload is being loaded.
-    pub fn is_loading(&self) -> bool {
-        matches!(self.state, State::Loading { .. })
-    }
-
-    /// Whom the link goes to.
-    pub fn config(&self) -> &LinkConfig {
-        &self.config
-    }
-
-    /// Whether we would ask to continue rather than for everything.
-    pub fn is_resumable(&self) -> bool {
-        self.resumable && !self.failed.copy_helps.load(Ordering::Relaxed)
-    }
-
-    /// A command of the master failed here, so that our data differ from the master's. If `copy_helps`, the next connection
-    /// asks for the whole dataset. A copy does not help where we lack the command: the next one would make us differ again.
-    pub fn note_failed_command(&self, copy_helps: bool) {
-        self.failed.count.fetch_add(1, Ordering::Relaxed);
-        self.failed.copy_helps.fetch_or(copy_helps, Ordering::Relaxed);
-    }
-
-    /// The next connection asks for the whole dataset.
-    pub(super) fn want_copy(&self) {
-        self.failed.copy_helps.store(true, Ordering::Relaxed);
-    }
-
-    /// How many commands of the master failed here since we copied its dataset: if there are any, our data differ.
-    pub fn failed_commands(&self) -> u64 {
-        self.failed.count.load(Ordering::Relaxed)
-    }
-
-    /// Whether the master numbers its stream; one from before PSYNC does not.
-    pub fn is_numbered(&self) -> bool {
-        self.numbered
-    }
-
-    /// The stream follows, after a snapshot if `took_snapshot`.
-    pub(super) fn follow(&mut self, now_ms: u64, took_snapshot: bool) {
-        self.state = State::Connected;
-        self.second_failed = false;
-        self.retry.link_up(now_ms, took_snapshot);
-        self.last_io = now_ms;
-        self.down_since = None;
-        self.next_tick = now_ms + TICK_MS;
-    }
-
-    pub(super) fn announce_connect(&mut self) {
-        let LinkConfig { host, port, .. } = &self.config;
-        self.log(Level::Notice, format!("Connecting to MASTER {host}:{port}"));
-    }
-
-    pub(super) fn connect(&mut self, now_ms: u64) {
-        self.last_io = now_ms;
-        self.line.clear();
-        self.state = State::Connecting;
-        self.second = None;
-        (self.introduction, self.is_greeted, self.offer_is_judged) = (None, false, false);
-        self.put(LinkOutput::Connect);
-        self.log(Level::Notice, "MASTER <-> REPLICA sync started".into());
-    }
-
-    pub(super) fn send(&mut self, words: &[&[u8]]) {
-        self.put(LinkOutput::Send(command(words)));
-    }
-
-    pub(super) fn log(&mut self, level: Level, text: String) {
-        self.put(LinkOutput::Log(LogLine { level, text }));
-    }
-
-    pub(super) fn put(&mut self, output: LinkOutput) {
-        self.outputs.push_back(Queued::Ready(output));
     }
 }
 
-/// A command as RESP writes it.
-pub(super) fn command(words: &[&[u8]]) -> Vec<u8> {
-    let mut out = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        out.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-        out.extend_from_slice(word);
-        out.extend_from_slice(b"\r\n");
+/// The node is saving its dataset for the last time: what the master sends must not take its place now.
+pub(super) fn saves_to_end(core: &Core) -> bool {
+    core.engine.facts.process.shutdown == Some(ShutdownPhase::Saves)
+}
+
+#[cfg(test)]
+mod tests {
+    use redoubt_engine::config::Config;
+
+    use super::*;
+    use crate::persistence::save::empty_rdb;
+    use crate::testing::Stage;
+
+    #[tokio::test]
+    async fn a_replica_that_cannot_write_the_snapshot_keeps_its_data() {
+        let dir = tempfile::tempdir().expect("a folder").path().join("gone");
+        let stage = Stage::new(Config { dir, ..Config::default() });
+        stage.run("SET kept 1");
+        // Nothing connects: the test is the connection.
+        stage.run("REPLICAOF 127.0.0.1 1");
+        let mut driver = Driver::new(stage.shared.clone());
+        driver.turn();
+        let snapshot = {
+            let mut core = stage.shared.lock();
+            core.engine.replication.master_connected(clock::monotonic_ms());
+            empty_rdb(&core, clock::unix_ms(), false)
+        };
+        driver.first.input = b"+PONG\r\n+OK\r\n+OK\r\n+OK\r\n".to_vec();
+        driver.turn();
+        driver.first.input =
+            format!("+FULLRESYNC {} 1\r\n${}\r\n", "a".repeat(40), snapshot.len()).into_bytes();
+        driver.first.input.extend_from_slice(&snapshot);
+        driver.turn();
+        driver.loader.take().expect("the snapshot came").abandon().await;
+        assert_eq!(stage.run("EXISTS kept"), ":1\r\n");
     }
-    out
 }

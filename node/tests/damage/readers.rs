@@ -5,12 +5,11 @@ use std::slice::Chunks;
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use redoubt_node::persist::aof::scan::{self, Ending, Scanner};
-use redoubt_node::persist::rdb::{
-    EncodeOptions, Item, RdbReader, ReadOptions, Step, ValueLimits, dump_payload,
-};
-use redoubt_node::replication::link::{LinkConfig, LinkOutput};
-use redoubt_node::replication::role::{Directives, MasterEvent, Replication};
+use redoubt_persist::aof::scan;
+use redoubt_persist::aof::scan::{Ending, Scanner};
+use redoubt_persist::rdb::{EncodeOptions, Item, RdbReader, ReadOptions, Step, ValueLimits, dump_payload};
+use redoubt_replication::link::{LinkConfig, LinkOutput};
+use redoubt_replication::role::{Directives, MasterEvent, Replication};
 
 /// The values are kept, so that their memory counts, and written again, so that what was accepted is used.
 pub fn snapshot(mut chunks: Chunks<'_, u8>) -> bool {

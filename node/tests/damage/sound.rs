@@ -1,11 +1,11 @@
 //! Inputs before they are damaged: values of every type in their small and large forms. They are the same in every run.
 
-use redoubt_node::config::Config;
-use redoubt_node::engine::Engine;
-use redoubt_node::engine::effects::encode;
-use redoubt_node::persist::rdb::{Preamble, WriteOptions};
-use redoubt_node::persist::snapshot::Snapshot;
+use redoubt_engine::Engine;
+use redoubt_engine::config::Config;
+use redoubt_engine::snapshot::Snapshot;
+use redoubt_persist::rdb::{Preamble, WriteOptions};
 use redoubt_wire::resp::reply::{Protocol, Reply};
+use redoubt_wire::resp::value::encode_command;
 
 fn lines() -> Vec<String> {
     let mut lines = Vec::new();
@@ -45,7 +45,7 @@ fn words(line: &str) -> Vec<&[u8]> {
 fn commands() -> Vec<u8> {
     let mut bytes = Vec::new();
     for line in lines().iter().take_while(|line| !line.starts_with("SET string6")) {
-        encode(&mut bytes, &words(line));
+        encode_command(&mut bytes, &words(line));
     }
     bytes
 }
@@ -83,6 +83,6 @@ pub fn master() -> Vec<u8> {
     let (id, mark) = ("a".repeat(40), "b".repeat(40));
     let mut bytes = format!("\n+FULLRESYNC {id} 7\r\n$EOF:{mark}\r\npayload{mark}").into_bytes();
     bytes.extend(commands());
-    encode(&mut bytes, &words("REPLCONF GETACK *"));
+    encode_command(&mut bytes, &words("REPLCONF GETACK *"));
     bytes
 }

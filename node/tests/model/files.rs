@@ -2,13 +2,14 @@
 //!
 //! Equality is judged by Redis: DEBUG DIGEST sums up all keys, values and expiry flags of a server.
 
-use redoubt_node::engine::keyspace::object::Value;
-use redoubt_node::persist::rdb::{
+use std::path::Path;
+use std::process::Command;
+
+use redoubt_keyspace::object::Value;
+use redoubt_persist::rdb::{
     Checksum, EncodeOptions, FileOptions, Head, Item, KeyMeta, Preamble, RdbFileWriter, RdbKey, RdbLoader,
     RdbWriter, ReadOptions, ValueLimits, WriteOptions, dump_payload, parse_payload,
 };
-use std::path::Path;
-use std::process::Command;
 
 use crate::server::Program::{Ours, Redis7, Redis8, Valkey9};
 use crate::server::Server;

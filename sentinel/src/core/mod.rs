@@ -56,20 +56,18 @@ mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 
+pub use commands::SENTINEL;
+use config::{Config, Globals};
+pub use events::{Level, format_directive};
+use link::{Channel, ConnId, Link, LinkKey};
+use model::{Addr, Master, MasterId, Role, Target};
+pub use persist::StateLine;
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_wire::resp::reply::Protocol;
-
-use config::{Config, Globals};
-use link::{Channel, ConnId, Link, LinkKey};
-use model::{Addr, Master, MasterId, Role, Target};
+pub use scripts::{JobId, ScriptCall, ScriptEnd, ScriptKind};
 use timers::{Due, HEARTBEAT_MS, Ms, Timers};
 use value::Value;
-
-pub use commands::SENTINEL;
-pub use events::{Level, format_directive};
-pub use persist::StateLine;
-pub use scripts::{JobId, ScriptCall, ScriptEnd, ScriptKind};
 
 /// A client connection, as the driver numbers them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

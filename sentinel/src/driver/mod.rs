@@ -16,7 +16,6 @@ mod links;
 pub(crate) mod listener;
 mod pause;
 mod process;
-mod pulse;
 pub(crate) mod resolver;
 mod roster;
 mod script_output;
@@ -25,25 +24,26 @@ mod session;
 pub mod settings;
 pub(crate) mod state_file;
 mod tracking;
+mod watchdog;
 
 #[cfg(test)]
 mod tests;
 
 use std::time::Instant;
 
-use redoubt_wire::resp::http;
-use redoubt_wire::service::Service;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
-
-use crate::core::timers::Ms;
-use crate::core::{ClientId, Core, Input, Level, Output};
 use acl::Acl;
 use clients::Clients;
 use links::Links;
+use redoubt_wire::resp::http;
+use redoubt_wire::service::Service;
 use resolver::Resolver;
 use server::NewClient;
 use settings::Settings;
 use state_file::{Saved, ScriptsFile, StateFile};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
+
+use crate::core::timers::Ms;
+use crate::core::{ClientId, Core, Input, Level, Output};
 
 /// What the tasks report to the loop.
 #[derive(Debug)]
@@ -85,7 +85,7 @@ pub(crate) struct Driver {
     http_warnings: http::Warnings,
     facts: info::Facts,
     service: Service,
-    pulse: pulse::Pulse,
+    watchdog: watchdog::Watchdog,
     state_file: StateFile,
     disk: disk::Disk,
     scripts_file: ScriptsFile,
@@ -120,7 +120,7 @@ impl Driver {
             pause: pause::Pause::default(),
             http_warnings: http::Warnings::default(),
             facts,
-            pulse: pulse::Pulse::new(&service, CLOCK_START_MS),
+            watchdog: watchdog::Watchdog::new(&service, CLOCK_START_MS),
             service,
             scripts_file: ScriptsFile::beside(state_file.path()),
             state_file,
@@ -147,7 +147,8 @@ impl Driver {
         self.service.ready(&self.core.status());
         tokio::spawn(disk::watch(self.state_file.clone(), self.events.clone()));
         loop {
-            let timers = [self.core.poll_timeout(), self.clients.due(), self.pause.due(), self.pulse.due()];
+            let timers =
+                [self.core.poll_timeout(), self.clients.due(), self.pause.due(), self.watchdog.due()];
             let due = timers.into_iter().min().unwrap_or(Ms::MAX);
             let wake = self.started + std::time::Duration::from_millis(due.saturating_sub(CLOCK_START_MS));
             tokio::select! {
@@ -180,7 +181,7 @@ impl Driver {
                 self.service.stopping();
                 return code;
             }
-            if self.pulse.beats(now) {
+            if self.watchdog.beats(now) {
                 self.service.status(&self.core.status());
                 self.service.alive();
             }
@@ -225,7 +226,7 @@ impl Driver {
                 Output::Publish { channel, message } => {
                     let now = self.now();
                     self.clients.publish(&channel, &message, now);
-                    self.pulse.hasten(now);
+                    self.watchdog.hasten(now);
                 }
                 Output::Log { level, text } => log(level, &text),
                 Output::SetLogLevel { level } => {

@@ -6,8 +6,7 @@
 
 use std::time::Duration;
 
-use redoubt_wire::log::Level;
-use redoubt_wire::log::{notice, warning};
+use redoubt_wire::log::{Level, notice, warning};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// Bytes of a line that are logged.

@@ -24,8 +24,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use host::{Host, HostEvent};
+use links::node::NodeLink;
+use links::sentinel::{Question, SentinelLink, Subject};
 use redoubt_wire::log;
 use redoubt_wire::service::Service;
+pub use start::{StartError, run};
+use store::Store;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::oneshot;
 
@@ -34,12 +39,6 @@ use crate::config::{self, Config, Endpoint, Login};
 use crate::control::{Reply, Request};
 use crate::core::Holder;
 use crate::core::types::{Action, Hint, Input, Level, Now, Output, VirtualAddress};
-use host::{Host, HostEvent};
-use links::node::NodeLink;
-use links::sentinel::{Question, SentinelLink, Subject};
-use store::Store;
-
-pub use start::{StartError, run};
 
 /// Names a master's part of the agent; one that was taken out of the configuration and put in again has a new one.
 type MasterId = u64;
@@ -217,7 +216,7 @@ impl<H: Host> Agent<H> {
             self.with_holder(id, |holder, now| holder.tick(now));
         }
         if now >= self.pulse {
-            self.pulse = now + self.service.pulse().unwrap_or(PULSE).min(PULSE);
+            self.pulse = now + self.service.watchdog_interval().unwrap_or(PULSE).min(PULSE);
             self.service.alive();
             self.follow_host();
             self.save_again();

@@ -17,10 +17,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use redoubt_wire::log;
-
-use crate::core::types::{OnConflict, OnQuorumLoss, Settings, VirtualAddress};
 pub use scalar::{Endpoint, WithoutAgent};
 pub use text::decode;
+
+use crate::core::types::{OnConflict, OnQuorumLoss, Settings, VirtualAddress};
 
 /// Where the configuration is if nobody says otherwise.
 pub const DEFAULT_FILE: &str = "/etc/redoubt/vip-hook.yaml";

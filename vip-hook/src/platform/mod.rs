@@ -30,10 +30,9 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 
+use self::addresses::{Addresses, Assigned, place};
 pub use self::error::{PlatformError, Result};
 pub use self::fence::Fence;
-
-use self::addresses::{Addresses, Assigned, place};
 use self::frames::{Frame, Mac};
 use self::links::Link;
 use self::monitor::Monitor;

@@ -1,5 +1,6 @@
 //! The subcommands that change what is watched and how.
 
+use redoubt_wire::glob::glob_match;
 use redoubt_wire::resp::number::parse_integer;
 
 use super::{Answer, Call};
@@ -9,7 +10,6 @@ use crate::core::names::Unresolved;
 use crate::core::timers::Ms;
 use crate::core::vip::not_to_be_monitored;
 use crate::core::{Core, Level};
-use redoubt_wire::glob::glob_match;
 
 /// Why an option of SENTINEL SET was not taken.
 enum Refused {

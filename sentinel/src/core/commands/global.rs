@@ -1,10 +1,11 @@
 //! SENTINEL CONFIG and SENTINEL DEBUG: what concerns the whole Sentinel.
 
+use redoubt_wire::glob::glob_match;
+
 use super::change::{parse_u64, refuse};
 use super::{Answer, Call};
 use crate::core::config::yes_no;
 use crate::core::{Core, Output};
-use redoubt_wire::glob::glob_match;
 
 /// The parameters of SENTINEL CONFIG, in the order in which GET shows those that a pattern matches.
 const PARAMETERS: [&str; 7] = [

@@ -13,7 +13,6 @@ mod vouch;
 use redoubt_wire::commands::help;
 use redoubt_wire::commands::spec::CommandSpec;
 use redoubt_wire::resp::reply::{Protocol, Reply};
-
 pub use specs::SENTINEL;
 
 use super::links::HELLO_CHANNEL;

@@ -34,7 +34,6 @@ mod stand;
 
 pub use nodes::Seen;
 pub use record::{Record, Report, Seat};
-
 use redoubt_insync::CopyId;
 
 use super::Core;

@@ -12,9 +12,8 @@
 
 mod call;
 
-use rand::Rng;
-
 pub use call::{ScriptCall, ScriptKind};
+use rand::Rng;
 
 use super::model::{Addr, Cause};
 use super::timers::{Ms, PERSIST_RETRY_MS};

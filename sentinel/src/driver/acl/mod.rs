@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use catalog::CATALOG;
 use rand::RngCore;
 use redoubt_wire::acl::file::{self, Origin};
 use redoubt_wire::acl::{
@@ -20,11 +21,8 @@ use redoubt_wire::acl::{
 use redoubt_wire::commands::spec::{ChannelArgs, CommandSpec, Flags};
 use redoubt_wire::replace::replace;
 use redoubt_wire::resp::reply::{Protocol, Reply};
-
 pub use settings::Settings;
 pub(super) use settings::USUAL_DEFAULT_USER;
-
-use catalog::CATALOG;
 
 use super::clients::Client;
 use super::session::Then;

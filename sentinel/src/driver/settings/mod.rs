@@ -13,7 +13,6 @@ use std::path::PathBuf;
 use redoubt_wire::directives::{ConfigError, Directive, meant, memory, suspicion};
 use redoubt_wire::log::{Format, Level, syslog};
 use redoubt_wire::service::Supervision;
-
 pub(crate) use usual::usual_lines;
 use without_effect::WITHOUT_EFFECT;
 

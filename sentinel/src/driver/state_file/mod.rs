@@ -17,12 +17,12 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use redoubt_wire::replace::{Replaced, replace};
-
-use crate::core::StateLine;
 pub(crate) use leftovers::clear_leftovers;
 use merge::rewritten;
+use redoubt_wire::replace::{Replaced, replace};
 pub(crate) use scripts::ScriptsFile;
+
+use crate::core::StateLine;
 
 /// The configuration file. Clones write one after the other.
 #[derive(Clone, Debug)]
@@ -141,9 +141,8 @@ pub(crate) fn check(path: &Path) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use redoubt_wire::directives::Directive;
-    use redoubt_wire::directives::parse_text;
     use redoubt_wire::directives::yaml::parse_yaml;
+    use redoubt_wire::directives::{Directive, parse_text};
     use redoubt_wire::quoting::quote;
 
     use super::*;

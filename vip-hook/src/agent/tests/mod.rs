@@ -5,12 +5,13 @@ mod stage;
 
 use std::time::Duration;
 
+use stage::{Kind, Stage, VIP, eventually, text_of, vip};
+
 use crate::agent::host::HostEvent;
 use crate::agent::store::Store;
 use crate::clock;
 use crate::control::{Reply, Request};
 use crate::core::types::{AddressState, VirtualAddress};
-use stage::{Kind, Stage, VIP, eventually, text_of, vip};
 
 const REDOUBT: [Kind; 3] = [Kind::Redoubt; 3];
 const CLASSIC: [Kind; 3] = [Kind::Classic; 3];

@@ -1,9 +1,8 @@
 //! What another user may do with a file, by the mode bits of it and of the folders above it.
 
-use std::fmt;
-use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::{fmt, fs};
 
 /// A user with its groups.
 #[derive(Clone, Debug, PartialEq, Eq)]

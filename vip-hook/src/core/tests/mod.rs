@@ -5,9 +5,10 @@ mod stage;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::types::*;
 use stage::{NOT_THERE, names};
 pub(super) use stage::{Stage, ms, refused, settings, virtual_address, vouched};
+
+use super::types::*;
 
 /// A reload keeps all three Sentinels.
 const ALL: [Option<usize>; 3] = [Some(0), Some(1), Some(2)];

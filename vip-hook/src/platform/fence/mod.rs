@@ -46,13 +46,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use nix::errno::Errno;
+use rules::{Batch, Place, Set};
 
 use super::error::{PlatformError, Result};
 use super::netlink::message::Builder;
 use super::netlink::{BatchError, Connection, Family};
 use crate::clock;
 use crate::core::types::Now;
-use rules::{Batch, Place, Set};
 
 /// The tables' name, in the families netdev, arp and inet.
 pub const TABLE: &str = "redoubt_vip";

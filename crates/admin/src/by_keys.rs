@@ -1,0 +1,169 @@
+//! Moves slots key by key, which servers of every version can.
+//!
+//! The order of the steps keeps every key reachable wherever they stop. The target is marked IMPORTING before the source is marked
+//! MIGRATING, so that a client that is sent on is let in. The keys move. Then the target is told first that it owns the slot, so that the
+//! slot always has an owner.
+
+use redoubt_persist::rdb::{EncodeOptions, ReadOptions, ValueLimits, dump_payload, parse_payload};
+use redoubt_wire::resp::value::Value;
+use redoubt_wire::slot_set::SlotSet;
+
+use super::args::Keys;
+use super::link::{Address, Link, is_error, strings};
+use super::survey::{Node, Survey};
+use super::terminal::joined;
+use super::{Admin, Result};
+
+/// Small slots are opened together, because each step makes nodes write `nodes.conf`. An open slot costs clients redirections, so a
+/// group ends at so many slots or keys.
+const GROUP_SLOTS: usize = 128;
+const GROUP_KEYS: u64 = 1000;
+
+/// Carries keys from one server to another.
+pub(super) struct Carrier<'a> {
+    pub admin: &'a Admin,
+    pub keys: &'a Keys,
+    pub source: &'a Link,
+    pub target: &'a Link,
+    /// Where the source reaches the target.
+    pub way: &'a Address,
+    pub copy: bool,
+}
+
+/// Moves slots, and tells `moved` of each group that has arrived.
+pub(super) fn move_slots(
+    admin: &Admin,
+    survey: &Survey,
+    (source, target): (&Node, &Node),
+    slots: &SlotSet,
+    keys: &Keys,
+    mut moved: impl FnMut(&[u16]),
+) -> Result {
+    let carrier = Carrier::between(admin, keys, source, target)?;
+    let mut counts = source.count_keys(slots)?.into_iter().peekable();
+    while let Some((first, mut held)) = counts.next() {
+        let mut group = vec![first];
+        while let Some((slot, more)) =
+            counts.next_if(|(_, more)| group.len() < GROUP_SLOTS && held + more <= GROUP_KEYS)
+        {
+            group.push(slot);
+            held += more;
+        }
+        target.set_slots(&group, &format!("IMPORTING {}", source.me.id))?;
+        source.set_slots(&group, &format!("MIGRATING {}", target.me.id))?;
+        carrier.empty(&group)?;
+        hand_over(survey, &group, target)?;
+        moved(&group);
+    }
+    Ok(())
+}
+
+/// Tells all masters who owns the slots, and closes the slots. No other master may hold keys of them.
+pub(super) fn hand_over(survey: &Survey, slots: &[u16], owner: &Node) -> Result {
+    let state = format!("NODE {}", owner.me.id);
+    owner.set_slots(slots, &state)?;
+    survey.masters().filter(|node| *node != owner).try_for_each(|node| tell_master(node, slots, &state))
+}
+
+/// SETSLOT on a node that may have turned into a replica, as a master does that loses its last slot.
+pub(super) fn tell_master(node: &Node, slots: &[u16], state: &str) -> Result {
+    let is_replica = || node.link.info("INFO replication").is_ok_and(|info| info.get("role") == "slave");
+    let refused = |error: &str| error.contains("SETSLOT only with");
+    node.set_slots(slots, state)
+        .or_else(|error| if refused(&error) || is_replica() { Ok(()) } else { Err(error) })
+}
+
+impl<'a> Carrier<'a> {
+    pub fn between(admin: &'a Admin, keys: &'a Keys, source: &'a Node, target: &'a Node) -> Result<Self> {
+        // Valkey 9 has several databases in a cluster. A node drops the keys that it still holds of a slot that it loses.
+        if let Some(db) = source.link.info("INFO keyspace")?.other_database() {
+            return Err(format!(
+                "{source} has keys in database {db}. Only an atomic migration takes them along."
+            ));
+        }
+        Ok(Carrier {
+            admin,
+            keys,
+            source: &source.link,
+            target: &target.link,
+            way: source.way_to(target),
+            copy: false,
+        })
+    }
+
+    /// Carries all keys of the slots, which must be open on the source.
+    pub fn empty(&self, slots: &[u16]) -> Result {
+        let mut left = slots.to_vec();
+        while !left.is_empty() {
+            let ask = left.iter().map(|slot| format!("CLUSTER GETKEYSINSLOT {slot} {}", self.keys.pipeline));
+            let replies = self.source.call_all(&ask.collect())?;
+            for (slot, reply) in std::mem::take(&mut left).into_iter().zip(&replies) {
+                let keys = strings(reply);
+                if !keys.is_empty() {
+                    self.carry(&keys)?;
+                    left.push(slot);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Carries keys. A key that the target holds with the same value is no conflict: an earlier run brought it.
+    pub fn carry(&self, keys: &[&[u8]]) -> Result {
+        let mut reply = self.migrate(keys, self.keys.replace)?;
+        if is_error(&reply, "BUSYKEY") {
+            self.refuse_conflicts(keys)?;
+            reply = self.migrate(keys, true)?;
+        }
+        self.source.accept(reply).map(drop)
+    }
+
+    fn migrate(&self, keys: &[&[u8]], replace: bool) -> Result<Value> {
+        let (port, timeout) = (self.way.port.to_string(), self.admin.timeout.as_millis().to_string());
+        let login = &self.admin.login;
+        let mut words = vec!["MIGRATE", &self.way.host, &port, "", "0", &timeout];
+        words.extend(self.copy.then_some("COPY"));
+        words.extend(replace.then_some("REPLACE"));
+        words.extend(login.password.is_some().then_some(if login.user.is_some() { "AUTH2" } else { "AUTH" }));
+        let mut command: Vec<&[u8]> = words.into_iter().map(str::as_bytes).chain(login.words()).collect();
+        command.push(b"KEYS");
+        command.extend(keys);
+        self.source.try_words(&command)
+    }
+
+    fn refuse_conflicts(&self, keys: &[&[u8]]) -> Result {
+        let mut conflicts = Vec::new();
+        for key in keys {
+            if value(self.source, key)?
+                .zip(value(self.target, key)?)
+                .is_some_and(|(here, there)| here != there)
+            {
+                conflicts.push(key.escape_ascii());
+            }
+        }
+        if conflicts.is_empty() {
+            return Ok(());
+        }
+        Err(format!(
+            "*** Found {} key(s) in both source node and target node having different values.\n    Source node: {}\n    \
+             Target node: {}\n    - {}\nDelete one copy of each, or pass --cluster-replace to keep the source's.",
+            conflicts.len(),
+            self.source.address,
+            self.target.address,
+            joined(&conflicts, "\n    - ")
+        ))
+    }
+}
+
+/// A key's value, in a form that is equal only for equal values. Servers encode a value differently, so it is encoded anew.
+fn value(link: &Link, key: &[u8]) -> Result<Option<Vec<u8>>> {
+    // A stand-alone server refuses ASKING, and needs none.
+    link.try_call("ASKING")?;
+    let reply = link.try_words(&[b"DUMP", key])?;
+    if is_error(&reply, "ASK ") {
+        return Ok(None);
+    }
+    let Value::Bulk(payload) = link.accept(reply)? else { return Ok(None) };
+    let parsed = parse_payload(&payload, &ReadOptions::with_limits(ValueLimits::with_seed(0)));
+    Ok(Some(parsed.map_or(payload, |value| dump_payload((&value).into(), &EncodeOptions::default()))))
+}

@@ -1,0 +1,112 @@
+//! Whether the replicas could take over. CLUSTER NODES lists a replica whether or not it holds any data, so each is asked.
+
+use std::time::Duration;
+
+use redoubt_cluster::id::NodeId;
+use redoubt_cluster::message::Flags;
+
+use super::survey::{Node, Survey};
+use super::terminal::joined;
+use super::{Admin, Result};
+
+/// A replica tries to connect once a second. One that has just got its master, or lost its link, is given this long.
+const TIME_TO_CONNECT: Duration = Duration::from_secs(3);
+
+/// What is wrong with a replica.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Flaw {
+    /// It can take over, but its data may not be its master's.
+    Differs,
+    /// It can take over when it has its copy.
+    Copying,
+    /// Its settings keep it out of elections.
+    NeverStands,
+    /// It gets nothing from its master.
+    Detached,
+}
+
+/// A replica with a flaw.
+pub(super) struct Finding {
+    pub id: NodeId,
+    pub flaw: Flaw,
+    /// The flaw and its fix, in sentences.
+    pub text: String,
+}
+
+pub(super) fn examine(admin: &Admin, survey: &Survey) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    // When the time is over, the last findings stand.
+    let _ = admin.wait_at_most(TIME_TO_CONNECT, || {
+        findings.clear();
+        let mut may_pass = false;
+        for node in survey.nodes.iter().filter(|node| !node.is_master()) {
+            let master = node.me.master.and_then(|id| survey.get(id));
+            let unknown = |error| Some((Flaw::Detached, format!("cannot be checked. {error}")));
+            if let Some((flaw, text)) = judge(node, master).unwrap_or_else(unknown) {
+                may_pass |= flaw == Flaw::Detached && master.is_some();
+                findings.push(Finding { id: node.me.id, flaw, text: format!("Replica {node} {text}") });
+            }
+        }
+        Ok(may_pass.then(String::new))
+    });
+    findings
+}
+
+fn judge(replica: &Node, master: Option<&Node>) -> Result<Option<(Flaw, String)>> {
+    let info = replica.link.info("INFO")?;
+    let found = |flaw, text: &str| Ok(Some((flaw, text.to_owned())));
+    if let held @ [_, ..] = info.get("master_sync_held").as_bytes() {
+        let text = format!(
+            "keeps its data and does not copy its master ({}). See its log; CLUSTER FAILOVER FORCE there makes its data count.",
+            held.escape_ascii()
+        );
+        return found(Flaw::Detached, &text);
+    }
+    if info.get("master_link_status") != "up" {
+        let awaits_snapshot = |master: &Node| {
+            master.link.info("INFO replication").is_ok_and(|info| info.mentions("state=wait_bgsave"))
+        };
+        let copies = info.get("master_sync_in_progress") == "1" || info.get("loading") == "1";
+        if copies || master.is_some_and(awaits_snapshot) {
+            return found(Flaw::Copying, "is still copying its master, and cannot take over until it has.");
+        }
+        let state = match info.get("master_link_down_since_seconds") {
+            "-1" | "" => "has not reached its master since it started or got this master".to_owned(),
+            seconds => format!("has had no link to its master for {seconds} s"),
+        };
+        return found(
+            Flaw::Detached,
+            &format!("{state}. Its log says why; a common cause is a missing `masterauth`."),
+        );
+    }
+    if replica.me.flags.any(Flags::NO_FAILOVER) {
+        return found(Flaw::NeverStands, "never takes over: it has `cluster-replica-no-failover yes`.");
+    }
+    if info.get("replica_may_differ") == "1" || !matches!(info.get("master_failed_commands"), "" | "0") {
+        return found(
+            Flaw::Differs,
+            "may hold other data than its master: it was writable, evicted keys, or failed a command. Its log says which; a full \
+             synchronisation ends that.",
+        );
+    }
+    Ok(None)
+}
+
+/// A sentence on the masters with slots whose place no replica could take now.
+pub(super) fn unprotected(survey: &Survey, findings: &[Finding]) -> Option<String> {
+    let can_take_over =
+        |node: &Node| findings.iter().all(|found| found.id != node.me.id || found.flaw == Flaw::Differs);
+    let owners = || survey.masters().filter(|node| !node.me.slots.is_empty());
+    let alone: Vec<&Node> =
+        owners().filter(|node| !survey.replicas_of(node.me.id).any(can_take_over)).collect();
+    match alone.len() {
+        0 => None,
+        count if count == owners().count() => Some(
+            "The cluster survives the loss of no master: none has a replica that can take over now.".into(),
+        ),
+        _ => Some(format!(
+            "No replica can take over from {} now: the loss of such a master takes its slots down.",
+            joined(alone, ", ")
+        )),
+    }
+}

@@ -1,0 +1,498 @@
+//! Redis Cluster's protocol without sockets, clocks or files: every rule and every timer of a node's membership.
+//!
+//! A driver feeds a [`Cluster`] what happened ([`Cluster::handle`], [`Cluster::command`]) and the passing of time
+//! ([`Cluster::handle_timeout`], due at [`Cluster::poll_timeout`]), and carries out what comes out of
+//! [`Cluster::poll_output`]. Randomness comes from a seeded generator, so the same inputs give the same outputs, and a
+//! simulator runs whole clusters on virtual time (`sim`).
+//!
+//! It speaks Redis's protocol, and lives in one cluster with nodes of Redis and Valkey. But it acts on the event that
+//! makes an action due, where Redis looks at everything ten times a second. How a master's failure passes through it:
+//!
+//! 1. The master dies. Each other node notices that it does not answer, and calls it *suspected* (PFAIL) when that has
+//!    gone on for a node timeout: `links`, `failure`.
+//! 2. Each master tells the others of its suspicion at once. Whoever sees a majority of them suspect the node tells all
+//!    that it has *failed* (FAIL): `failure`, `gossip`.
+//! 3. The replica with the most data asks all masters for their vote, in a new epoch: `election`.
+//! 4. A master votes once an epoch. The vote leaves when it is on disk: `disk`.
+//! 5. With the votes of a majority the replica owns its master's slots, under the new epoch. It tells everybody when
+//!    that is on disk: `slots`, `disk`.
+//! 6. The old master returns, hears of the newer epoch, and becomes a replica: `slots`.
+
+pub mod codec;
+pub mod id;
+pub mod message;
+pub mod migration;
+pub mod nodes_conf;
+pub mod route;
+pub mod scale;
+pub mod slot_map;
+
+mod commands;
+mod disk;
+mod election;
+mod epochs;
+mod failure;
+mod gossip;
+mod links;
+mod manual_failover;
+mod members;
+mod membership;
+mod mistakes;
+mod open_slots;
+mod replica_migration;
+mod search;
+mod slots;
+mod standing;
+mod state;
+mod strangers;
+mod views;
+
+#[cfg(test)]
+mod driven_tests;
+#[cfg(test)]
+mod interop_tests;
+#[cfg(test)]
+mod returns_tests;
+#[cfg(test)]
+mod sim;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+pub use commands::{Command, Done, SlotChange, Takeover};
+use id::NodeId;
+use members::{Key, Members, Node};
+use message::{Message, Text};
+use nodes_conf::NodesConf;
+use rand::{Rng, SeedableRng};
+use rand_xoshiro::Xoshiro256PlusPlus;
+use redoubt_wire::log::{Level, LogLine};
+use redoubt_wire::slot_set::SlotSet;
+pub use search::Place;
+use slot_map::SlotMap;
+pub use views::{Audience, Endpoints};
+
+/// A point on a monotonic clock, or a span of it, in milliseconds.
+pub type Ms = u64;
+
+/// In the place of the time of something that has not happened.
+pub const NEVER: Ms = Ms::MAX;
+
+/// When the two clocks have moved apart by more than this, the wall clock was set or has drifted.
+const CLOCK_JUMP_MS: Ms = 100;
+
+/// The time, as the driver's clocks show it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Now {
+    /// Milliseconds of a monotonic clock. Every timer runs on it.
+    pub ms: Ms,
+    /// Milliseconds since 1970. It is only told and written, and may jump.
+    pub unix_ms: u64,
+}
+
+/// A connection of the bus.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum ConnId {
+    /// We opened it, and numbered it in [`Output::Connect`].
+    Out(u64),
+    /// A peer opened it, and the driver numbered it in [`Input::Accepted`].
+    In(u64),
+}
+
+/// What the configuration says. Names and defaults are those of the directives.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Config {
+    /// `cluster-node-timeout`.
+    pub node_timeout_ms: Ms,
+    /// `cluster-ping-interval`; without it, the interval follows from the node timeout and the number of nodes.
+    pub ping_interval_ms: Option<Ms>,
+    /// `cluster-replica-validity-factor`; 0 lets replicas stand however old their data are.
+    pub replica_validity_factor: u64,
+    /// `repl-ping-replica-period`, in milliseconds.
+    pub replica_ping_period_ms: Ms,
+    /// `cluster-migration-barrier`.
+    pub migration_barrier: usize,
+    /// `cluster-allow-replica-migration`.
+    pub allow_replica_migration: bool,
+    /// `cluster-replica-no-failover`.
+    pub replica_no_failover: bool,
+    /// `cluster-replica-priority`: of replicas with the same data, the one with the lowest number stands first.
+    pub replica_priority: u32,
+    /// `cluster-seeds`.
+    pub seeds: Vec<Place>,
+    /// `cluster-require-full-coverage`.
+    pub require_full_coverage: bool,
+    /// Whether the bus uses TLS (`tls-cluster`): it decides which of the two ports for clients comes first.
+    pub tls: bool,
+    /// `cluster-announce-ip`, or empty: then our address is the one that others reach us at.
+    pub announce_ip: Text,
+    /// The port for clients without TLS that others are told, or 0.
+    pub tcp_port: u16,
+    /// The port for clients with TLS that others are told, or 0.
+    pub tls_port: u16,
+    /// The port of the bus that others are told.
+    pub bus_port: u16,
+    /// `cluster-announce-hostname`, or empty.
+    pub hostname: Text,
+    /// `cluster-announce-human-nodename`, or empty.
+    pub nodename: Text,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Config {
+            node_timeout_ms: 15_000,
+            ping_interval_ms: None,
+            replica_validity_factor: 10,
+            replica_ping_period_ms: 10_000,
+            migration_barrier: 1,
+            allow_replica_migration: true,
+            replica_no_failover: false,
+            replica_priority: 0,
+            seeds: Vec::new(),
+            require_full_coverage: true,
+            tls: false,
+            announce_ip: Text::default(),
+            tcp_port: 6379,
+            tls_port: 0,
+            bus_port: 16379,
+            hostname: Text::default(),
+            nodename: Text::default(),
+        }
+    }
+}
+
+/// What happened.
+#[derive(Clone, Debug)]
+pub enum Input {
+    /// The connection asked for with [`Output::Connect`] stands.
+    Connected {
+        /// The connection.
+        conn: ConnId,
+    },
+    /// A peer connected.
+    Accepted {
+        /// The connection.
+        conn: ConnId,
+        /// Our end's address, by which the peer knows us.
+        local_ip: Text,
+        /// The peer's address.
+        peer_ip: Text,
+    },
+    /// A connection could not be made, or ended.
+    Disconnected {
+        /// The connection.
+        conn: ConnId,
+    },
+    /// A message arrived.
+    Message {
+        /// The connection.
+        conn: ConnId,
+        /// The message.
+        message: Arc<Message>,
+    },
+    /// How far replication is. The driver tells it before other inputs if it changed.
+    Replication {
+        /// The offset: written as a master, applied as a replica.
+        offset: u64,
+        /// As a replica: when the master was last heard from, on the monotonic clock; [`NEVER`] if we do not hold its data.
+        master_heard_at: Ms,
+    },
+    /// Writes are held back, as [`Output::HoldWrites`] asked; the offset stands still at this.
+    WritesHeld {
+        /// The offset.
+        offset: u64,
+    },
+    /// A write of `nodes.conf` ended.
+    Persisted {
+        /// The number given with [`Output::Persist`].
+        seq: u64,
+        /// The error's text if it failed.
+        result: Result<(), String>,
+    },
+}
+
+/// What to do.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Output {
+    /// Connect; answer with `Connected` or `Disconnected`.
+    Connect {
+        /// Names the connection.
+        conn: ConnId,
+        /// Where to.
+        ip: Text,
+        /// The port of the bus.
+        port: u16,
+    },
+    /// Close a connection. Nothing of it may be handed in afterwards.
+    Close {
+        /// The connection.
+        conn: ConnId,
+    },
+    /// Send a message.
+    Send {
+        /// The connection.
+        conn: ConnId,
+        /// The message; one that goes to many is shared.
+        message: Arc<Message>,
+    },
+    /// Write `nodes.conf`, safely against a power cut, and answer with `Persisted`. One at a time.
+    Persist {
+        /// Names this write.
+        seq: u64,
+        /// The whole file.
+        text: String,
+    },
+    /// Be a replica of this master.
+    Follow {
+        /// The master.
+        node: NodeId,
+        /// Its address.
+        ip: Text,
+        /// Its port for clients: with TLS if the bus uses it.
+        port: u16,
+    },
+    /// Be a master, and keep the data.
+    Promote,
+    /// Drop all data: the node leaves its cluster.
+    DropData,
+    /// Drop the keys of slots that now belong to another master.
+    DropKeys {
+        /// The slots.
+        slots: Arc<SlotSet>,
+    },
+    /// Hold back writes for so long, and answer with `WritesHeld` when none is under way any more.
+    HoldWrites {
+        /// The longest time, in case nobody says [`Output::ReleaseWrites`].
+        for_ms: Ms,
+    },
+    /// Take writes again.
+    ReleaseWrites,
+    /// Slots, nodes or the state changed: route by this map from now on.
+    Route(Arc<SlotMap>),
+    /// Hand a message from another node to our subscribers.
+    Deliver {
+        /// The PUBLISH or PUBLISHSHARD.
+        message: Arc<Message>,
+    },
+    /// Write a line of the log.
+    Log(LogLine),
+}
+
+/// A node's part in its cluster. See the module's head.
+#[derive(Debug)]
+pub struct Cluster {
+    config: Config,
+    rng: Xoshiro256PlusPlus,
+    now: Now,
+    /// One reading of both clocks, by which past events get their wall time. A fresh one would round differently each time.
+    clocks: Now,
+    /// When to look at the timers again, at the latest.
+    due: Ms,
+    members: Members,
+    me: Key,
+    current_epoch: u64,
+    last_vote_epoch: u64,
+    table: slots::Table,
+    /// How many masters had slots when all slots last had owners.
+    electorate: usize,
+    conns: BTreeMap<ConnId, links::Conn>,
+    next_conn: u64,
+    next_round_at: Ms,
+    forgotten: BTreeMap<NodeId, Ms>,
+    offset: u64,
+    master_heard_at: Ms,
+    /// When our master may next be asked out of turn who it is.
+    next_probe_at: Ms,
+    suspicions: Vec<Key>,
+    election: election::Election,
+    search: search::Search,
+    hand_over: manual_failover::HandOver,
+    state: state::State,
+    disk: disk::Disk,
+    map: slot_map::Published,
+    traffic: links::Traffic,
+    out: VecDeque<Output>,
+    planted: mistakes::Planted,
+}
+
+impl Cluster {
+    /// A node that knows what its `nodes.conf` says, or a new one without. `seed` seeds the generator that makes ids
+    /// and pauses.
+    pub fn new(config: Config, conf: Option<NodesConf>, seed: u64, now: Now) -> Cluster {
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let mut members = Members::default();
+        let fresh = Node::new(NodeId::random(&mut rng), NodeId::random(&mut rng), now.ms);
+        let me = members.add(fresh).unwrap_or(Key(0));
+        let mut cluster = Cluster {
+            config: config.clone(),
+            rng,
+            now,
+            clocks: now,
+            due: now.ms,
+            members,
+            me,
+            current_epoch: 0,
+            last_vote_epoch: 0,
+            table: slots::Table::default(),
+            electorate: 0,
+            conns: BTreeMap::new(),
+            next_conn: 0,
+            next_round_at: now.ms,
+            forgotten: BTreeMap::new(),
+            offset: 0,
+            master_heard_at: now.ms,
+            next_probe_at: 0,
+            suspicions: Vec::new(),
+            election: election::Election::default(),
+            search: search::Search::new(conf.is_some()),
+            hand_over: manual_failover::HandOver::None,
+            state: state::State::new(now.ms),
+            disk: disk::Disk::default(),
+            map: slot_map::Published::default(),
+            traffic: links::Traffic::default(),
+            out: VecDeque::new(),
+            planted: mistakes::Planted::default(),
+        };
+        match conf {
+            Some(conf) => cluster.load(conf),
+            None => {
+                cluster.log(Level::Notice, format!("No cluster configuration found, I'm {}", cluster.id()))
+            }
+        }
+        cluster.configure(now, config);
+        cluster
+    }
+
+    /// Takes over changed directives.
+    pub fn configure(&mut self, now: Now, config: Config) {
+        self.look_at_clock(now);
+        if config.announce_ip != self.config.announce_ip {
+            // Without an announced address, the next PING that arrives tells ours.
+            self.members[self.me].ip = Text::default();
+        }
+        self.config = config;
+        self.wake_at(now.ms);
+        let Config { announce_ip, tcp_port, tls_port, bus_port, hostname, nodename, .. } = &self.config;
+        let me = &mut self.members[self.me];
+        if !announce_ip.is_empty() {
+            me.ip = announce_ip.clone();
+        }
+        (me.tcp_port, me.tls_port, me.bus_port) = (*tcp_port, *tls_port, *bus_port);
+        (me.hostname, me.nodename) = (hostname.clone(), nodename.clone());
+        me.no_failover = self.config.replica_no_failover;
+        self.changed();
+        self.finish();
+    }
+
+    /// Takes in what happened, and does all that it makes due.
+    pub fn handle(&mut self, now: Now, input: Input) {
+        self.look_at_clock(now);
+        match input {
+            Input::Connected { conn } => {
+                self.connected(conn);
+                self.knock_connected(conn);
+            }
+            Input::Accepted { conn, local_ip, peer_ip } => self.accepted(conn, local_ip, peer_ip),
+            Input::Disconnected { conn } => self.disconnected(conn),
+            Input::Message { conn, message } => {
+                self.message(conn, &message);
+                self.search_in(conn, &message);
+            }
+            Input::Replication { offset, master_heard_at } => {
+                (self.offset, self.master_heard_at) = (offset, master_heard_at);
+            }
+            Input::WritesHeld { offset } => self.writes_held(offset),
+            Input::Persisted { seq, result } => self.persisted(seq, result),
+        }
+        self.finish();
+    }
+
+    /// Does what the passing of time made due. Pending input is handed in before this is called, so that a message that
+    /// has arrived is never taken for missing.
+    pub fn handle_timeout(&mut self, now: Now) {
+        self.look_at_clock(now);
+        self.due = Ms::MAX;
+        for key in self.members.keys() {
+            if key != self.me && self.members.get(key).is_some() {
+                self.tend(key);
+            }
+        }
+        self.make_rounds();
+        self.search_if_due();
+        self.time_hand_over();
+        if self.state.due <= self.now.ms {
+            self.state.dirty = true;
+        } else {
+            self.wake_at(self.state.due);
+        }
+        self.finish();
+    }
+
+    /// The next thing to do.
+    pub fn poll_output(&mut self) -> Option<Output> {
+        self.out.pop_front()
+    }
+
+    /// When to call [`Cluster::handle_timeout`] at the latest.
+    pub fn poll_timeout(&self) -> Ms {
+        self.due
+    }
+
+    /// This node's id.
+    pub fn id(&self) -> NodeId {
+        self.members[self.me].id
+    }
+
+    /// What follows every input: whatever it made due.
+    fn finish(&mut self) {
+        self.tell_suspicions();
+        self.advance_hand_over();
+        self.stand_if_due();
+        self.redirect_open_slots();
+        self.judge_state();
+        self.write_if_due();
+        self.publish_map();
+    }
+
+    /// Notes the time, and how late we are: who could not look at its clock holds the silence of that time against
+    /// nobody.
+    fn look_at_clock(&mut self, now: Now) {
+        let late = now.ms.saturating_sub(self.due.max(self.now.ms));
+        self.now = now;
+        if self.unix_ms(now.ms).abs_diff(now.unix_ms) > CLOCK_JUMP_MS {
+            self.clocks = now;
+        }
+        if late > links::LATENESS_SLACK_MS {
+            self.excuse(late);
+        }
+    }
+
+    fn wake_at(&mut self, at: Ms) {
+        self.due = self.due.min(at);
+    }
+
+    /// What clients are told or the file says has changed.
+    fn changed(&mut self) {
+        self.state.dirty = true;
+        self.disk.dirty = true;
+        self.map.dirty = true;
+    }
+
+    fn log(&mut self, level: Level, text: String) {
+        self.out.push_back(Output::Log(LogLine { level, text }));
+    }
+
+    /// A number below `n`.
+    fn random(&mut self, n: Ms) -> Ms {
+        if n == 0 { 0 } else { self.rng.random_range(0..n) }
+    }
+
+    /// How a node is named in the log: its id, and the name that people gave it.
+    fn name(&self, key: Key) -> String {
+        let node = &self.members[key];
+        format!("{} ({})", node.id, node.nodename)
+    }
+}

@@ -1,0 +1,463 @@
+//! Who belongs to the cluster: how nodes meet, move, change roles, and are forgotten.
+//!
+//! A node joins through a handshake. Somebody is told its address (CLUSTER MEET) and sends a MEET there; the receiver
+//! sends a PING back over a connection of its own. Until the answer tells its id, a node stands in the table under a
+//! made-up one. From then on the two trust each other's gossip, so both clusters become one. `strangers` says who is kept out.
+
+use std::sync::Arc;
+
+use redoubt_wire::slot_set::SlotSet;
+
+use super::id::NodeId;
+use super::members::{Health, Key, Node, Role};
+use super::message::{Extension, Flags, Gossip, Header, Heartbeat, Text};
+use super::nodes_conf::{NodeLine, NodesConf};
+use super::{Cluster, ConnId, Level, Ms, Output};
+
+/// How long a forgotten node is not taken up again, so that an operator can tell all others to forget it.
+const FORGET_FOR_MS: Ms = 60_000;
+
+impl Cluster {
+    /// Begins to make a node known to us and us to it. Nothing happens if that is under way.
+    pub(super) fn meet(&mut self, ip: Text, [tcp_port, tls_port, bus_port]: [u16; 3], first_word: bool) {
+        let under_way = |node: &Node| {
+            node.handshake && node.ip == ip && node.bus_port == bus_port && node.tcp_port == tcp_port
+        };
+        if self.members.iter().any(|(_, node)| under_way(node)) {
+            return;
+        }
+        let mut node = Node::new(NodeId::random(&mut self.rng), NodeId::random(&mut self.rng), self.now.ms);
+        (node.ip, node.tcp_port, node.tls_port, node.bus_port) = (ip, tcp_port, tls_port, bus_port);
+        (node.handshake, node.meet, node.by_hand) = (true, first_word, first_word);
+        if let Some(key) = self.members.add(node) {
+            self.tend(key);
+        }
+    }
+
+    /// Takes in a PING, PONG or MEET, and answers it if it asks.
+    pub(super) fn take_heartbeat(
+        &mut self,
+        conn: ConnId,
+        sender: Option<Key>,
+        header: &Header,
+        kind: Heartbeat,
+        gossip: &[Gossip],
+        extensions: &[Extension],
+    ) {
+        if sender.is_none() && self.refuses_to_join(conn, header, kind, gossip) {
+            return;
+        }
+        let asks = kind != Heartbeat::Pong;
+        if asks {
+            self.learn_own_address(conn, kind);
+            if sender.is_none() && kind == Heartbeat::Meet {
+                let ip = self.sender_ip(conn, header);
+                let (tcp_port, tls_port) = self.ports_told(header.port, header.other_port);
+                self.meet(ip, [tcp_port, tls_port, header.bus_port], false);
+            }
+        }
+        let sender = match self.check_identity(conn, sender, header) {
+            Ok(sender) => sender,
+            Err(Stranger) => return,
+        };
+        if let Some(sender) = sender {
+            if let (ConnId::In(_), Heartbeat::Ping) = (conn, kind) {
+                self.follow_address(conn, sender, header);
+            }
+            if let (ConnId::Out(_), Heartbeat::Pong) = (conn, kind) {
+                self.answered(sender);
+            }
+            self.members[sender].no_failover = header.flags.any(Flags::NO_FAILOVER);
+            let former_master = self.members[sender].master();
+            self.note_role(sender, header);
+            self.weigh_claims(sender, header);
+            self.resolve_collision(sender, header.config_epoch);
+            self.take_gossip(sender, gossip);
+            self.take_extensions(sender, extensions);
+            // An extension may have had the sender forgotten.
+            if self.members.get(sender).is_some() {
+                self.follow_successor(sender, former_master);
+                self.copy_open_slots(conn, sender, extensions);
+            }
+        }
+        // What the sender must know of its own claims went out before this, so it reads that first.
+        if asks && self.conns.contains_key(&conn) {
+            let to = sender.filter(|key| self.members.get(*key).is_some());
+            let reads_extensions =
+                header.marks.extensions || to.is_some_and(|to| self.members[to].extensions);
+            self.heartbeat_with(conn, to, Heartbeat::Pong, reads_extensions);
+        }
+    }
+
+    /// Our address is the one at which others reach us, unless one is configured. A MEET is trusted more than a PING:
+    /// it was sent to an address that somebody chose.
+    pub(super) fn learn_own_address(&mut self, conn: ConnId, kind: Heartbeat) {
+        let me = &mut self.members[self.me];
+        let Some(ip) = self.conns.get(&conn).map(|c| c.local_ip.clone()).filter(|ip| !ip.is_empty()) else {
+            return;
+        };
+        if self.config.announce_ip.is_empty() && (kind == Heartbeat::Meet || me.ip.is_empty()) && me.ip != ip
+        {
+            me.ip = ip.clone();
+            self.log(Level::Notice, format!("IP address for this node updated to {ip}"));
+            self.changed();
+        }
+    }
+
+    pub(super) fn sender_ip(&self, conn: ConnId, header: &Header) -> Text {
+        if header.ip.is_empty() {
+            self.conns.get(&conn).map(|c| c.peer_ip.clone()).unwrap_or_default()
+        } else {
+            header.ip.clone()
+        }
+    }
+
+    /// Holds who answers on a connection of ours against whom we wanted to reach.
+    fn check_identity(
+        &mut self,
+        conn: ConnId,
+        sender: Option<Key>,
+        header: &Header,
+    ) -> Result<Option<Key>, Stranger> {
+        let ConnId::Out(_) = conn else { return Ok(sender) };
+        let Some(wanted) = self.conns.get(&conn).and_then(|c| c.node) else { return Err(Stranger) };
+        if Some(wanted) == sender {
+            return Ok(sender);
+        }
+        if !self.members[wanted].handshake {
+            self.lose_address(conn, wanted, header.sender);
+            return Err(Stranger);
+        }
+        if let Some(known) = sender {
+            // We knew it under its id all the time, perhaps at another address.
+            let place = &self.members[wanted];
+            let (ip, ports) = (place.ip.clone(), [place.tcp_port, place.tls_port, place.bus_port]);
+            self.drop_node(wanted);
+            if !self.members[known].is_up() || !self.members[known].has_address() {
+                self.move_node(known, ip, ports);
+            }
+            return Err(Stranger);
+        }
+        self.members.rename(wanted, header.sender);
+        self.members[wanted].handshake = false;
+        self.members[wanted].shard = header.sender;
+        self.log(Level::Debug, format!("Handshake with node {} completed.", header.sender));
+        self.note_header_of_newcomer(wanted, header);
+        self.changed();
+        Ok(Some(wanted))
+    }
+
+    fn note_header_of_newcomer(&mut self, key: Key, header: &Header) {
+        let node = &mut self.members[key];
+        (node.heard_at, node.offset, node.offset_at) = (self.now.ms, header.offset, self.now.ms);
+        node.extensions = header.marks.extensions || header.flags.any(Flags::EXTENSIONS);
+        node.refusals = header.flags.any(Flags::REFUSALS);
+        self.note_epochs(key, header);
+    }
+
+    /// A message with our own id: we met ourselves, or a copy of our `nodes.conf` is in use elsewhere.
+    pub(super) fn heard_myself(&mut self, conn: ConnId) {
+        let wanted = self.conns.get(&conn).and_then(|c| c.node);
+        match wanted {
+            Some(wanted) if self.members[wanted].handshake => self.drop_node(wanted),
+            _ => self.log(Level::Debug, "Ignoring a message with my own node id".into()),
+        }
+    }
+
+    /// A node that pings us from another address has moved.
+    fn follow_address(&mut self, conn: ConnId, sender: Key, header: &Header) {
+        let ip = self.sender_ip(conn, header);
+        let (tcp_port, tls_port) = self.ports_told(header.port, header.other_port);
+        let node = &self.members[sender];
+        let known = (&node.ip, node.tcp_port, node.tls_port, node.bus_port);
+        if !ip.is_empty() && known != (&ip, tcp_port, tls_port, header.bus_port) {
+            self.move_node(sender, ip, [tcp_port, tls_port, header.bus_port]);
+        }
+    }
+
+    pub(super) fn move_node(&mut self, key: Key, ip: Text, [tcp_port, tls_port, bus_port]: [u16; 3]) {
+        if let Some(link) = self.members[key].link {
+            self.close(link.conn);
+        }
+        let node = &mut self.members[key];
+        (node.ip, node.tcp_port, node.tls_port, node.bus_port, node.retry_at) =
+            (ip, tcp_port, tls_port, bus_port, 0);
+        node.answered_at = None;
+        let port = if self.config.tls { tls_port } else { tcp_port };
+        let text =
+            format!("Address updated for node {}, now {}:{port}", self.name(key), self.members[key].ip);
+        self.log(Level::Notice, text);
+        self.changed();
+        if self.members[self.me].master() == Some(key) {
+            self.follow_master();
+        }
+        self.tend(key);
+    }
+
+    /// Notes whether the sender is a master, or whose replica it is.
+    fn note_role(&mut self, sender: Key, header: &Header) {
+        let Some(master) = header.master else {
+            // Without slots it may have been reset, which lowers its epoch as well.
+            if !self.is_overtaken(sender, header) || header.slots.is_empty() {
+                self.set_master_role(sender);
+            }
+            return;
+        };
+        let master = self.members.find(&master).filter(|key| *key != sender);
+        let node = &self.members[sender];
+        if node.is_master() {
+            let same_shard = master.is_some_and(|master| self.members[master].shard == node.shard);
+            // Two connections join us, so an older message may come after a newer one.
+            if same_shard && node.slot_count > 0 && node.config_epoch > header.config_epoch {
+                return;
+            }
+            if let Some(master) = master.filter(|master| *master != self.me) {
+                self.pass_slots_on(sender, master, header);
+            }
+            self.raise_epoch(sender, header.config_epoch);
+            let left = self.members[sender].slots.clone();
+            self.assign(&left, None);
+            self.members[sender].migrate_to = false;
+        }
+        let role = Role::Replica(master);
+        if self.members[sender].role != role {
+            self.set_role(sender, role);
+            if let Some(master) = master {
+                self.members[sender].shard = self.members[master].shard;
+                if self.members[master].is_voter() && self.members[self.me].master() == Some(sender) {
+                    self.follow_grandmaster();
+                }
+            }
+            self.changed();
+        }
+    }
+
+    /// A former master speaks for its new one, so that the slots are not without an owner until that one is heard.
+    fn pass_slots_on(&mut self, former: Key, master: Key, header: &Header) {
+        let (old, new) = (&self.members[former], &self.members[master]);
+        if old.shard != new.shard && old.slots.common(&header.slots).is_empty() {
+            return;
+        }
+        if new.config_epoch < header.config_epoch {
+            let id = new.id;
+            self.updated(&id, header.config_epoch, &header.slots);
+        } else if new.config_epoch == header.config_epoch && old.config_epoch < new.config_epoch {
+            // A message without claims has told us the new master's epoch already.
+            let mut slots = old.slots.common(&header.slots);
+            slots.extend(&new.slots.without(&self.table.unclaimed));
+            self.set_master_role(master);
+            self.take_claims(master, header.config_epoch, &slots);
+        }
+    }
+
+    pub(super) fn set_master_role(&mut self, key: Key) {
+        if let Role::Replica(master) = self.members[key].role {
+            self.set_role(key, Role::Master);
+            // It had a master with replicas, so the slots are meant to have some.
+            self.members[key].migrate_to = master.is_some();
+            self.changed();
+        }
+    }
+
+    /// Changes what a node is. A master that has had replicas is meant to have some, unless they left it for another.
+    pub(super) fn set_role(&mut self, key: Key, role: Role) {
+        let before = std::mem::replace(&mut self.members[key].role, role);
+        if key == self.me {
+            self.members[key].standing.master_forgot = false;
+        }
+        if let Role::Replica(Some(master)) = before {
+            let has_others = self.members.replicas_of(master).next().is_some();
+            self.members[master].migrate_to = has_others;
+        }
+        if let Role::Replica(Some(master)) = role {
+            self.members[master].migrate_to = true;
+        }
+    }
+
+    /// Removes a node and all that refers to it.
+    pub(super) fn drop_node(&mut self, key: Key) {
+        let node = &self.members[key];
+        let conns = [node.link.map(|link| link.conn), node.inbound];
+        let left = node.slots.clone();
+        conns.into_iter().flatten().for_each(|conn| self.close(conn));
+        self.assign(&left, None);
+        self.table.close_for(key);
+        self.suspicions.retain(|suspected| *suspected != key);
+        for (_, other) in self.members.iter_mut() {
+            other.reports.retain(|(from, _)| *from != key);
+            if other.role == Role::Replica(Some(key)) {
+                other.role = Role::Replica(None);
+            }
+        }
+        if !self.members.remove(key).handshake {
+            self.changed();
+        }
+    }
+
+    /// Drops a node, and does not take it up again for a while. Others are told to do the same.
+    pub(super) fn forget(&mut self, key: Key) {
+        self.forgotten.insert(self.members[key].id, self.now.ms + FORGET_FOR_MS);
+        self.drop_node(key);
+    }
+
+    pub(super) fn told_to_forget(&mut self, node: &NodeId, ttl_s: u64) {
+        let Some(key) = self.members.find(node) else { return };
+        if key != self.me && self.members[self.me].master() != Some(key) {
+            let for_ms = ttl_s.saturating_mul(1000).min(FORGET_FOR_MS);
+            self.drop_node(key);
+            self.forgotten.insert(*node, self.now.ms + for_ms);
+        }
+    }
+
+    /// Takes over what `nodes.conf` says. How the others do is found out anew.
+    pub(super) fn load(&mut self, conf: NodesConf) {
+        let now = self.now.ms;
+        self.current_epoch = conf.nodes.iter().map(|n| n.config_epoch).fold(conf.current_epoch, u64::max);
+        self.last_vote_epoch = conf.last_vote_epoch;
+        for line in &conf.nodes {
+            let key = if line.flags.any(Flags::MYSELF) {
+                self.members.rename(self.me, line.id);
+                self.me
+            } else {
+                let Some(key) = self.members.add(Node::new(line.id, line.id, now)) else { continue };
+                key
+            };
+            let node = &mut self.members[key];
+            (node.ip, node.tcp_port, node.tls_port, node.bus_port) =
+                (line.ip.clone(), line.tcp_port, line.tls_port, line.bus_port);
+            (node.hostname, node.nodename) = (line.hostname.clone(), line.nodename.clone());
+            node.no_failover = line.flags.any(Flags::NO_FAILOVER);
+            if !line.flags.any(Flags::REPLICA) {
+                node.config_epoch = line.config_epoch;
+                self.assign(&line.slots, Some(key));
+            }
+        }
+        for line in conf.nodes.iter() {
+            let Some(key) = self.members.find(&line.id) else { continue };
+            let master = line.master.and_then(|id| self.members.find(&id)).filter(|master| *master != key);
+            if line.flags.any(Flags::REPLICA) {
+                self.set_role(key, Role::Replica(master));
+            }
+            // Files of Redis 7.0 and older know no shards: a replica belongs to its master's.
+            let of_master =
+                conf.nodes.iter().find(|n| Some(n.id) == line.master).map(|m| m.shard.unwrap_or(m.id));
+            self.members[key].shard = line.shard.or(of_master).unwrap_or(line.id);
+            for (slot, other) in &line.migrating {
+                self.table.migrating.extend(self.members.find(other).map(|other| (*slot, other)));
+            }
+            for (slot, other) in &line.importing {
+                self.table.importing.extend(self.members.find(other).map(|other| (*slot, other)));
+            }
+        }
+        self.log(Level::Notice, format!("Node configuration loaded, I'm {}", self.id()));
+        self.disk.loaded(self.claim());
+        if self.members[self.me].is_replica() {
+            self.follow_master();
+        }
+    }
+
+    /// What `nodes.conf` is to say.
+    pub(super) fn conf(&self) -> NodesConf {
+        NodesConf {
+            current_epoch: self.current_epoch,
+            last_vote_epoch: self.last_vote_epoch,
+            nodes: self
+                .members
+                .by_id()
+                .filter(|(_, n)| !n.handshake)
+                .map(|(key, _)| self.line(key))
+                .collect(),
+        }
+    }
+
+    /// What `nodes.conf` and CLUSTER NODES say of a node.
+    pub(super) fn line(&self, key: Key) -> NodeLine {
+        let node = &self.members[key];
+        let mine = key == self.me;
+        let open = |slots: &std::collections::BTreeMap<u16, Key>| -> Vec<(u16, NodeId)> {
+            let slots = slots.iter().filter(|_| mine);
+            slots.map(|(slot, other)| (*slot, self.members[*other].id)).collect()
+        };
+        NodeLine {
+            id: node.id,
+            ip: node.ip.clone(),
+            tcp_port: node.tcp_port,
+            tls_port: node.tls_port,
+            bus_port: node.bus_port,
+            hostname: node.hostname.clone(),
+            nodename: node.nodename.clone(),
+            shard: Some(node.shard),
+            flags: if mine { node.flags().without(Flags::NO_ADDRESS) | Flags::MYSELF } else { node.flags() },
+            master: node.master().map(|master| self.members[master].id),
+            ping_sent_ms: if mine { 0 } else { node.asked_at.map_or(0, |at| self.unix_ms(at)) },
+            pong_received_ms: node.pong_at.map_or(0, |at| self.unix_ms(at)),
+            config_epoch: node.master().map_or(node.config_epoch, |master| self.members[master].config_epoch),
+            connected: mine || node.link.is_some_and(|link| link.up),
+            slots: SlotSet::clone(&node.slots),
+            migrating: open(&self.table.migrating),
+            importing: open(&self.table.importing),
+        }
+    }
+
+    /// Leaves the cluster: an empty master that knows nobody. `hard` takes a new id and begins with epoch 0 as well.
+    pub(super) fn reset(&mut self, hard: bool) {
+        if self.members[self.me].is_replica() {
+            self.set_master_role(self.me);
+            self.disk.following = false;
+            self.out.push_back(Output::Promote);
+            self.out.push_back(Output::DropData);
+        }
+        self.end_hand_over();
+        self.table.close_all();
+        let me = self.me;
+        for key in self.members.keys().into_iter().filter(|key| *key != me) {
+            self.drop_node(key);
+        }
+        self.assign(&SlotSet::full(), None);
+        self.forgotten.clear();
+        self.electorate = 0;
+        let me = &mut self.members[self.me];
+        (me.migrate_to, me.health) = (false, Health::Up);
+        // Its old shard goes on without it.
+        me.shard = NodeId::random(&mut self.rng);
+        if hard {
+            (self.current_epoch, self.last_vote_epoch) = (0, 0);
+            me.config_epoch = 0;
+            self.log(Level::Notice, "configEpoch set to 0 via CLUSTER RESET HARD".into());
+            let id = NodeId::random(&mut self.rng);
+            self.members.rename(self.me, id);
+            self.log(Level::Notice, format!("Node hard reset, now I'm {id}"));
+        }
+        self.disk.loaded(self.claim());
+        self.changed();
+    }
+}
+
+/// Who answers is not whom we wanted to reach.
+struct Stranger;
+
+/// What a node owns, or whose replica it is: the part of its state that others act on.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Claim {
+    pub master: Option<NodeId>,
+    pub config_epoch: u64,
+    pub slots: Arc<SlotSet>,
+}
+
+impl Cluster {
+    /// What we own now; of a replica, what its master owns.
+    pub(super) fn claim(&self) -> Claim {
+        let me = &self.members[self.me];
+        match me.master() {
+            Some(master) => {
+                let master = &self.members[master];
+                Claim {
+                    master: Some(master.id),
+                    config_epoch: master.config_epoch,
+                    slots: master.slots.clone(),
+                }
+            }
+            None => Claim { master: None, config_epoch: me.config_epoch, slots: me.slots.clone() },
+        }
+    }
+}

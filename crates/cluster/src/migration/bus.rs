@@ -1,0 +1,140 @@
+//! What a migration reads from the membership, and the one thing that it changes there: it claims slots.
+
+use redoubt_wire::slot_set::SlotSet;
+
+use super::{Host, Mark, Migrations, Stage};
+use crate::id::NodeId;
+use crate::members::{Key, Node};
+use crate::message::Heartbeat;
+use crate::mistakes::Mistake;
+use crate::{Cluster, Level};
+
+impl Migrations {
+    /// Tells the bus which slots our shard has just taken. A master keeps them against other shards' claims, and a replica stays
+    /// with its master meanwhile. A replica calls this when its records have changed.
+    pub fn defend(&self, bus: &mut Cluster) {
+        let mut taken = SlotSet::default();
+        self.jobs.iter().filter(|job| job.phase.has_taken()).for_each(|job| taken.extend(&job.slots));
+        if bus.members[bus.me].is_replica() {
+            let records = self.records.iter().filter(|record| record.stage == Stage::Taken);
+            records.for_each(|record| taken.extend(&record.slots));
+        }
+        bus.table.defended = (!self.jobs.is_empty() || !taken.is_empty()).then_some(taken);
+    }
+}
+
+impl Cluster {
+    /// Whether we keep a slot against a newer claim. The source of a migration claims the slot until it hears of us, and may get a
+    /// new epoch just before.
+    pub(crate) fn defends(&self, slot: u16, against: Key) -> bool {
+        self.table.defended.as_ref().is_some_and(|taken| taken.contains(slot))
+            && self.table.owner(slot) == Some(self.me)
+            && self.members[against].shard != self.members[self.me].shard
+            && !self.planted.is(Mistake::NoDefence)
+    }
+}
+
+impl Host<'_> {
+    fn me(&self) -> &Node {
+        &self.bus.members[self.bus.me]
+    }
+
+    /// A member whose handshake is over.
+    pub(super) fn node(&self, id: NodeId) -> Option<&Node> {
+        Some(&self.bus.members[self.bus.members.find(&id)?]).filter(|node| !node.handshake)
+    }
+
+    pub(super) fn owner(&self, slot: u16) -> Option<&Node> {
+        self.bus.table.owner(slot).map(|key| &self.bus.members[key])
+    }
+
+    pub(super) fn planted(&self, mistake: Mistake) -> bool {
+        self.bus.planted.is(mistake)
+    }
+
+    pub(super) fn is_master(&self) -> bool {
+        self.me().is_master()
+    }
+
+    /// Whether this node may speak for its shard now.
+    pub(super) fn may_decide(&self) -> bool {
+        self.is_master() && self.data.may_write() && !self.bus.is_in_doubt()
+    }
+
+    pub(super) fn own(&self) -> &SlotSet {
+        &self.me().slots
+    }
+
+    pub(super) fn owns_any(&self, slots: &SlotSet) -> bool {
+        !self.own().common(slots).is_empty()
+    }
+
+    /// The slots that move key by key.
+    pub(super) fn open_slots(&self) -> SlotSet {
+        self.bus.table.migrating.keys().chain(self.bus.table.importing.keys()).copied().collect()
+    }
+
+    /// Whether the shard of `node` owns the first of the slots, or nobody does.
+    pub(super) fn is_with_shard_of(&self, node: NodeId, slots: &SlotSet) -> bool {
+        let owner = slots.iter().next().and_then(|slot| self.owner(slot));
+        owner.is_none_or(|owner| self.node(node).is_some_and(|node| node.shard == owner.shard))
+    }
+
+    /// The replicas that could take our place.
+    fn replicas(&self) -> impl Iterator<Item = (Key, &Node)> {
+        self.bus.members.replicas_of(self.bus.me).filter(|(_, node)| !node.has_failed())
+    }
+
+    /// Whether they all have the stream up to `mark`.
+    pub(super) fn is_kept(&self, mark: Mark) -> bool {
+        self.data.is_kept(mark, self.replicas().count())
+    }
+
+    /// Who speaks for the shard of `peer` now; nobody if `peer` was forgotten, or has joined our shard.
+    pub(super) fn successor(&self, peer: NodeId) -> Option<NodeId> {
+        let node = self.node(peer)?;
+        let mut head = node.master().map_or(node, |master| &self.bus.members[master]);
+        if head.has_failed() {
+            let all = self.bus.members.iter().map(|(_, node)| node);
+            let heirs = all.filter(|node| node.shard == head.shard && node.is_master() && !node.has_failed());
+            head = heirs.max_by_key(|node| node.config_epoch).unwrap_or(head);
+        }
+        Some(head.id).filter(|id| *id != self.bus.id())
+    }
+
+    /// Whether `rival` still claims some of the slots, under an epoch that ours does not beat.
+    pub(super) fn is_contested(&self, slots: &SlotSet, rival: NodeId) -> bool {
+        self.node(rival).is_some_and(|rival| {
+            let claims = rival.claimed.as_ref().is_some_and(|claimed| !claimed.common(slots).is_empty());
+            claims && rival.config_epoch >= self.me().config_epoch
+        })
+    }
+
+    /// Makes the slots ours, under an epoch above all that we know.
+    pub(super) fn claim(&mut self, slots: &SlotSet) {
+        let bus = &mut *self.bus;
+        bus.assign(slots, Some(bus.me));
+        bus.current_epoch += 1;
+        bus.members[bus.me].config_epoch = bus.current_epoch;
+        let text = format!("configEpoch set to {} after importing {} slots", bus.current_epoch, slots.len());
+        bus.log(Level::Notice, text);
+        bus.finish();
+    }
+
+    /// Whether our `nodes.conf` and our replicas agree with us on which of the slots are ours. Replicas that have not said so
+    /// are asked.
+    pub(super) fn shard_agrees(&mut self, slots: &SlotSet) -> bool {
+        let ours = self.own().common(slots);
+        if self.bus.disk.told().slots.common(slots) != ours {
+            return false;
+        }
+        let lags = |node: &Node| node.claimed.as_ref().is_none_or(|claimed| claimed.common(slots) != ours);
+        let behind: Vec<Key> = self.replicas().filter(|(_, node)| lags(node)).map(|(key, _)| key).collect();
+        for key in &behind {
+            if self.bus.members[*key].asked_at.is_none() {
+                self.bus.ping(*key, Heartbeat::Ping);
+            }
+        }
+        behind.is_empty()
+    }
+}

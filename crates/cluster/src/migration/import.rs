@@ -1,0 +1,211 @@
+//! The target's side of a migration.
+
+use std::sync::Arc;
+
+use redoubt_wire::slot_set::SlotSet;
+
+use super::{
+    Answer, Delay, FOR_REPLICAS, Host, Job, Migrations, Name, Next, Outcome, Phase, Record, Request, Saving,
+    Side, Stage, Verb,
+};
+use crate::mistakes::Mistake;
+
+impl Migrations {
+    /// Has the owner of the slots send them here. Returns the migration's name.
+    ///
+    /// # Errors
+    /// What the operator is told.
+    pub fn import(&mut self, host: &mut Host<'_>, slots: SlotSet) -> Result<Name, String> {
+        let source = self.source_of(host, &slots)?;
+        if source == host.bus.id() {
+            return Err("this node is already the owner of the slot range".into());
+        }
+        let name = Name::random(&mut host.bus.rng);
+        self.jobs.push(Job::new(name, Side::Target, source, Arc::new(slots), Phase::Requesting, host.now));
+        Ok(name)
+    }
+
+    /// The job that stores what the source sends.
+    ///
+    /// # Errors
+    /// What the source is told if there is none.
+    pub fn receiving(&mut self, name: Name) -> Result<&mut Job, Answer> {
+        match self.jobs.iter().position(|job| job.name == name && job.phase == Phase::Receiving) {
+            Some(at) => Ok(&mut self.jobs[at]),
+            None => Err(self.refusal(name)),
+        }
+    }
+
+    fn refusal(&self, name: Name) -> Answer {
+        match self.history().rfind(|job| job.name == name) {
+            Some(Job { outcome: Some(Outcome::Cancelled), .. }) => Answer::Cancelled,
+            Some(Job { outcome: Some(Outcome::Failed), message, .. }) => Answer::Refused(message.clone()),
+            _ => Answer::Refused(format!("it receives no migration named {name}")),
+        }
+    }
+
+    /// Answers [`Verb::Begin`].
+    pub(super) fn begin(&mut self, host: &Host<'_>, request: &Request) -> Result<Answer, Delay> {
+        let Request { name, from, slots, .. } = request.clone();
+        let is_expected =
+            |job: &Job| matches!(job.phase, Phase::Requesting | Phase::Expecting) && job.slots == slots;
+        if self.history().any(|job| job.name == name && !is_expected(job)) {
+            return Ok(self.refusal(name));
+        }
+        let recorded = self.records.iter().any(|record| !record.slots.common(&slots).is_empty());
+        if recorded || self.first_moving(&slots, Some(name)).is_some() {
+            return Err("an earlier migration of these slots is not settled there");
+        }
+        if from == host.bus.id() || host.node(from).is_none_or(|node| !slots.without(&node.slots).is_empty())
+        {
+            return Err("it does not know the source as the owner of the slots");
+        }
+        let open = host.open_slots().common(&slots).iter().next();
+        if let Some(slot) = open.or_else(|| host.data.first_with_keys(&slots)) {
+            let why = format!(
+                "slot {slot} is open on the target, or has keys there: run `redoubt-node cluster fix`"
+            );
+            self.job(name).into_iter().for_each(|job| job.fail(host.now, &why));
+            return Ok(Answer::Refused(why));
+        }
+        self.records.push(Record { name, stage: Stage::Receiving, peer: from, slots: slots.clone() });
+        match self.job(name) {
+            Some(job) => job.enter(Phase::Receiving, host.now),
+            None => self.jobs.push(Job::new(name, Side::Target, from, slots, Phase::Receiving, host.now)),
+        }
+        Ok(Answer::Ok)
+    }
+
+    /// Answers [`Verb::Save`]. A snapshot may take minutes, in which the source goes on sending writes, so the answer does not wait.
+    pub(super) fn save(&mut self, name: Name) -> Answer {
+        match self.receiving(name) {
+            Ok(job) if job.is_saved() => Answer::Ok,
+            Ok(job) => {
+                job.saving = Saving::Asked;
+                Answer::Open
+            }
+            Err(refusal) => refusal,
+        }
+    }
+
+    /// Answers [`Verb::Take`].
+    pub(super) fn take(&mut self, host: &mut Host<'_>, request: &Request) -> Result<Answer, Delay> {
+        let name = request.name;
+        if let Ok(job) = self.receiving(name) {
+            // The source sends TAKE without waiting to hear whether its last data were refused (BUSY, NOPERM).
+            if job.progress.bytes_done != request.bytes_sent {
+                job.fail(host.now, "The target refused a part of the data");
+                return Ok(Answer::NotTaken);
+            }
+            if !host.may_decide() {
+                job.fail(
+                    host.now,
+                    "At the handover the target's writes were paused, or it lacked a majority",
+                );
+                return Ok(Answer::NotTaken);
+            }
+            job.enter(Phase::Taking(None), host.now);
+        }
+        if self.job(name).is_some_and(|job| matches!(job.phase, Phase::Taking(_))) {
+            self.step(host, name);
+        }
+        match self.job(name).map(|job| job.phase) {
+            Some(Phase::Serving) => Ok(Answer::Taken),
+            Some(Phase::Taking(_)) => Err(FOR_REPLICAS),
+            _ => Ok(self.refusal(name)),
+        }
+    }
+
+    /// Answers [`Verb::Outcome`].
+    pub(super) fn outcome(&mut self, host: &Host<'_>, request: &Request) -> Answer {
+        match self.job(request.name) {
+            Some(job) if job.phase == Phase::Serving => return Answer::Taken,
+            Some(job) if job.phase.has_taken() => return Answer::Open,
+            // TAKE may still be on its way.
+            Some(job) if !host.planted(Mistake::LateTake) => {
+                job.fail(host.now, "The handover was interrupted")
+            }
+            _ => {}
+        }
+        if host.owns_any(&request.slots) { Answer::Taken } else { Answer::NotTaken }
+    }
+
+    /// Answers [`Verb::Done`] and [`Verb::Cancel`].
+    pub(super) fn close(&mut self, host: &Host<'_>, request: &Request) -> Answer {
+        match self.job(request.name) {
+            Some(job) if request.verb == Verb::Cancel => _ = job.cancel(host.now),
+            Some(job) => job.released = true,
+            None => {}
+        }
+        Answer::Ok
+    }
+}
+
+/// Says what to do, or changes the phase.
+pub(super) fn step(job: &mut Job, records: &mut Vec<Record>, host: &mut Host<'_>) -> Option<Next> {
+    let now = host.now;
+    let successor = host.successor(job.peer);
+    if job.phase.has_taken() {
+        job.peer = successor.unwrap_or(job.peer);
+    }
+    match job.phase {
+        Phase::Serving if !host.owns_any(&job.slots) => job.end(now, Outcome::Success, ""),
+        _ if !host.is_master() => job.end(now, Outcome::Failed, "The target is no longer a master"),
+        Phase::Requesting => return Some(job.ask(host, Verb::Export)),
+        Phase::Expecting | Phase::Receiving if successor != Some(job.peer) => {
+            job.fail(now, "The source was replaced")
+        }
+        Phase::Expecting | Phase::Receiving if now.ms >= job.heard.ms + host.timeout_ms => {
+            job.fail(
+                now,
+                "The source has been silent for repl-timeout: its CLUSTER GETSLOTMIGRATIONS may say why",
+            );
+        }
+        _ if !host.may_decide() => return Some(Next::Wait),
+        Phase::Receiving if job.saving == Saving::Asked => return Some(Next::Save),
+        Phase::Inherited if successor.is_none() => answered(job, host, Answer::Foreign),
+        Phase::Inherited => return Some(job.ask_again(host, Verb::Offer)),
+        Phase::Taking(None) => {
+            job.record(Stage::Taken, records);
+            job.enter(Phase::Taking(Some(host.data.note(records))), now);
+        }
+        Phase::Taking(Some(mark)) if host.is_kept(mark) || host.planted(Mistake::TakeAlone) => {
+            host.claim(&job.slots);
+            job.enter(Phase::Serving, now);
+        }
+        Phase::Serving if successor.is_some() && host.is_contested(&job.slots, job.peer) => {
+            host.claim(&job.slots);
+            return Some(Next::Wait);
+        }
+        Phase::Serving => match (host.shard_agrees(&job.slots), job.released || successor.is_none()) {
+            (true, true) => job.end(now, Outcome::Success, ""),
+            (false, true) => return Some(Next::Wait),
+            (_, false) => return Some(job.ask_again(host, Verb::Offer)),
+        },
+        _ => return Some(Next::Wait),
+    }
+    None
+}
+
+pub(super) fn answered(job: &mut Job, host: &Host<'_>, answer: Answer) {
+    let now = host.now;
+    match (job.phase, answer) {
+        (Phase::Requesting, Answer::Ok) => job.enter(Phase::Expecting, now),
+        (Phase::Requesting, answer) => job.fail(now, &answer.complaint()),
+        (Phase::Serving, Answer::Taken | Answer::NotTaken | Answer::Foreign) => job.released = true,
+        (Phase::Inherited, Answer::Open | Answer::Taken) => job.enter(Phase::Taking(None), now),
+        // The source knows nothing of the migration any more, so the bus decides.
+        (Phase::Inherited, Answer::NotTaken | Answer::Foreign) => {
+            if host.is_with_shard_of(host.bus.id(), &job.slots) {
+                job.enter(Phase::Taking(None), now);
+            } else {
+                job.end(
+                    now,
+                    Outcome::Failed,
+                    "The handover was interrupted, and another shard has the slots",
+                );
+            }
+        }
+        _ => {}
+    }
+}

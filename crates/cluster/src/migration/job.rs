@@ -1,0 +1,251 @@
+//! One migration as one of its two nodes sees it: its phase, its outcome, and how far it has come.
+
+use std::sync::Arc;
+
+use redoubt_wire::slot_set::SlotSet;
+
+use super::{Host, Mark, Name, Next, Record, Request, Stage, Verb};
+use crate::id::NodeId;
+use crate::{Ms, Now};
+
+/// The pause between two questions about an outcome: it doubles from the first to the last.
+const FIRST_PAUSE_MS: Ms = 20;
+const LAST_PAUSE_MS: Ms = 500;
+
+/// Which of the two nodes this is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    /// The slots leave.
+    Source,
+    /// The slots arrive.
+    Target,
+}
+
+/// Where a job stands. The module's head shows the usual order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// The source waits for the target to agree.
+    Waiting,
+    /// The source sends keys and writes.
+    Copying,
+    /// As `Copying`, while the record "offered" is on its way to the source's replicas.
+    Offering(Mark),
+    /// The source holds commands back, and asks the target to take the slots.
+    Holding,
+    /// The source does not know whether the target has.
+    InDoubt,
+    /// The target has; the source waits for the bus to say so.
+    Given,
+    /// The source tells the target that it will ask nothing more.
+    Closing,
+    /// The target asks the source to send the slots.
+    Requesting,
+    /// The target waits for the source to begin.
+    Expecting,
+    /// The target stores what the source sends.
+    Receiving,
+    /// The target found the record "taken" in its data, and asks the source whether that still counts.
+    Inherited,
+    /// The record "taken" is on its way to the target's replicas, once it has a mark.
+    Taking(Option<Mark>),
+    /// The target serves the slots, and waits for the bus to say so.
+    Serving,
+    /// The outcome is known; what is left over is deleted.
+    Clearing,
+}
+
+impl Phase {
+    /// Whether this side may still give up by itself.
+    pub fn can_stop(self) -> bool {
+        use Phase::{Copying, Expecting, Offering, Receiving, Requesting, Waiting};
+        matches!(self, Waiting | Copying | Offering(_) | Requesting | Expecting | Receiving)
+    }
+
+    /// Whether this side knows who has the slots.
+    pub fn is_decided(self) -> bool {
+        matches!(self, Phase::Given | Phase::Closing | Phase::Serving | Phase::Clearing)
+    }
+
+    pub(super) fn has_taken(self) -> bool {
+        matches!(self, Phase::Inherited | Phase::Taking(_) | Phase::Serving)
+    }
+}
+
+/// How a job ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// The target owns the slots.
+    Success,
+    /// An operator stopped it.
+    Cancelled,
+    /// Something else did.
+    Failed,
+}
+
+/// Whether the target has the keys on its disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Saving {
+    NotAsked,
+    Asked,
+    Done,
+}
+
+/// Figures for operators, which the driver keeps.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Progress {
+    /// Keys that were sent.
+    pub keys_done: u64,
+    /// Keys in the slots.
+    pub keys_total: u64,
+    /// Bytes of keys and writes that were sent.
+    pub bytes_done: u64,
+    /// How long the other keys will take at the present speed.
+    pub eta_ms: Option<u64>,
+    /// An operator has paused the copy.
+    pub paused: bool,
+    /// How long commands were held back.
+    pub write_pause_us: u64,
+}
+
+/// A migration.
+#[derive(Clone, Debug)]
+pub struct Job {
+    /// Its name, the same on both nodes.
+    pub name: Name,
+    /// Which of them this is.
+    pub side: Side,
+    /// The other one, or its successor.
+    pub peer: NodeId,
+    /// What moves.
+    pub slots: Arc<SlotSet>,
+    /// Where it stands.
+    pub phase: Phase,
+    /// How it ended.
+    pub outcome: Option<Outcome>,
+    /// Why it ended so, or the last error on the way.
+    pub message: String,
+    /// How often the other side was asked for the outcome.
+    pub retries: u32,
+    /// When it began.
+    pub created: Now,
+    /// When it entered its phase.
+    pub updated: Now,
+    /// When the other side last gave a sign.
+    pub heard: Now,
+    /// It has been in its phase for longer than commands may wait.
+    pub overdue: bool,
+    /// How far it has come.
+    pub progress: Progress,
+    /// From when on `overdue` is counted.
+    pub(super) since: Ms,
+    /// The source has said that it will ask nothing more.
+    pub(super) released: bool,
+    pub(super) saving: Saving,
+    ask_at: Ms,
+}
+
+impl Job {
+    pub(super) fn new(
+        name: Name,
+        side: Side,
+        peer: NodeId,
+        slots: Arc<SlotSet>,
+        phase: Phase,
+        now: Now,
+    ) -> Job {
+        Job {
+            name,
+            side,
+            peer,
+            slots,
+            phase,
+            outcome: None,
+            message: String::new(),
+            retries: 0,
+            created: now,
+            updated: now,
+            heard: now,
+            overdue: false,
+            progress: Progress::default(),
+            since: now.ms,
+            released: false,
+            saving: Saving::NotAsked,
+            ask_at: now.ms,
+        }
+    }
+
+    /// Gives up, unless the handover has begun.
+    pub fn fail(&mut self, now: Now, why: &str) {
+        if self.phase.can_stop() {
+            self.end(now, Outcome::Failed, why);
+        }
+    }
+
+    /// Stops at an operator's word, unless the handover has begun. Returns whether it did.
+    pub fn cancel(&mut self, now: Now) -> bool {
+        let stops = self.phase.can_stop();
+        if stops {
+            self.end(now, Outcome::Cancelled, "Cancelled by an operator");
+        }
+        stops
+    }
+
+    /// Pauses or resumes the source's copy. Returns whether that changed anything.
+    pub fn pause(&mut self, paused: bool) -> bool {
+        let copies = matches!(self.phase, Phase::Waiting | Phase::Copying);
+        copies && std::mem::replace(&mut self.progress.paused, paused) != paused
+    }
+
+    /// Whether the target has the keys on its disk, as far as its settings ask for that.
+    pub fn is_saved(&self) -> bool {
+        self.saving == Saving::Done
+    }
+
+    /// A request about this job, from the node `me`.
+    pub fn request(&self, verb: Verb, me: NodeId) -> Request {
+        Request {
+            verb,
+            name: self.name,
+            from: me,
+            slots: self.slots.clone(),
+            bytes_sent: self.progress.bytes_done,
+        }
+    }
+
+    pub(super) fn end(&mut self, now: Now, outcome: Outcome, why: &str) {
+        (self.outcome, self.message) = (Some(outcome), why.into());
+        (self.progress.paused, self.progress.eta_ms) = (false, Some(0));
+        self.enter(Phase::Clearing, now);
+    }
+
+    pub(super) fn enter(&mut self, phase: Phase, now: Now) {
+        (self.phase, self.updated) = (phase, now);
+        if phase == Phase::InDoubt {
+            // Clients have waited since `Holding`.
+            self.ask_at = now.ms;
+        } else {
+            // Where nothing fails, nobody has to ask.
+            (self.since, self.overdue, self.ask_at) = (now.ms, false, now.ms + LAST_PAUSE_MS);
+        }
+    }
+
+    pub(super) fn ask(&self, host: &Host<'_>, verb: Verb) -> Next {
+        Next::Ask(self.peer, self.request(verb, host.bus.id()))
+    }
+
+    /// Asks, with a growing pause between the times.
+    pub(super) fn ask_again(&mut self, host: &Host<'_>, verb: Verb) -> Next {
+        if host.now.ms < self.ask_at {
+            return Next::Wait;
+        }
+        self.ask_at = host.now.ms + (FIRST_PAUSE_MS << self.retries.min(8)).min(LAST_PAUSE_MS);
+        self.retries = self.retries.saturating_add(1);
+        self.ask(host, verb)
+    }
+
+    /// Puts this job's record among `records`, in place of an earlier one.
+    pub(super) fn record(&self, stage: Stage, records: &mut Vec<Record>) {
+        records.retain(|record| record.name != self.name);
+        records.push(Record { name: self.name, stage, peer: self.peer, slots: self.slots.clone() });
+    }
+}

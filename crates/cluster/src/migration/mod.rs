@@ -1,0 +1,321 @@
+//! Atomic slot migration, without sockets, clocks or data: who serves the slots at each moment, whatever fails.
+//!
+//! ```text
+//!  source                                      target
+//!  Waiting    ── BEGIN ──────────────────────► Receiving   records "receiving": the slots' keys are hidden
+//!  Copying    ── keys, and writes to them ───►
+//!             ── functions, SAVE ────────────►             writes them to its disk, as its settings ask
+//!  Offering   records "offered", and waits for its replicas
+//!  Holding    ── the last writes, TAKE ──────► Taking      records "taken", and waits for its replicas
+//!  Given      ◄────────────────────── taken ── Serving     claims the slots on the bus
+//!  Closing    ── DONE ───────────────────────►
+//!  Clearing   deletes the keys                 Clearing    both delete their record
+//! ```
+//!
+//! Clients wait only during `Holding`: two round trips, and no write of `nodes.conf`.
+//!
+//! A [`Record`] is part of a shard's data: replicas, snapshots and the append-only file have it at the same place as the keys.
+//! So a promoted replica or a restarted master knows what it has to settle. The rules:
+//!
+//! 1. **The target's shard decides**, by its record "taken". The target serves when its replicas have that record.
+//! 2. **A source that has offered does not guess.** It, or its successor, serves again only when the master of the target's shard
+//!    has said that it did not take the slots and never will. No timeout replaces that answer.
+//! 3. **An answer counts when the replicas of its sender have acknowledged a later write.** A replaced master cannot answer.
+//! 4. **The bus follows the records.** The target outbids claims of the source's shard. Each side keeps its record until its
+//!    `nodes.conf` and its replicas know the new owner, and the source keeps the keys for as long.
+//! 5. **The keys are on the target's disk before the source offers them.** A target that restarts from that state finds the record
+//!    "receiving". It keeps the keys if its `nodes.conf` claims the slots; otherwise nobody has heard a claim, and the source has them.
+//!
+//! A driver runs each job by itself: it calls [`Migrations::step`], does what that says, and reports back.
+
+mod bus;
+mod export;
+mod import;
+mod job;
+mod message;
+mod record;
+#[cfg(test)]
+mod sim;
+
+use std::sync::Arc;
+
+use job::Saving;
+pub use job::{Job, Outcome, Phase, Progress, Side};
+pub use message::{Answer, Request, Verb};
+pub use record::{Record, Stage, ranges_text};
+use redoubt_wire::slot_set::SlotSet;
+
+use super::id::NodeId;
+use super::mistakes::Mistake;
+use super::{Cluster, Ms, Now};
+
+/// The name of a migration has the form of a node's id.
+pub type Name = NodeId;
+/// A place in the stream that a master sends to its replicas.
+pub type Mark = u64;
+
+/// What migrations need of a node's data.
+pub trait Data {
+    /// Whether the stream may grow: the node is a master that has loaded its data, and writes are not paused.
+    fn may_write(&self) -> bool;
+    /// Writes the records into the stream, in place of the earlier ones, and asks the replicas to acknowledge that.
+    fn note(&mut self, records: &[Record]) -> Mark;
+    /// Whether so many replicas have acknowledged the stream up to `mark`.
+    fn is_kept(&self, mark: Mark, replicas: usize) -> bool;
+    /// The first of these slots that has keys here, hidden or not.
+    fn first_with_keys(&self, slots: &SlotSet) -> Option<u16>;
+}
+
+/// The node around the migrations.
+pub struct Host<'a> {
+    /// Its membership.
+    pub bus: &'a mut Cluster,
+    /// Its data.
+    pub data: &'a mut dyn Data,
+    /// The time.
+    pub now: Now,
+    /// How long a migration goes on without a sign of the other side (`repl-timeout`).
+    pub timeout_ms: Ms,
+    /// How long commands are held back before they are refused.
+    pub pause_timeout_ms: Ms,
+}
+
+/// What the driver of a job does next.
+#[derive(Debug)]
+pub enum Next {
+    /// Send a request to a node, behind all writes that are still to be sent; then call [`Migrations::answered`].
+    Ask(NodeId, Request),
+    /// Send keys and writes; call [`Migrations::caught_up`] when the target has nearly all.
+    Copy,
+    /// Write the dataset to disk, if the node's settings ask for persistence; then call [`Migrations::saved`].
+    Save,
+    /// Delete some keys of these slots.
+    Delete(Arc<SlotSet>),
+    /// Step again in a moment.
+    Wait,
+    /// Nothing: the job is over.
+    End,
+}
+
+/// Where slots are served, in place of what the bus says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Service {
+    /// That is being decided: commands wait.
+    Held,
+    /// It has been undecided for too long: commands are refused.
+    Nowhere,
+    /// At this node.
+    Here,
+    /// At another node.
+    At(NodeId),
+}
+
+/// A request of the other side that is not answered yet.
+#[derive(Clone, Debug)]
+pub struct Pending {
+    /// The request.
+    pub request: Request,
+    /// The answer, which leaves when the replicas have acknowledged the mark.
+    decided: Option<(Answer, Mark)>,
+}
+
+impl Pending {
+    /// Whether the request was carried out, although the answer may still wait.
+    pub fn is_accepted(&self) -> bool {
+        matches!(self.decided, Some((Answer::Ok, _)))
+    }
+}
+
+impl From<Request> for Pending {
+    fn from(request: Request) -> Self {
+        Pending { request, decided: None }
+    }
+}
+
+/// What a request waits for.
+pub type Delay = &'static str;
+
+const FOR_REPLICAS: Delay = "a replica of it does not acknowledge its writes";
+
+/// All migrations of a node.
+#[derive(Debug, Default)]
+pub struct Migrations {
+    records: Vec<Record>,
+    /// Those under way, oldest first.
+    jobs: Vec<Job>,
+    /// Those that are over, oldest first.
+    past: Vec<Job>,
+}
+
+impl Migrations {
+    /// The records that belong to the data.
+    pub fn records(&self) -> &[Record] {
+        &self.records
+    }
+
+    /// Takes the records that came with data: from our master's stream, or from a file.
+    pub fn load(&mut self, records: Vec<Record>) {
+        self.records = records;
+    }
+
+    /// The jobs under way, oldest first.
+    pub fn jobs(&self) -> &[Job] {
+        &self.jobs
+    }
+
+    /// All jobs that are remembered.
+    pub fn history(&self) -> impl DoubleEndedIterator<Item = &Job> {
+        self.past.iter().chain(&self.jobs)
+    }
+
+    /// The same, to be changed.
+    pub fn history_mut(&mut self) -> impl Iterator<Item = &mut Job> {
+        self.past.iter_mut().chain(&mut self.jobs)
+    }
+
+    /// Forgets all but the newest of the jobs that are over.
+    pub fn trim(&mut self, kept: usize) {
+        self.past.drain(..self.past.len().saturating_sub(kept));
+    }
+
+    /// A job under way.
+    pub fn job(&mut self, name: Name) -> Option<&mut Job> {
+        self.jobs.iter_mut().find(|job| job.name == name)
+    }
+
+    /// Makes a job of each record that has none. A master calls this before it serves after a promotion or a start.
+    pub fn inherit(&mut self, now: Now) {
+        for Record { name, stage, peer, slots } in &self.records {
+            if self.jobs.iter().all(|job| job.name != *name) {
+                let (side, phase) = match stage {
+                    Stage::Offered => (Side::Source, Phase::InDoubt),
+                    Stage::Receiving => (Side::Target, Phase::Receiving),
+                    Stage::Taken => (Side::Target, Phase::Inherited),
+                };
+                let mut job = Job::new(*name, side, *peer, slots.clone(), phase, now);
+                job.fail(now, "The target was restarted or replaced during the import");
+                self.jobs.push(job);
+            }
+        }
+    }
+
+    /// The slots that a master serves otherwise than the bus says.
+    pub fn services(&self) -> impl Iterator<Item = (&Arc<SlotSet>, Service)> {
+        self.jobs.iter().filter_map(|job| {
+            let service = match job.phase {
+                Phase::Holding | Phase::InDoubt if job.overdue => Service::Nowhere,
+                Phase::Holding | Phase::InDoubt => Service::Held,
+                Phase::Given => Service::At(job.peer),
+                Phase::Serving => Service::Here,
+                _ => return None,
+            };
+            Some((&job.slots, service))
+        })
+    }
+
+    /// Takes the steps that are due in a job.
+    pub fn step(&mut self, host: &mut Host<'_>, name: Name) -> Next {
+        let Some(at) = self.jobs.iter().position(|job| job.name == name) else { return Next::End };
+        host.bus.look_at_clock(host.now);
+        let (job, records) = (&mut self.jobs[at], &mut self.records);
+        job.overdue = host.now.ms >= job.since + host.pause_timeout_ms;
+        let next = loop {
+            let next = match (job.phase, job.side) {
+                (Phase::Clearing, _) => Some(clear(job, records, host)),
+                (_, Side::Source) => export::step(job, records, host),
+                (_, Side::Target) => import::step(job, records, host),
+            };
+            if let Some(next) = next {
+                break next;
+            }
+        };
+        if matches!(next, Next::End) {
+            self.past.push(self.jobs.remove(at));
+        }
+        self.defend(host.bus);
+        next
+    }
+
+    /// The other side has answered what [`Next::Ask`] asked; `Answer::Refused` also stands for a connection that failed.
+    pub fn answered(&mut self, host: &mut Host<'_>, name: Name, answer: Answer) {
+        let Some(job) = self.job(name) else { return };
+        match &answer {
+            Answer::Refused(why) if job.outcome.is_none() => job.message.clone_from(why),
+            Answer::Refused(_) => {}
+            _ => job.heard = host.now,
+        }
+        match (answer, job.side) {
+            (Answer::Cancelled, _) if job.phase.can_stop() || job.phase == Phase::Holding => {
+                job.end(host.now, Outcome::Cancelled, "Cancelled on the other node");
+            }
+            (answer, Side::Source) => export::answered(job, host, answer),
+            (answer, Side::Target) => import::answered(job, host, answer),
+        }
+    }
+
+    /// On either side: the target has written the keys to its disk, or has failed to for this reason.
+    pub fn saved(&mut self, host: &Host<'_>, name: Name, result: Result<(), String>) {
+        let Some(job) = self.job(name) else { return };
+        match result {
+            Ok(()) => job.saving = Saving::Done,
+            Err(why) => job.fail(host.now, &why),
+        }
+    }
+
+    /// Answers a request of the other side.
+    ///
+    /// # Errors
+    /// What the answer waits for: call again in a moment.
+    pub fn answer(&mut self, host: &mut Host<'_>, pending: &mut Pending) -> Result<Answer, Delay> {
+        host.bus.look_at_clock(host.now);
+        if !host.is_master() {
+            return Ok(Answer::Refused("it is a replica".into()));
+        }
+        let request = &pending.request;
+        if let Some(job) = self.job(request.name) {
+            job.heard = host.now;
+        }
+        let (answer, mark) = match &pending.decided {
+            Some(decided) => decided,
+            None => {
+                let answer = match request.verb {
+                    Verb::Hello => return Ok(Answer::Ok),
+                    Verb::Save => return Ok(self.save(request.name)),
+                    Verb::Take => return self.take(host, request),
+                    Verb::Export => return Ok(self.export_on_request(host, request)),
+                    Verb::Done | Verb::Cancel => return Ok(self.close(host, request)),
+                    _ if !host.may_decide() => return Err("its writes are paused, or it lacks a majority"),
+                    Verb::Begin => self.begin(host, request)?,
+                    Verb::Sync => self.receiving(request.name).map_or_else(|refusal| refusal, |_| Answer::Ok),
+                    Verb::Outcome => self.outcome(host, request),
+                    Verb::Offer => self.offer(host, request),
+                };
+                pending.decided.insert((answer, host.data.note(&self.records)))
+            }
+        };
+        if host.is_kept(*mark) { Ok(answer.clone()) } else { Err(FOR_REPLICAS) }
+    }
+
+    /// The first of these slots that a job still moves.
+    fn first_moving(&self, slots: &SlotSet, except: Option<Name>) -> Option<u16> {
+        let moves = |job: &&Job| !job.phase.is_decided() && Some(job.name) != except;
+        self.jobs.iter().filter(moves).find_map(|job| job.slots.common(slots).iter().next())
+    }
+}
+
+/// The end of every job: the keys of its slots go unless the slots are ours, and then its record does.
+fn clear(job: &Job, records: &mut Vec<Record>, host: &mut Host<'_>) -> Next {
+    if !host.is_master() || records.iter().all(|record| record.name != job.name) {
+        return Next::End;
+    }
+    if !host.may_decide() {
+        return Next::Wait;
+    }
+    let foreign = job.slots.without(host.own()).without(&host.open_slots());
+    if host.data.first_with_keys(&foreign).is_some() && !host.planted(Mistake::KeysLeftBehind) {
+        return Next::Delete(Arc::new(foreign));
+    }
+    records.retain(|record| record.name != job.name);
+    host.data.note(records);
+    Next::End
+}

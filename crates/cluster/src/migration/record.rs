@@ -1,0 +1,98 @@
+//! What a shard remembers of a migration, and the text in which that is stored: a line for each record,
+//! `<name> <stage> <id of the other node> <slots>`, with slots as in `0-99 200-200`.
+
+use std::sync::Arc;
+
+use redoubt_wire::slot_set::SlotSet;
+use redoubt_wire::slots::SLOT_COUNT;
+
+use super::Name;
+use crate::id::NodeId;
+
+/// What a shard has done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// It has a part of the slots' keys, which nobody may see.
+    Receiving,
+    /// It has all of them, and may have served them.
+    Taken,
+    /// It may have asked the other shard to take the slots.
+    Offered,
+}
+
+/// In the order of [`Stage`].
+const STAGES: [(Stage, &str); 3] =
+    [(Stage::Receiving, "receiving"), (Stage::Taken, "taken"), (Stage::Offered, "offered")];
+
+/// A migration that the master of a shard has to bring to its end.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Record {
+    /// Its name.
+    pub name: Name,
+    /// What this shard has done.
+    pub stage: Stage,
+    /// The master of the other shard at that time.
+    pub peer: NodeId,
+    /// What moves.
+    pub slots: Arc<SlotSet>,
+}
+
+impl Record {
+    /// The text of all records.
+    pub fn write_all(records: &[Record]) -> String {
+        let line = |Record { name, stage, peer, slots }: &Record| {
+            format!("{name} {} {peer} {}\n", STAGES[*stage as usize].1, ranges_text(slots))
+        };
+        records.iter().map(line).collect()
+    }
+
+    /// The records in a text; nothing if it is damaged.
+    pub fn parse_all(text: &[u8]) -> Option<Vec<Record>> {
+        let record = |line: &str| {
+            let [name, stage, peer, slots] = line.splitn(4, ' ').collect::<Vec<_>>()[..] else { return None };
+            Some(Record {
+                name: Name::parse(name.as_bytes())?,
+                stage: STAGES.iter().find(|(_, word)| *word == stage)?.0,
+                peer: NodeId::parse(peer.as_bytes())?,
+                slots: Arc::new(parse_ranges(slots)?),
+            })
+        };
+        std::str::from_utf8(text).ok()?.lines().map(record).collect()
+    }
+}
+
+/// Slots as in `0-99 200-200`.
+pub fn ranges_text(slots: &SlotSet) -> String {
+    slots.ranges().iter().map(|(first, last)| format!("{first}-{last}")).collect::<Vec<_>>().join(" ")
+}
+
+/// Reads what [`ranges_text`] wrote of a set that is not empty.
+pub(super) fn parse_ranges(text: &str) -> Option<SlotSet> {
+    let mut slots = SlotSet::default();
+    for range in text.split(' ') {
+        let (first, last) = range.split_once('-')?;
+        let (first, last): (u16, u16) = (first.parse().ok()?, last.parse().ok()?);
+        if first > last || last >= SLOT_COUNT || !(first..=last).all(|slot| slots.insert(slot)) {
+            return None;
+        }
+    }
+    Some(slots)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_read_back_and_damaged_ones_do_not() {
+        let line =
+            |stage: &str, slots: &str| format!("{} {stage} {} {slots}\n", "a".repeat(40), "b".repeat(40));
+        let text = line("receiving", "0-9 16383-16383") + &line("taken", "20-20") + &line("offered", "30-31");
+        assert_eq!(Record::write_all(&Record::parse_all(text.as_bytes()).unwrap()), text);
+        assert_eq!(Record::parse_all(b""), Some(Vec::new()));
+        for slots in ["", "5", "9-0", "0-16384", "0-5 5-6", "-1-2"] {
+            assert_eq!(Record::parse_all(line("taken", slots).as_bytes()), None, "{slots}");
+        }
+        assert_eq!(Record::parse_all(line("lost", "0-0").as_bytes()), None);
+    }
+}

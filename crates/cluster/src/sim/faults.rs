@@ -1,0 +1,185 @@
+//! What goes wrong in a run, and what operators do meanwhile.
+
+use rand::Rng;
+
+use super::Outcome;
+use super::plan::Plan;
+use super::world::World;
+use crate::mistakes::Mistake;
+use crate::{Command, Ms, Takeover};
+
+/// Something that happens to the world.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Fault {
+    /// One of the others, at random; and the next one later.
+    Any,
+    /// A process is killed, and started again later.
+    Kill { host: usize },
+    /// A process is started again.
+    Start { host: usize },
+    /// The host that runs on other files gets its own back.
+    Unmask,
+    /// A script with a stale address has one host meet another.
+    Meet { host: usize, with: usize },
+    /// The network is whole again.
+    Heal,
+    /// Messages are as quick as usual.
+    Calm,
+}
+
+impl World {
+    /// One run: faults, then peace.
+    pub fn run(seed: u64, plan: Plan, planted: Option<Mistake>, trace: bool) -> Outcome {
+        let mut world = World::new(seed, plan, planted);
+        world.trace = trace;
+        if world.plan.returns {
+            world.prepare_returns();
+        }
+        let calm = if world.plan.returns { 0 } else { 3000 };
+        world.schedule(calm, Fault::Any);
+        let end = world.now + calm + world.plan.faults_ms;
+        world.run_until(end, |_| false);
+        world.plan.faults_ms = 0;
+        let awake = world.hosts.iter().map(|host| host.stopped_until).max().unwrap_or(0);
+        world.run_until(awake, |_| false);
+        world.make_peace();
+        world.demand(World::absence_is_known);
+        world.unmask();
+        let agreed_after_ms = world.demand(World::agreement);
+        world.demand(World::slot_is_open);
+        if world.plan.returns && world.plan.classic == 0 && world.checks.broken.is_none() {
+            world.run_a_clone();
+            world.demand(World::agreement);
+        }
+        Outcome { agreed_after_ms, ..world.outcome() }
+    }
+
+    /// Waits for what must come true in peace, and says how long it took.
+    fn demand(&mut self, state: fn(&World) -> Result<(), String>) -> Ms {
+        let from = self.now;
+        while self.checks.broken.is_none() {
+            let Err(missing) = state(self) else { break };
+            if self.now >= from + self.plan.agreement_bound_ms() {
+                for (at, host) in self.hosts.iter().enumerate().filter(|_| self.trace) {
+                    println!("host {at} sees\n{:#?}", host.machine);
+                }
+                self.checks.break_rule(self.now, format!("no agreement: {missing}"));
+            }
+            self.run_until(self.now + 50, |_| false);
+        }
+        self.now - from
+    }
+
+    fn make_peace(&mut self) {
+        self.net.heal();
+        self.jitter_ms = 0;
+        for host in 0..self.hosts.len() {
+            let machine = &mut self.hosts[host];
+            (machine.slow_disk_until, machine.bad_disk_until, machine.failing_syncs_until) = (0, 0, 0);
+            self.start(host);
+        }
+        if self.trace {
+            println!("{:>7} peace", self.now);
+        }
+    }
+
+    pub(super) fn suffer(&mut self, fault: Fault) {
+        match fault {
+            // Nothing new, but what is broken is mended in time.
+            Fault::Any | Fault::Kill { .. } | Fault::Unmask | Fault::Meet { .. }
+                if self.plan.faults_ms == 0 => {}
+            Fault::Any => {
+                self.something_happens();
+                let next = self.rng.random_range(50..2500);
+                self.schedule(next, Fault::Any);
+            }
+            Fault::Kill { host } => self.kill_for_a_while(host),
+            Fault::Start { host } => self.start(host),
+            Fault::Unmask => self.unmask(),
+            Fault::Meet { host, with } => {
+                // A new, empty node would be let in, and rightly so.
+                if self.hosts[with].own.is_some() && self.hosts[with].serves(0) {
+                    let meet = Command::Meet { ip: self.plan.ip(with).into(), port: 7000, bus_port: None };
+                    let done = self.command(host, meet);
+                    self.note(host, &format!("is told to meet host {with}: {done:?}"));
+                }
+            }
+            Fault::Heal => self.net.heal(),
+            Fault::Calm => self.jitter_ms = 0,
+        }
+    }
+
+    fn something_happens(&mut self) {
+        let host = self.rng.random_range(0..self.hosts.len());
+        if self.plan.returns && self.rng.random_bool(0.6) {
+            return self.something_returns(host);
+        }
+        let long = 4 * self.plan.node_timeout_ms;
+        match self.rng.random_range(0..12) {
+            0..=1 => self.kill_for_a_while(host),
+            2 => {
+                // A rack goes down: some machines at the same moment.
+                for host in 0..self.hosts.len() {
+                    if self.rng.random_bool(0.4) {
+                        self.kill_for_a_while(host);
+                    }
+                }
+            }
+            3 => self.split(long),
+            4 => {
+                let other = self.rng.random_range(0..self.hosts.len());
+                self.net.block(host, other);
+                self.heal_after(long);
+            }
+            5..=6 => {
+                let machine = &mut self.hosts[host];
+                machine.stopped_until = self.now + self.rng.random_range(10..long);
+                self.note(host, "stands still");
+            }
+            7 => {
+                // Where many share their storage, it is slow for all.
+                let shared = self.rng.random_bool(0.5);
+                let until = self.now + long;
+                let machines = self.hosts.iter_mut().enumerate().filter(|(at, _)| shared || *at == host);
+                machines.for_each(|(_, machine)| machine.slow_disk_until = until);
+            }
+            8 => self.hosts[host].bad_disk_until = self.now + long / 2,
+            9 => self.hosts[host].wall_ahead_ms = self.rng.random_range(0..2_000_000_000_000),
+            10 => {
+                self.jitter_ms = self.rng.random_range(0..self.plan.node_timeout_ms / 4);
+                self.schedule(long, Fault::Calm);
+            }
+            _ => {
+                let takeover = if self.rng.random_bool(0.7) { Takeover::Agreed } else { Takeover::Forced };
+                let done = self.command(host, Command::Failover(takeover));
+                self.note(host, &format!("is told to fail over: {done:?}"));
+            }
+        }
+    }
+
+    fn kill_for_a_while(&mut self, host: usize) {
+        let power = self.rng.random_bool(0.7);
+        self.kill(host, power);
+        let back = self.rng.random_range(10..8 * self.plan.node_timeout_ms);
+        self.schedule(back, Fault::Start { host });
+    }
+
+    /// Cuts some hosts off from all others.
+    fn split(&mut self, long: Ms) {
+        let sides: Vec<bool> = self.hosts.iter().map(|_| self.rng.random_bool(0.3)).collect();
+        for (from, one) in sides.iter().enumerate() {
+            for (to, other) in sides.iter().enumerate() {
+                if one != other {
+                    self.net.block(from, to);
+                }
+            }
+        }
+        self.note(0, &format!("network falls apart: {sides:?}"));
+        self.heal_after(long);
+    }
+
+    fn heal_after(&mut self, long: Ms) {
+        let heal = self.rng.random_range(100..2 * long);
+        self.schedule(heal, Fault::Heal);
+    }
+}

@@ -1,0 +1,95 @@
+//! A machine with one node on it: its process, its disk, its clocks, and a little of its database.
+
+use std::sync::Arc;
+
+use super::data::{Data, Upstream};
+use super::machine::Machine;
+use super::returns::Files;
+use crate::id::NodeId;
+use crate::message::Text;
+use crate::slot_map::SlotMap;
+use crate::{Ms, Now};
+
+/// A machine.
+#[derive(Debug)]
+pub(super) struct Host {
+    /// The process, if it runs.
+    pub machine: Option<Machine>,
+    /// Whether it is a classic node.
+    pub classic: bool,
+    /// Counts the lives of the process.
+    pub life: u32,
+    /// Without power nobody hears that the process has ended.
+    pub power: bool,
+    /// `nodes.conf` as it would be found after a power cut.
+    pub file: String,
+    /// A write that is under way.
+    pub writing: Option<String>,
+    pub slow_disk_until: Ms,
+    pub bad_disk_until: Ms,
+    /// The process stands still until then.
+    pub stopped_until: Ms,
+    /// What the wall clock shows beyond virtual time.
+    pub wall_ahead_ms: u64,
+    /// When the timer goes off that was set last.
+    pub timer_at: Option<Ms>,
+    /// Its data. Unless a fault says otherwise, the disk has all of them.
+    pub data: Data,
+    /// An older state of them.
+    pub snapshot: Data,
+    /// Its own files, while it runs on others.
+    pub own: Option<Files>,
+    pub master_ip: Text,
+    pub upstream: Option<Upstream>,
+    /// It keeps its data against a master that forgot them.
+    pub holds: bool,
+    pub failing_syncs_until: Ms,
+    pub master_heard_at: Ms,
+    pub following: Option<NodeId>,
+    pub held: bool,
+    pub map: Option<Arc<SlotMap>>,
+}
+
+impl Host {
+    pub fn new(file: String) -> Host {
+        Host {
+            machine: None,
+            classic: false,
+            life: 0,
+            power: true,
+            file,
+            writing: None,
+            slow_disk_until: 0,
+            bad_disk_until: 0,
+            stopped_until: 0,
+            wall_ahead_ms: 1_700_000_000_000,
+            timer_at: None,
+            data: Data::default(),
+            snapshot: Data::default(),
+            own: None,
+            master_ip: Text::default(),
+            upstream: None,
+            holds: false,
+            failing_syncs_until: 0,
+            master_heard_at: 0,
+            following: None,
+            held: false,
+            map: None,
+        }
+    }
+
+    /// The machine's clocks. The monotonic one began at another time than others did.
+    pub fn clock(&self, now: Ms) -> Now {
+        Now { ms: now, unix_ms: now + self.wall_ahead_ms }
+    }
+
+    /// Whether clients could write to this slot here.
+    pub fn serves(&self, slot: u16) -> bool {
+        match &self.machine {
+            _ if self.held => false,
+            None => false,
+            Some(Machine::Classic(classic)) => classic.serves(slot),
+            Some(Machine::Ours(_)) => self.map.as_ref().is_some_and(|map| map.ok && map.is_mine(slot)),
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Whole clusters on virtual time: real state machines, in some runs beside models of classic Redis nodes, on a network,
+//! disks and clocks that misbehave.
+//!
+//! A run takes everything random from its seed. First comes a time of faults: processes are killed, machines lose
+//! power, the network falls apart, processes stand still, disks are slow or fail, clocks jump, and operators ask for
+//! failovers at bad moments. Then comes peace, after which all must agree. `checks` has the rules that hold meanwhile.
+//! In some runs nodes also come back with less data, on other files or at other addresses (`returns`); `data` is the model of
+//! replication by which such a return could cost the last copy.
+//!
+//! ```text
+//! REDOUBT_CLUSTER_SEED=17 cargo test -p redoubt-cluster sim::tests::one_seed -- --nocapture
+//! REDOUBT_CLUSTER_SEEDS=10000 cargo test --release -p redoubt-cluster sim::tests::faults
+//! ```
+
+mod checks;
+mod classic;
+mod data;
+mod faults;
+mod host;
+mod machine;
+mod moves;
+mod network;
+pub(super) mod plan;
+mod returns;
+mod stories;
+mod tests;
+mod world;
+
+pub(super) use world::World;
+
+/// What came of a run.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Outcome {
+    /// The first rule that was broken, and when.
+    pub broken: Option<String>,
+    /// How many elections were won.
+    pub elections: usize,
+    /// How many messages were sent.
+    pub messages: u64,
+    /// How long it took to agree once there was peace, in milliseconds.
+    pub agreed_after_ms: u64,
+}

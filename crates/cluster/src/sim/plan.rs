@@ -1,0 +1,176 @@
+//! What a run looks like: how many nodes, how they are set, and how they begin.
+
+use std::fmt::Write;
+
+use rand::Rng;
+use rand_xoshiro::Xoshiro256PlusPlus;
+use redoubt_wire::slots::SLOT_COUNT;
+
+use crate::id::NodeId;
+use crate::message::Flags;
+use crate::nodes_conf::{NodeLine, NodesConf};
+use crate::{Config, Ms};
+
+/// The shape of a cluster and its settings.
+#[derive(Clone, Debug)]
+pub(crate) struct Plan {
+    pub masters: usize,
+    /// Replicas of each master.
+    pub replicas: usize,
+    pub node_timeout_ms: Ms,
+    /// The longest way of a message.
+    pub latency_ms: Ms,
+    /// Every so many nodes one is a model of a classic Redis node; 0 for none.
+    pub classic: usize,
+    /// The nodes know nothing when they start, not even each other.
+    pub fresh: bool,
+    /// All masters begin with the same epoch.
+    pub one_epoch: bool,
+    /// How long the faults last.
+    pub faults_ms: Ms,
+    /// Each host has the address that the host so many places behind it had at first.
+    pub shift: usize,
+    /// The pairs of hosts that have swapped their addresses, in that order.
+    pub swaps: Vec<(usize, usize)>,
+    /// Nodes also return with less data, on other files, or at other addresses.
+    pub returns: bool,
+    /// Changes a host's settings.
+    pub tune: fn(usize, &mut Config),
+}
+
+impl Plan {
+    pub fn random(rng: &mut Xoshiro256PlusPlus) -> Plan {
+        let masters = rng.random_range(3..=5);
+        Plan {
+            masters,
+            replicas: if masters == 3 { rng.random_range(1..=2) } else { 1 },
+            node_timeout_ms: [600, 1000, 2000][rng.random_range(0..3)],
+            latency_ms: rng.random_range(1..=10),
+            classic: 0,
+            fresh: false,
+            one_epoch: rng.random_bool(0.2),
+            faults_ms: 20_000,
+            shift: 0,
+            swaps: Vec::new(),
+            returns: false,
+            tune: |_, _| {},
+        }
+    }
+
+    /// A cluster in which nothing goes wrong by itself.
+    pub fn small(masters: usize, replicas: usize) -> Plan {
+        Plan {
+            masters,
+            replicas,
+            node_timeout_ms: 1000,
+            latency_ms: 1,
+            classic: 0,
+            fresh: false,
+            one_epoch: false,
+            faults_ms: 0,
+            shift: 0,
+            swaps: Vec::new(),
+            returns: false,
+            tune: |_, _| {},
+        }
+    }
+
+    pub fn nodes(&self) -> usize {
+        self.masters * (1 + self.replicas)
+    }
+
+    pub fn is_classic(&self, host: usize) -> bool {
+        self.classic > 0 && host.is_multiple_of(self.classic)
+    }
+
+    pub fn ip(&self, host: usize) -> String {
+        let before = |host, &(a, b): &(usize, usize)| {
+            if host == a {
+                b
+            } else if host == b {
+                a
+            } else {
+                host
+            }
+        };
+        ip(self.swaps.iter().rev().fold(host, before) + self.shift)
+    }
+
+    pub fn config(&self, host: usize) -> Config {
+        let mut config = Config {
+            node_timeout_ms: self.node_timeout_ms,
+            replica_ping_period_ms: 1000,
+            announce_ip: self.ip(host).into(),
+            tcp_port: 7000,
+            bus_port: 17000,
+            // The checks of such runs expect every shard to keep its nodes.
+            allow_replica_migration: !self.returns,
+            ..Config::default()
+        };
+        (self.tune)(host, &mut config);
+        config
+    }
+
+    /// The `nodes.conf` of each node: masters first, each with its part of the slots, then their replicas in turn.
+    pub fn files(&self) -> Vec<String> {
+        if self.fresh {
+            return vec![String::new(); self.nodes()];
+        }
+        let all: Vec<NodeLine> = (0..self.nodes()).map(|host| self.line(host)).collect();
+        (0..self.nodes())
+            .map(|host| {
+                let mut nodes = all.clone();
+                nodes[host].flags |= Flags::MYSELF;
+                NodesConf { current_epoch: self.masters as u64, last_vote_epoch: 0, nodes }.to_text()
+            })
+            .collect()
+    }
+
+    fn line(&self, host: usize) -> NodeLine {
+        let shard = host % self.masters;
+        let mut line = NodeLine::new(id(host));
+        (line.ip, line.tcp_port, line.bus_port) = (ip(host).into(), 7000, 17000);
+        line.shard = Some(id(1000 + shard));
+        line.config_epoch = if self.one_epoch { 1 } else { shard as u64 + 1 };
+        if host < self.masters {
+            line.flags = Flags::MASTER;
+            let part = usize::from(SLOT_COUNT) / self.masters;
+            let end = if shard + 1 == self.masters { SLOT_COUNT.into() } else { (shard + 1) * part };
+            line.slots = (shard * part..end).map(|slot| slot as u16).collect();
+        } else {
+            line.flags = Flags::REPLICA;
+            line.master = Some(id(shard));
+        }
+        line
+    }
+
+    /// A slot of each shard: slots move only together here.
+    pub fn samples(&self) -> Vec<u16> {
+        (0..self.masters).map(|shard| (shard * (usize::from(SLOT_COUNT) / self.masters)) as u16).collect()
+    }
+
+    /// How long after the last fault all agree at the latest. A master that was restarted waits for 2 s. A failed master
+    /// that nobody replaces counts as failed for two node timeouts. An election that goes wrong again and again is tried
+    /// after four of them at the latest; it may go wrong twice before all know each other again. Then the winner must be
+    /// heard of. Classic nodes take twice the time.
+    pub fn agreement_bound_ms(&self) -> Ms {
+        let mixed = if self.classic > 0 { 2 } else { 1 };
+        mixed * (5000 + 12 * self.node_timeout_ms)
+    }
+}
+
+/// The id of a host's first life. Its order says nothing about roles.
+pub(crate) fn id(host: usize) -> NodeId {
+    let mut text = String::new();
+    let _ = write!(text, "{:08x}{:032x}", (host as u32).wrapping_mul(0x9E37_79B9), host);
+    NodeId::parse(text.as_bytes()).unwrap()
+}
+
+pub(crate) fn ip(host: usize) -> String {
+    format!("10.0.{}.{}", host / 250, host % 250 + 1)
+}
+
+/// What the name service calls a host, wherever it is.
+pub(super) fn name(host: usize) -> String {
+    format!("host-{host}.example")
+}

@@ -1,0 +1,223 @@
+//! Nodes that come back with less than they had, or as somebody else, and slots that move meanwhile.
+//!
+//! A host that runs on files which are not its own is an *impostor*. Its own files are kept, as on a volume that was not mounted, and
+//! come back later: so all can agree in the end without an operator.
+
+use rand::Rng;
+use redoubt_wire::slot_set::SlotSet;
+
+use super::data::Data;
+use super::faults::Fault;
+use super::host::Host;
+use super::machine::Machine;
+use super::plan::id;
+use super::world::World;
+use crate::id::NodeId;
+use crate::message::Flags;
+use crate::nodes_conf::{NodeLine, NodesConf};
+use crate::{Command, SlotChange};
+
+/// A slot that is on its way from the first shard to the second throughout a run.
+const OPEN_SLOT: u16 = 1;
+/// A slot that went the same way before the faults, and after the first snapshots.
+const MOVED_SLOT: u16 = 2;
+
+/// What a host has on its disk.
+#[derive(Debug, Default)]
+pub(super) struct Files {
+    conf: String,
+    data: Data,
+}
+
+impl World {
+    /// Before the faults: everybody saves a snapshot. Then one slot moves, its key is deleted, and another slot is opened.
+    pub(super) fn prepare_returns(&mut self) {
+        let faults_ms = std::mem::take(&mut self.plan.faults_ms);
+        self.settle(10_000);
+        if self.moves_slots() {
+            self.write(0, MOVED_SLOT);
+        }
+        self.run_until(self.now + 300, |_| false);
+        self.hosts.iter_mut().for_each(|host| host.snapshot = host.data.clone());
+        if self.moves_slots() {
+            let (from, to) = (self.id(0), self.id(1));
+            for slot in [MOVED_SLOT, OPEN_SLOT] {
+                self.do_well(1, Command::SetSlot { slot, change: SlotChange::Importing(from) });
+                self.do_well(0, Command::SetSlot { slot, change: SlotChange::Migrating(to) });
+            }
+            self.hosts[0].data.drop_slots(&SlotSet::from_iter([MOVED_SLOT]));
+            for host in [1, 0] {
+                let change = SlotChange::Node { owner: to, holds_keys: false };
+                self.do_well(host, Command::SetSlot { slot: MOVED_SLOT, change });
+            }
+            self.run_until(self.now + 300, |_| false);
+            self.settle(5000);
+        }
+        self.plan.faults_ms = faults_ms;
+    }
+
+    /// The model of a classic node takes no commands, and follows no change of address.
+    fn moves_slots(&self) -> bool {
+        self.plan.returns && self.plan.classic == 0
+    }
+
+    /// One of this file's faults, at random.
+    pub(super) fn something_returns(&mut self, host: usize) {
+        let other = self.rng.random_range(0..self.hosts.len());
+        let long = 4 * self.plan.node_timeout_ms;
+        let may_pose = !self.hosts[host].classic && self.hosts.iter().all(|host| host.own.is_none());
+        match self.rng.random_range(0..10) {
+            _ if self.hosts[host].own.is_some() || self.hosts[other].own.is_some() => return,
+            0..=1 => self.lose_data(host, self.hosts[host].snapshot.clone()),
+            2 => self.lose_data(host, Data::default()),
+            3..=5 if may_pose => {
+                let is_foreign = self.rng.random_bool(0.4);
+                self.pose(host, if is_foreign { foreign_files() } else { Files::default() });
+                let stay = self.rng.random_range(long / 2..4 * long);
+                self.schedule(stay, Fault::Unmask);
+                if is_foreign {
+                    self.schedule(stay / 2, Fault::Meet { host: other, with: host });
+                }
+            }
+            6 if self.plan.classic == 0 => {
+                self.kill(host, true);
+                self.kill(other, true);
+                self.plan.swaps.push((host, other));
+                self.note(host, &format!("swaps addresses with host {other}"));
+                self.start_soon(other);
+            }
+            7 => {
+                self.kill(host, true);
+                self.start(host);
+                let within = self.rng.random_range(0..20);
+                return self.schedule(within, Fault::Kill { host });
+            }
+            8 => self.hosts[host].snapshot = self.hosts[host].data.clone(),
+            _ => {
+                (self.hosts[host].failing_syncs_until, self.hosts[host].upstream) = (self.now + long, None);
+            }
+        }
+        self.start_soon(host);
+    }
+
+    /// Most supervisors are quicker than the node timeout.
+    fn start_soon(&mut self, host: usize) {
+        let timeout = self.plan.node_timeout_ms;
+        let latest = if self.rng.random_bool(0.7) { timeout / 2 } else { 4 * timeout };
+        let delay = self.rng.random_range(10..latest);
+        self.schedule(delay, Fault::Start { host });
+    }
+
+    /// Kills a node, and leaves it only `left` of its data.
+    pub(super) fn lose_data(&mut self, host: usize, left: Data) {
+        self.kill(host, true);
+        let node = &mut self.hosts[host];
+        self.checks.forgotten.entry(owner_of(&node.file)).or_default().extend(node.data.beyond(&left));
+        node.data = left;
+        self.note(host, "loses data");
+    }
+
+    /// Kills a node, and puts other files in the place of its own.
+    pub(super) fn pose(&mut self, host: usize, files: Files) {
+        self.kill(host, true);
+        self.hosts[host].own = Some(self.swap_files(host, files));
+        self.note(host, "gets files that are not its own");
+    }
+
+    /// The impostor gets its own files back.
+    pub(super) fn unmask(&mut self) {
+        for host in 0..self.hosts.len() {
+            let Some(own) = self.hosts[host].own.take() else { continue };
+            self.kill(host, true);
+            self.swap_files(host, own);
+            self.note(host, "gets its own files back");
+            self.start(host);
+        }
+    }
+
+    fn swap_files(&mut self, host: usize, files: Files) -> Files {
+        let node = &mut self.hosts[host];
+        Files {
+            conf: std::mem::replace(&mut node.file, files.conf),
+            data: std::mem::replace(&mut node.data, files.data),
+        }
+    }
+
+    /// While an impostor stays, all must have replaced the node whose address it has, or know that it has failed.
+    pub(super) fn absence_is_known(&self) -> Result<(), String> {
+        let Some(own) = self.hosts.iter().find_map(|host| host.own.as_ref()) else { return Ok(()) };
+        let absent = owner_of(&own.conf);
+        for (at, host) in self.hosts.iter().enumerate().filter(|(_, host)| host.own.is_none()) {
+            let Some(Machine::Ours(cluster)) = &host.machine else { continue };
+            if cluster.members.voters().any(|(_, node)| node.id == absent && !node.has_failed()) {
+                return Err(format!(
+                    "for host {at} the master {absent:?} has not failed, although a stranger has its address"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Clients must find the keys of the open slot at both ends, whoever the masters are by now.
+    pub(super) fn slot_is_open(&self) -> Result<(), String> {
+        if !self.moves_slots() {
+            return Ok(());
+        }
+        let master =
+            |slot| self.server(slot).and_then(|host| Some((self.id(host), self.hosts[host].map.as_ref()?)));
+        let (Some((source, from)), Some((target, to))) = (master(OPEN_SLOT), master(MOVED_SLOT)) else {
+            return Err("an end of the open slot is not served".into());
+        };
+        let marks = [from.migrating_to(OPEN_SLOT), to.importing_from(OPEN_SLOT)].map(|node| Some(node?.id));
+        if marks != [Some(target), Some(source)] {
+            return Err(format!("the open slot leads to {marks:?} instead of {target:?} and {source:?}"));
+        }
+        Ok(())
+    }
+
+    /// An import that nobody asked for would bring deleted keys back.
+    pub(super) fn check_imports(&mut self) {
+        let imports = |host: &Host| {
+            host.map.as_ref().is_some_and(|map| map.importing_from(MOVED_SLOT).is_some())
+                && host.data.slots().contains(MOVED_SLOT)
+        };
+        if self.moves_slots() && self.hosts.iter().any(imports) {
+            self.checks.break_rule(self.now, "a master imports keys that their owner has deleted".into());
+        }
+    }
+
+    /// In a cluster at peace, a host starts on a copy of another node's files. Nobody may take it for that node. Two processes under
+    /// one id could vote twice, so this fault is not mixed with others.
+    pub(super) fn run_a_clone(&mut self) {
+        let host = self.rng.random_range(0..self.hosts.len());
+        let original = (host + self.rng.random_range(1..self.hosts.len())) % self.hosts.len();
+        let (id, ip) = (self.id(original), self.plan.ip(host));
+        let copy =
+            Files { conf: self.hosts[original].file.clone(), data: self.hosts[original].snapshot.clone() };
+        self.pose(host, copy);
+        self.start(host);
+        let is_misled = |world: &World| {
+            let maps =
+                world.hosts.iter().filter(|host| host.own.is_none()).filter_map(|host| host.map.as_ref());
+            maps.filter_map(|map| map.endpoint(id)).any(|node| *node.ip == ip)
+        };
+        if self.run_until(self.now + 3 * self.plan.node_timeout_ms, is_misled) {
+            self.checks.break_rule(self.now, format!("a clone of {id:?} has taken its place"));
+        }
+        self.unmask();
+    }
+}
+
+fn owner_of(conf: &str) -> NodeId {
+    NodesConf::parse(conf, false).unwrap().myself().unwrap().id
+}
+
+/// The files of another cluster's only master, whose epoch beats all of ours.
+fn foreign_files() -> Files {
+    let mut line = NodeLine::new(id(500));
+    (line.flags, line.config_epoch, line.slots) = (Flags::MYSELF | Flags::MASTER, 1000, SlotSet::full());
+    Files {
+        conf: NodesConf { current_epoch: 1000, last_vote_epoch: 0, nodes: vec![line] }.to_text(),
+        data: Data::default(),
+    }
+}

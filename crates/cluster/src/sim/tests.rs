@@ -1,0 +1,115 @@
+//! Runs of the simulator.
+
+use super::{Outcome, World};
+use crate::mistakes::Mistake;
+use crate::sim::plan::Plan;
+
+fn setting(name: &str) -> Option<u64> {
+    std::env::var(name).ok()?.parse().ok()
+}
+
+/// A mixed run has a classic node in every second or third place.
+fn plan_of(seed: u64, mixed: bool, returns: bool) -> Plan {
+    let mut rng = rand::SeedableRng::seed_from_u64(seed);
+    let classic = if mixed { 2 + seed as usize % 2 } else { 0 };
+    Plan { classic, returns, ..Plan::random(&mut rng) }
+}
+
+/// The mistakes, each with the seed to begin with: that saves time as long as it still finds the mistake.
+const MISTAKES: [(Mistake, u64); 7] = [
+    (Mistake::VoteBeforeDisk, 0),
+    (Mistake::VoteTwice, 36),
+    (Mistake::NoMajority, 0),
+    (Mistake::LateVotes, 6),
+    (Mistake::NoCollisions, 23),
+    (Mistake::OldClaims, 0),
+    (Mistake::ClaimBeforeDisk, 34),
+];
+
+/// The mistakes that show only when nodes return changed: each with its first seed, and words of the rule that it breaks.
+const MISTAKES_AT_RETURNS: [(Mistake, u64, &str); 5] = [
+    (Mistake::CopyStranger, 2, "for a stranger"),
+    (Mistake::NoAddressNoFailure, 28, "a stranger has its address"),
+    (Mistake::CopyForgetful, 0, "a master that forgot"),
+    (Mistake::ImportStrayKeys, 1, "that their owner has deleted"),
+    (Mistake::OpenSlotsStay, 2, "the open slot leads"),
+];
+
+/// Replays one seed, with everything that happens; `REDOUBT_CLUSTER_MIXED` has classic nodes in it,
+/// `REDOUBT_CLUSTER_RETURNS` has nodes return changed, and `REDOUBT_CLUSTER_MISTAKE` names a mistake to plant.
+#[test]
+fn one_seed() {
+    if let Some(seed) = setting("REDOUBT_CLUSTER_SEED") {
+        let mixed = std::env::var("REDOUBT_CLUSTER_MIXED").is_ok();
+        let returns = std::env::var("REDOUBT_CLUSTER_RETURNS").is_ok();
+        let mut all = MISTAKES.map(|row| row.0).into_iter().chain(MISTAKES_AT_RETURNS.map(|row| row.0));
+        let planted = std::env::var("REDOUBT_CLUSTER_MISTAKE").ok();
+        let planted = planted.and_then(|name| all.find(|mistake| format!("{mistake:?}") == name));
+        let outcome = World::run(seed, plan_of(seed, mixed, returns), planted, true);
+        assert_eq!(outcome.broken, None, "{outcome:?}");
+    }
+}
+
+/// Runs many seeds, and names those that break a rule.
+fn campaign(mixed: bool, returns: bool, usual: u64) -> Outcome {
+    let mut broken = Vec::new();
+    let mut total = Outcome::default();
+    for seed in 0..setting("REDOUBT_CLUSTER_SEEDS").unwrap_or(usual) {
+        let outcome = World::run(seed, plan_of(seed, mixed, returns), None, false);
+        total.elections += outcome.elections;
+        total.messages += outcome.messages;
+        total.agreed_after_ms = total.agreed_after_ms.max(outcome.agreed_after_ms);
+        broken.extend(outcome.broken.map(|what| format!("seed {seed}: {what}")));
+    }
+    println!("{total:?}");
+    assert!(broken.is_empty(), "{} broken:\n{}", broken.len(), broken.join("\n"));
+    total
+}
+
+#[test]
+fn faults_never_break_a_rule() {
+    assert!(campaign(false, false, 8).elections > 8);
+}
+
+#[test]
+fn faults_never_break_a_rule_beside_classic_nodes() {
+    assert!(campaign(true, false, 8).elections > 3);
+}
+
+#[test]
+fn faults_never_break_a_rule_when_nodes_return_changed() {
+    assert!(campaign(false, true, 6).elections > 6);
+}
+
+#[test]
+fn faults_never_break_a_rule_when_nodes_return_changed_beside_classic_nodes() {
+    assert!(campaign(true, true, 4).elections > 2);
+}
+
+#[test]
+fn a_seed_replays_exactly() {
+    let run = || World::run(3, plan_of(3, true, true), None, false);
+    assert_eq!(run(), run());
+}
+
+/// A simulator that finds nothing proves nothing.
+#[test]
+fn each_planted_mistake_is_found() {
+    for (mistake, first) in MISTAKES {
+        let find = |seed| World::run(seed, plan_of(seed, false, false), Some(mistake), false).broken;
+        let found = (first..first + 60).find_map(|seed| find(seed).map(|what| (seed, what)));
+        println!("{mistake:?}: {found:?}");
+        assert!(found.is_some(), "{mistake:?} was not noticed");
+    }
+}
+
+#[test]
+fn each_mistake_that_a_returning_node_shows_is_found() {
+    for (mistake, first, rule) in MISTAKES_AT_RETURNS {
+        let find = |seed| World::run(seed, plan_of(seed, false, true), Some(mistake), false).broken;
+        let found = (first..first + 60)
+            .find_map(|seed| Some(seed).zip(find(seed).filter(|what| what.contains(rule))));
+        println!("{mistake:?}: {found:?}");
+        assert!(found.is_some(), "{mistake:?} was not noticed");
+    }
+}

@@ -1,0 +1,461 @@
+//! The world in which the machines run: events in the order of their time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rand::{Rng, SeedableRng};
+use rand_xoshiro::Xoshiro256PlusPlus;
+
+use super::Outcome;
+use super::checks::Checks;
+use super::classic::Classic;
+use super::faults::Fault;
+use super::host::Host;
+use super::machine::Machine;
+use super::network::{End, Item, Network};
+use super::plan::{Plan, name};
+use crate::message::Message;
+use crate::mistakes::{Mistake, Planted};
+use crate::nodes_conf::NodesConf;
+use crate::{Cluster, Command, ConnId, Done, Input, Ms, NEVER, Now, Output};
+
+/// How often the databases are looked after.
+const TICK_MS: Ms = 100;
+/// After so long a connection attempt without an answer fails.
+const DIAL_TIMEOUT_MS: Ms = 3000;
+/// After so long what could not be delivered is sent again.
+const RESEND_MS: Ms = 200;
+
+#[derive(Debug)]
+enum Event {
+    /// A machine's timer.
+    Timer {
+        host: usize,
+    },
+    /// Something happened to a process.
+    Input {
+        host: usize,
+        life: u32,
+        input: Input,
+    },
+    /// A connection attempt reaches its target.
+    Dial {
+        from: End,
+        to: usize,
+        until: Ms,
+    },
+    /// The next thing on a connection arrives.
+    Arrive {
+        wire: u64,
+        side: usize,
+    },
+    /// A write reaches the disk.
+    Written {
+        host: usize,
+        life: u32,
+        seq: u64,
+        error: bool,
+    },
+    Fault(Fault),
+    /// Databases go on.
+    Tick,
+}
+
+/// A cluster and what surrounds it.
+#[derive(Debug)]
+pub(crate) struct World {
+    pub now: Ms,
+    pub plan: Plan,
+    pub(super) rng: Xoshiro256PlusPlus,
+    pub(super) hosts: Vec<Host>,
+    pub(super) net: Network,
+    pub(super) checks: Checks,
+    events: BTreeMap<(Ms, bool, u64), Event>,
+    seq: u64,
+    seed: u64,
+    pub(super) planted: Option<Mistake>,
+    /// The last number that a key or a history was given.
+    pub(super) numbers: u32,
+    /// Messages take this much longer at most.
+    pub(super) jitter_ms: Ms,
+    pub trace: bool,
+}
+
+impl World {
+    /// A cluster as `plan` says, whose nodes start now.
+    pub fn new(seed: u64, plan: Plan, planted: Option<Mistake>) -> World {
+        let mut world = World {
+            now: 1000,
+            rng: Xoshiro256PlusPlus::seed_from_u64(seed),
+            hosts: plan.files().into_iter().map(Host::new).collect(),
+            net: Network::default(),
+            checks: Checks::new(&plan),
+            plan,
+            events: BTreeMap::new(),
+            seq: 0,
+            seed,
+            planted,
+            numbers: 0,
+            jitter_ms: 0,
+            trace: false,
+        };
+        for host in 0..world.hosts.len() {
+            world.hosts[host].classic = world.plan.is_classic(host);
+            world.start(host);
+        }
+        world.after(TICK_MS, Event::Tick);
+        world
+    }
+
+    fn after(&mut self, delay: Ms, event: Event) {
+        self.at(self.now + delay, event);
+    }
+
+    /// Input comes before timers of the same moment: a message that has arrived is never taken for missing.
+    fn at(&mut self, at: Ms, event: Event) {
+        self.seq += 1;
+        self.events.insert((at, matches!(event, Event::Timer { .. }), self.seq), event);
+    }
+
+    pub(super) fn schedule(&mut self, delay: Ms, fault: Fault) {
+        self.after(delay, Event::Fault(fault));
+    }
+
+    fn latency(&mut self) -> Ms {
+        self.rng.random_range(1..=self.plan.latency_ms) + self.rng.random_range(0..=self.jitter_ms)
+    }
+
+    /// Lets time pass until `done`, or until `until`. Says whether it was done.
+    pub fn run_until(&mut self, until: Ms, mut done: impl FnMut(&World) -> bool) -> bool {
+        while self.checks.broken.is_none() {
+            if done(self) {
+                return true;
+            }
+            let Some((&(at, _, _), _)) = self.events.first_key_value() else { return false };
+            if at > until {
+                self.now = self.now.max(until);
+                return false;
+            }
+            let Some(((at, late, seq), event)) = self.events.pop_first() else { return false };
+            self.now = at;
+            self.step((late, seq), event);
+        }
+        false
+    }
+
+    fn step(&mut self, order: (bool, u64), event: Event) {
+        let target = match &event {
+            Event::Timer { host } | Event::Input { host, .. } => Some(*host),
+            Event::Arrive { wire, side } => self.net.wires.get(wire).map(|wire| wire.ends[*side].host),
+            _ => None,
+        };
+        // A process that stands still finds everything later, in the order in which it came.
+        if let Some(until) =
+            target.map(|host| self.hosts[host].stopped_until).filter(|until| *until > self.now)
+        {
+            self.events.insert((until, order.0, order.1), event);
+            return;
+        }
+        match event {
+            Event::Timer { host } => {
+                if self.hosts[host].timer_at.is_some_and(|at| at <= self.now) {
+                    self.hosts[host].timer_at = None;
+                    self.with(host, |machine, now| machine.handle_timeout(now));
+                }
+            }
+            Event::Input { host, life, input } => {
+                if self.hosts[host].life == life {
+                    self.input(host, input);
+                }
+            }
+            Event::Dial { from, to, until } => self.dial(from, to, until),
+            Event::Arrive { wire, side } => self.arrive(wire, side),
+            Event::Written { host, life, seq, error } => self.written(host, life, seq, error),
+            Event::Fault(fault) => self.suffer(fault),
+            Event::Tick => {
+                self.tick();
+                self.after(TICK_MS, Event::Tick);
+            }
+        }
+    }
+
+    pub(super) fn start(&mut self, host: usize) {
+        if self.hosts[host].machine.is_some() {
+            return;
+        }
+        let config = self.plan.config(host);
+        let seed = self.seed ^ (host as u64) << 32 ^ u64::from(self.hosts[host].life);
+        let (now, planted) = (self.now, self.planted);
+        let machine = &mut self.hosts[host];
+        let clock = machine.clock(now);
+        (machine.power, machine.held, machine.following) = (true, false, None);
+        (machine.upstream, machine.holds) = (None, false);
+        let conf = Some(machine.file.as_str()).filter(|file| !file.is_empty());
+        let conf = conf.map(|file| NodesConf::parse(file, false).expect("what a node writes can be read"));
+        machine.machine = Some(match conf {
+            Some(conf) if machine.classic => {
+                Machine::Classic(Box::new(Classic::new(config.node_timeout_ms, conf, seed, clock)))
+            }
+            conf => {
+                let mut cluster = Cluster::new(config, conf, seed, clock);
+                cluster.planted = Planted(planted);
+                Machine::Ours(Box::new(cluster))
+            }
+        });
+        self.note(host, "starts");
+        self.drain(host);
+        if self.hosts[host].machine.as_ref().is_some_and(Machine::is_master) {
+            self.begin_history(host);
+        }
+        if self.plan.returns {
+            self.hosts[host].master_heard_at = NEVER;
+            self.tell_progress(host);
+            let occupied = self.hosts[host].data.slots();
+            let foreign = self.ask(host, |cluster, now| cluster.data_loaded(now, &occupied));
+            self.hosts[host].data.drop_slots(&foreign.unwrap_or_default());
+        }
+    }
+
+    /// Ends a host's process. Its peers notice, unless the whole machine is gone.
+    pub(super) fn kill(&mut self, host: usize, power: bool) {
+        let reached_disk = self.rng.random_bool(0.5);
+        let machine = &mut self.hosts[host];
+        if machine.machine.take().is_none() {
+            return;
+        }
+        machine.life += 1;
+        machine.power = power;
+        (machine.timer_at, machine.map, machine.stopped_until) = (None, None, 0);
+        if let Some(text) = machine.writing.take().filter(|_| reached_disk) {
+            machine.file = text;
+        }
+        self.note(host, if power { "is killed" } else { "loses power" });
+        for (wire, side) in self.net.abandon(host) {
+            if power {
+                self.put(wire, side, Item::End);
+            }
+        }
+    }
+
+    /// Has a host's machine do something, and carries out what it says.
+    fn with(&mut self, host: usize, act: impl FnOnce(&mut Machine, Now)) {
+        let machine = &mut self.hosts[host];
+        let now = machine.clock(self.now);
+        if let Some(machine) = &mut machine.machine {
+            act(machine, now);
+            self.drain(host);
+        }
+    }
+
+    /// Calls a host's state machine, if it runs and is one of ours.
+    pub(super) fn ask<R>(&mut self, host: usize, act: impl FnOnce(&mut Cluster, Now) -> R) -> Option<R> {
+        let mut result = None;
+        self.with(host, |machine, now| {
+            if let Machine::Ours(cluster) = machine {
+                result = Some(act(cluster, now));
+            }
+        });
+        result
+    }
+
+    /// The host that has an address or a name.
+    pub(super) fn host_at(&self, place: &str) -> Option<usize> {
+        (0..self.hosts.len()).find(|host| self.plan.ip(*host) == place || name(*host) == place)
+    }
+
+    pub(super) fn input(&mut self, host: usize, input: Input) {
+        self.with(host, |machine, now| machine.handle(now, input));
+    }
+
+    pub fn command(&mut self, host: usize, command: Command) -> Result<Done, String> {
+        let mut done = Err("not running".into());
+        self.with(host, |machine, now| done = machine.command(now, command));
+        done
+    }
+
+    fn drain(&mut self, host: usize) {
+        while let Some(output) = self.hosts[host].machine.as_mut().and_then(Machine::poll_output) {
+            self.carry_out(host, output);
+        }
+        let machine = &mut self.hosts[host];
+        let Some(due) = machine.machine.as_ref().map(Machine::poll_timeout) else { return };
+        let due = due.max(self.now + 1);
+        if machine.timer_at.is_none_or(|at| at > due) {
+            machine.timer_at = Some(due);
+            self.at(due, Event::Timer { host });
+        }
+    }
+
+    fn carry_out(&mut self, host: usize, output: Output) {
+        let life = self.hosts[host].life;
+        match output {
+            Output::Connect { conn, ip: to, .. } => {
+                let Some(to) = self.host_at(&to) else { return };
+                let delay = self.latency();
+                let until = self.now + DIAL_TIMEOUT_MS;
+                self.after(delay, Event::Dial { from: End { host, life, conn }, to, until });
+            }
+            Output::Close { conn } => {
+                if let Some(&(wire, side)) = self.net.ends.get(&(host, conn)) {
+                    self.put(wire, 1 - side, Item::End);
+                    self.net.ends.remove(&(host, conn));
+                }
+            }
+            Output::Send { conn, message } => self.send(host, conn, message),
+            Output::Persist { text, .. } if self.hosts[host].classic => self.hosts[host].file = text,
+            Output::Persist { seq, text } => {
+                let slow = self.hosts[host].slow_disk_until > self.now;
+                let delay = if slow { self.rng.random_range(50..3000) } else { self.rng.random_range(1..5) };
+                self.hosts[host].writing = Some(text);
+                let error = self.hosts[host].bad_disk_until > self.now;
+                // Whatever was told too early shows when a process dies at its very write.
+                if self.rng.random_bool(0.02) {
+                    let within = self.rng.random_range(0..=delay);
+                    self.schedule(within, Fault::Kill { host });
+                }
+                self.after(delay, Event::Written { host, life, seq, error });
+            }
+            Output::Follow { node, ip, .. } => {
+                let replica = &mut self.hosts[host];
+                if replica.following.replace(node) != Some(node) {
+                    (replica.upstream, replica.holds) = (None, false);
+                }
+                // A newer epoch has decided against the data of another master.
+                replica.data.source.take_if(|(source, _)| *source != node);
+                replica.master_ip = ip;
+            }
+            Output::Promote => {
+                let replica = &mut self.hosts[host];
+                (replica.following, replica.upstream, replica.holds) = (None, None, false);
+                self.begin_history(host);
+            }
+            Output::HoldWrites { .. } => {
+                self.hosts[host].held = true;
+                let offset = self.hosts[host].data.offset;
+                let delay = self.latency();
+                self.after(delay, Event::Input { host, life, input: Input::WritesHeld { offset } });
+            }
+            Output::ReleaseWrites => self.hosts[host].held = false,
+            Output::Route(map) => self.hosts[host].map = Some(map),
+            Output::Log(line) => {
+                self.checks.logged(self.now, host, &line.text);
+                self.note(host, &line.text);
+            }
+            Output::DropKeys { slots } => self.hosts[host].data.drop_slots(&slots),
+            Output::DropData | Output::Deliver { .. } => {}
+        }
+    }
+
+    fn send(&mut self, host: usize, conn: ConnId, message: Arc<Message>) {
+        let Some(&(wire, side)) = self.net.ends.get(&(host, conn)) else { return };
+        let to = self.net.wires[&wire].ends[1 - side].host;
+        if self.hosts[host].own.is_none() {
+            self.checks.sent(self.now, &message, to, &self.hosts[host].file);
+        }
+        self.put(wire, 1 - side, Item::Message(message));
+    }
+
+    /// Puts something on its way to one end of a connection.
+    fn put(&mut self, wire: u64, side: usize, item: Item) {
+        let Some(connection) = self.net.wires.get_mut(&wire) else { return };
+        connection.toward[side].push_back(item);
+        if connection.toward[side].len() == 1 {
+            let delay = self.latency();
+            self.after(delay, Event::Arrive { wire, side });
+        }
+    }
+
+    fn arrive(&mut self, wire: u64, side: usize) {
+        let Some(ends) = self.net.wires.get(&wire).map(|connection| connection.ends) else { return };
+        let (from, to) = (ends[1 - side], ends[side]);
+        let reachable = self.hosts[to.host].power && !self.net.is_blocked(from.host, to.host);
+        if !reachable {
+            return self.after(RESEND_MS, Event::Arrive { wire, side });
+        }
+        let Some(connection) = self.net.wires.get_mut(&wire) else { return };
+        let Some(item) = connection.toward[side].pop_front() else { return };
+        if !connection.toward[side].is_empty() {
+            // What follows closely arrives closely.
+            let delay = self.rng.random_range(0..=1);
+            self.after(delay, Event::Arrive { wire, side });
+        }
+        let here = self.hosts[to.host].life == to.life && self.net.ends.contains_key(&(to.host, to.conn));
+        match item {
+            Item::Message(message) if here => self.input(to.host, Input::Message { conn: to.conn, message }),
+            // The connection belongs to a process that is gone, or was closed there: its machine says so.
+            Item::Message(_) => self.hang_up(wire, from),
+            Item::End => {
+                self.net.drop_wire(wire);
+                if here {
+                    self.input(to.host, Input::Disconnected { conn: to.conn });
+                }
+            }
+        }
+    }
+
+    fn hang_up(&mut self, wire: u64, end: End) {
+        let open = self.net.ends.contains_key(&(end.host, end.conn));
+        self.net.drop_wire(wire);
+        if open {
+            let delay = self.latency();
+            let input = Input::Disconnected { conn: end.conn };
+            self.after(delay, Event::Input { host: end.host, life: end.life, input });
+        }
+    }
+
+    fn dial(&mut self, from: End, to: usize, until: Ms) {
+        if self.hosts[from.host].life != from.life {
+            return;
+        }
+        let cut = self.net.is_blocked(from.host, to) || self.net.is_blocked(to, from.host);
+        let silent = cut || !self.hosts[to].power;
+        if silent && self.now < until {
+            return self.after(RESEND_MS, Event::Dial { from, to, until });
+        }
+        let delay = self.latency();
+        let input = if silent || self.hosts[to].machine.is_none() {
+            Input::Disconnected { conn: from.conn }
+        } else {
+            let life = self.hosts[to].life;
+            let there = self.net.join(from, (to, life));
+            let (local_ip, peer_ip) = (self.plan.ip(to).into(), self.plan.ip(from.host).into());
+            self.at(
+                self.now,
+                Event::Input {
+                    host: to,
+                    life,
+                    input: Input::Accepted { conn: there.conn, local_ip, peer_ip },
+                },
+            );
+            Input::Connected { conn: from.conn }
+        };
+        self.after(delay, Event::Input { host: from.host, life: from.life, input });
+    }
+
+    fn written(&mut self, host: usize, life: u32, seq: u64, error: bool) {
+        if self.hosts[host].life != life {
+            return;
+        }
+        let text = self.hosts[host].writing.take();
+        let result = if error { Err("No space left on device".into()) } else { Ok(()) };
+        if let Some(text) = text.filter(|_| !error) {
+            self.hosts[host].file = text;
+        }
+        self.at(self.now, Event::Input { host, life, input: Input::Persisted { seq, result } });
+    }
+
+    pub(super) fn note(&self, host: usize, what: &str) {
+        if self.trace {
+            println!("{:>7} host {host:<2} {what}", self.now);
+        }
+    }
+
+    pub(super) fn outcome(&self) -> Outcome {
+        Outcome {
+            broken: self.checks.broken.clone(),
+            elections: self.checks.elections(),
+            messages: self.checks.messages,
+            agreed_after_ms: 0,
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! The map by which clients are routed: who owns which slot, and where that is.
+//!
+//! A map never changes. The state machine publishes a new one when something in it does, and whoever serves clients
+//! takes the newest when it suits, without a lock.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use redoubt_wire::slot_set::SlotSet;
+
+use super::id::NodeId;
+use super::members::{Key, Node};
+use super::message::Text;
+use super::slots::Table;
+use super::{Cluster, Output};
+
+/// Where slots are served.
+#[derive(Clone, Debug, PartialEq)]
+pub struct SlotMap {
+    /// Whether the cluster is ok. If not, most commands are refused.
+    pub ok: bool,
+    me: Key,
+    owners: Arc<Vec<Option<Key>>>,
+    /// Of our slots, those that are on disk as ours: a crash could give others back to their old owner.
+    served: Arc<SlotSet>,
+    /// Of those, the slots on which any command may run: the cluster is ok, and their keys do not move.
+    settled: SlotSet,
+    /// Our slots, or our master's.
+    of_shard: Arc<SlotSet>,
+    nodes: Vec<Option<Endpoint>>,
+    migrating: Vec<(u16, Key)>,
+    importing: Vec<(u16, Key)>,
+}
+
+/// How clients reach a node.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Endpoint {
+    /// The node.
+    pub id: NodeId,
+    /// Its address.
+    pub ip: Text,
+    /// Its host name, or empty.
+    pub hostname: Text,
+    /// Its port without TLS, or 0.
+    pub tcp_port: u16,
+    /// Its port with TLS, or 0.
+    pub tls_port: u16,
+    /// Its master, if it is a replica.
+    pub master: Option<NodeId>,
+}
+
+impl Default for SlotMap {
+    /// The map of a node that knows nobody.
+    fn default() -> Self {
+        SlotMap {
+            ok: false,
+            me: Key(0),
+            owners: Table::default().owners,
+            served: Arc::default(),
+            settled: SlotSet::default(),
+            of_shard: Arc::default(),
+            nodes: Vec::new(),
+            migrating: Vec::new(),
+            importing: Vec::new(),
+        }
+    }
+}
+
+impl SlotMap {
+    /// Whether any command on the keys of this slot may run here. If not, [`SlotMap::route`] decides.
+    #[inline]
+    pub fn is_settled_here(&self, slot: u16) -> bool {
+        self.settled.contains(slot)
+    }
+
+    /// Whether this node or its master owns a slot.
+    pub fn is_of_my_shard(&self, slot: u16) -> bool {
+        self.of_shard.contains(slot)
+    }
+
+    /// This node.
+    pub fn me(&self) -> Option<&Endpoint> {
+        self.node(self.me)
+    }
+
+    /// The owner of a slot, or nothing if it is not served.
+    pub fn owner(&self, slot: u16) -> Option<&Endpoint> {
+        let owner = self.owners[usize::from(slot)]?;
+        if owner == self.me && !self.served.contains(slot) { None } else { self.node(owner) }
+    }
+
+    /// Whether this node owns a slot.
+    pub fn is_mine(&self, slot: u16) -> bool {
+        self.owners[usize::from(slot)] == Some(self.me) && self.served.contains(slot)
+    }
+
+    /// Where a slot of this node is on its way to.
+    pub fn migrating_to(&self, slot: u16) -> Option<&Endpoint> {
+        self.find(&self.migrating, slot)
+    }
+
+    /// From where a slot is on its way to this node.
+    pub fn importing_from(&self, slot: u16) -> Option<&Endpoint> {
+        self.find(&self.importing, slot)
+    }
+
+    /// How clients reach a node.
+    pub fn endpoint(&self, id: NodeId) -> Option<&Endpoint> {
+        self.node(self.key_of(id)?)
+    }
+
+    /// Routes slots to `owner`, or to nobody: a master's migration knows that before the bus does.
+    pub fn give(&mut self, slots: &SlotSet, owner: Option<NodeId>) {
+        let owner = owner.and_then(|id| self.key_of(id));
+        let owners = Arc::make_mut(&mut self.owners);
+        slots.iter().for_each(|slot| owners[usize::from(slot)] = owner);
+        self.settled = self.settled.without(slots);
+        if owner == Some(self.me) {
+            Arc::make_mut(&mut self.served).extend(slots);
+            Arc::make_mut(&mut self.of_shard).extend(slots);
+        } else if owner.is_some() {
+            self.of_shard = Arc::new(self.of_shard.without(slots));
+        }
+    }
+
+    fn key_of(&self, id: NodeId) -> Option<Key> {
+        self.nodes
+            .iter()
+            .position(|node| node.as_ref().is_some_and(|node| node.id == id))
+            .map(|at| Key(at as u16))
+    }
+
+    fn find(&self, open: &[(u16, Key)], slot: u16) -> Option<&Endpoint> {
+        let at = open.binary_search_by_key(&slot, |(slot, _)| *slot).ok()?;
+        self.node(open[at].1)
+    }
+
+    fn node(&self, key: Key) -> Option<&Endpoint> {
+        self.nodes.get(usize::from(key.0))?.as_ref()
+    }
+}
+
+/// What was published last.
+#[derive(Debug, Default)]
+pub(super) struct Published {
+    pub dirty: bool,
+    /// Clients are let go once the next map is out.
+    pub release_writes: bool,
+    last: Option<Arc<SlotMap>>,
+}
+
+impl Cluster {
+    /// Publishes a new map if clients would be routed otherwise than by the last one.
+    pub(super) fn publish_map(&mut self) {
+        if std::mem::take(&mut self.map.dirty) {
+            let map = self.slot_map();
+            if self.map.last.as_deref() != Some(&map) {
+                let map = Arc::new(map);
+                self.map.last = Some(map.clone());
+                self.out.push_back(Output::Route(map));
+            }
+        }
+        if std::mem::take(&mut self.map.release_writes) {
+            self.out.push_back(Output::ReleaseWrites);
+        }
+    }
+
+    fn slot_map(&self) -> SlotMap {
+        let told = self.disk.told();
+        let mut nodes = Vec::new();
+        for (key, node) in self.members.iter().filter(|(_, node)| !node.handshake) {
+            nodes.resize(usize::from(key.0) + 1, None);
+            nodes[usize::from(key.0)] = Some(self.endpoint(node));
+        }
+        // A replica only keeps its master's open slots, and routes as if there were none.
+        let is_master = self.members[self.me].is_master();
+        let open = |slots: &BTreeMap<u16, Key>| -> Vec<(u16, Key)> {
+            slots.iter().filter(|_| is_master).map(|(slot, key)| (*slot, *key)).collect()
+        };
+        let mut map = SlotMap {
+            ok: self.state.ok,
+            settled: SlotSet::default(),
+            of_shard: self.claim().slots,
+            me: self.me,
+            owners: self.table.owners.clone(),
+            served: if told.master.is_none() { told.slots.clone() } else { Arc::default() },
+            nodes,
+            migrating: open(&self.table.migrating),
+            importing: open(&self.table.importing),
+        };
+        let mine = &self.members[self.me].slots;
+        if let Some(last) = &self.map.last {
+            // A slot that is not on disk as ours yet is routed as before: clients follow a redirection, and fail at an error.
+            for slot in mine.without(&map.served).iter() {
+                Arc::make_mut(&mut map.owners)[usize::from(slot)] = last.owners[usize::from(slot)];
+                map.importing.extend(last.importing.iter().find(|(open, _)| *open == slot));
+            }
+            map.importing.sort_unstable();
+        }
+        if map.ok {
+            let open = map.migrating.iter().chain(&map.importing).map(|(slot, _)| *slot).collect();
+            map.settled = mine.common(&map.served).without(&open);
+        }
+        map
+    }
+
+    fn endpoint(&self, node: &Node) -> Endpoint {
+        Endpoint {
+            id: node.id,
+            ip: node.ip.clone(),
+            hostname: node.hostname.clone(),
+            tcp_port: node.tcp_port,
+            tls_port: node.tls_port,
+            master: node.master().map(|master| self.members[master].id),
+        }
+    }
+}

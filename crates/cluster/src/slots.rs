@@ -1,0 +1,317 @@
+//! Who owns which slot.
+//!
+//! Every heartbeat claims slots under an epoch. A slot goes to whoever claims it under a higher epoch than its owner
+//! has, and to anybody if nobody owns it or its owner has stopped claiming it. Epochs are unique, so all nodes come to
+//! the same table in whatever order they hear the claims.
+//!
+//! A master that loses its last slot has been replaced, and becomes a replica of who did it. Who claims slots under an
+//! epoch that is over is told the newer claim (UPDATE).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use redoubt_wire::slot_set::SlotSet;
+use redoubt_wire::slots::SLOT_COUNT;
+
+use super::id::NodeId;
+use super::members::{Key, Role};
+use super::membership::Claim;
+use super::message::{Body, Header};
+use super::mistakes::Mistake;
+use super::{Cluster, Level, Output};
+
+/// The table of slots.
+#[derive(Clone, Debug)]
+pub(super) struct Table {
+    /// The owner of each slot. It is shared with the maps that clients are routed by.
+    pub owners: Arc<Vec<Option<Key>>>,
+    /// Slots that their owner no longer claims. They stay with it until somebody else does, so that clients are not
+    /// turned away in between, but nobody is told any more that they are its own.
+    pub unclaimed: SlotSet,
+    /// Slots of ours on their way to another node. On a replica, this and `importing` are its master's (`open_slots`).
+    pub migrating: BTreeMap<u16, Key>,
+    /// Slots on their way to us.
+    pub importing: BTreeMap<u16, Key>,
+    /// While this node takes part in atomic migrations: the slots that its shard has just taken.
+    pub defended: Option<SlotSet>,
+}
+
+impl Default for Table {
+    fn default() -> Self {
+        Table {
+            owners: Arc::new(vec![None; SLOT_COUNT.into()]),
+            unclaimed: SlotSet::default(),
+            migrating: BTreeMap::new(),
+            importing: BTreeMap::new(),
+            defended: None,
+        }
+    }
+}
+
+impl Table {
+    pub fn owner(&self, slot: u16) -> Option<Key> {
+        self.owners[usize::from(slot)]
+    }
+
+    /// Ends all transfers of slots.
+    pub fn close_all(&mut self) {
+        self.migrating.clear();
+        self.importing.clear();
+    }
+
+    /// Ends the transfers of slots to or from a node.
+    pub fn close_for(&mut self, key: Key) {
+        self.migrating.retain(|_, other| *other != key);
+        self.importing.retain(|_, other| *other != key);
+    }
+}
+
+impl Cluster {
+    /// Gives slots to a node, or to nobody.
+    pub(super) fn assign(&mut self, slots: &SlotSet, to: Option<Key>) {
+        if slots.is_empty() {
+            return;
+        }
+        let owners = Arc::make_mut(&mut self.table.owners);
+        for slot in slots.iter() {
+            owners[usize::from(slot)] = to;
+        }
+        self.table.unclaimed = self.table.unclaimed.without(slots);
+        for (key, node) in self.members.iter_mut() {
+            if Some(key) != to && node.slot_count > 0 {
+                let left = node.slots.without(slots);
+                if left != *node.slots {
+                    (node.slot_count, node.slots) = (left.len() as u16, Arc::new(left));
+                }
+            }
+        }
+        if let Some(to) = to {
+            let first = self.members[to].slot_count == 0;
+            // Where masters have replicas, a new one is meant to have some too.
+            let replicated = first && self.members.iter().any(|(_, node)| node.master().is_some());
+            let node = &mut self.members[to];
+            let all = Arc::make_mut(&mut node.slots);
+            all.extend(slots);
+            node.slot_count = all.len() as u16;
+            node.migrate_to |= replicated;
+        }
+        if self.is_covered() {
+            self.electorate = self.members.voters().count();
+        }
+        self.changed();
+    }
+
+    /// Whether every slot has an owner.
+    pub(super) fn is_covered(&self) -> bool {
+        let owned: usize = self.members.iter().map(|(_, node)| usize::from(node.slot_count)).sum();
+        owned == usize::from(SLOT_COUNT)
+    }
+
+    /// How many masters are a majority. While slots have no owner, some master may not be known as one: a replica that
+    /// has just taken over, say. So the count is not less then than when all slots last had owners.
+    pub(super) fn quorum(&self) -> usize {
+        let voters = self.members.voters().count();
+        let all = if self.is_covered() { voters } else { voters.max(self.electorate) };
+        all / 2 + 1
+    }
+
+    /// Holds the claims in a heartbeat against the table.
+    pub(super) fn weigh_claims(&mut self, sender: Key, header: &Header) {
+        self.members[sender].claimed = self.table.defended.as_ref().map(|_| header.slots.clone());
+        let node = &self.members[sender];
+        let owner = if node.is_master() { Some(sender) } else { node.master() };
+        if owner.is_some_and(|owner| self.members[owner].slots == header.slots)
+            && self.table.unclaimed.is_empty()
+        {
+            return;
+        }
+        if node.is_master() && !self.is_overtaken(sender, header) {
+            self.take_claims(sender, header.config_epoch, &header.slots);
+        }
+        self.correct(sender, header);
+    }
+
+    /// Two connections join us, so an older message may come after a newer one.
+    pub(super) fn is_overtaken(&self, sender: Key, header: &Header) -> bool {
+        let node = &self.members[sender];
+        header.config_epoch < node.config_epoch
+            && self.now.ms < node.epoch_rose_at + self.config.node_timeout_ms
+    }
+
+    /// Tells a node whose claims are out of date who owns the slots now.
+    pub(super) fn correct(&mut self, sender: Key, header: &Header) {
+        let held = self.members[sender].slots.clone();
+        let mut newer = Vec::new();
+        for slot in header.slots.without(&held).iter() {
+            let Some(owner) = self.table.owner(slot) else { continue };
+            let known = newer.contains(&owner) || self.table.unclaimed.contains(slot);
+            // Of ourselves nobody hears what is not on disk.
+            let told = owner != self.me || self.disk.told().master.is_none();
+            if owner != sender && !known && told && self.claim_of(owner).config_epoch > header.config_epoch {
+                newer.push(owner);
+            }
+        }
+        // A replica that has not heard of its master's first slots claims none that could be corrected.
+        let master = self.members[sender].master().filter(|_| header.slots.is_empty());
+        newer.extend(
+            master.filter(|key| *key != self.me && self.members[*key].config_epoch > header.config_epoch),
+        );
+        for owner in newer {
+            let text = format!(
+                "Node {} has old slots configuration, sending an UPDATE message about {}",
+                self.name(sender),
+                self.members[owner].id
+            );
+            self.log(Level::Verbose, text);
+            let (node, known) = (self.members[owner].id, self.claim_of(owner));
+            let slots = Arc::new(known.slots.without(&self.table.unclaimed));
+            let update = Body::Update { node, config_epoch: known.config_epoch, slots };
+            self.tell(sender, update);
+        }
+    }
+
+    /// What others may hear that a master owns.
+    fn claim_of(&self, owner: Key) -> Claim {
+        if owner == self.me {
+            return self.disk.told().clone();
+        }
+        let node = &self.members[owner];
+        Claim { master: None, config_epoch: node.config_epoch, slots: node.slots.clone() }
+    }
+
+    /// Another node's word that `node` owns more, or under a newer epoch, than we seem to know.
+    pub(super) fn updated(&mut self, node: &NodeId, config_epoch: u64, slots: &SlotSet) {
+        let Some(key) = self.members.find(node) else { return };
+        if key == self.me || self.members[key].config_epoch >= config_epoch {
+            return;
+        }
+        self.set_master_role(key);
+        self.raise_epoch(key, config_epoch);
+        self.take_claims(key, config_epoch, slots);
+    }
+
+    /// Gives a node the slots that it claims and may have, and draws the consequences for ourselves.
+    pub(super) fn take_claims(&mut self, of: Key, config_epoch: u64, claimed: &SlotSet) {
+        if of == self.me {
+            return;
+        }
+        let held = self.members[of].slots.clone();
+        self.table.unclaimed.extend(&held.without(claimed));
+        self.table.unclaimed = self.table.unclaimed.without(&claimed.common(&held));
+        let ours = self.members[self.me].master().unwrap_or(self.me);
+        let (mut taken, mut lost) = (SlotSet::default(), SlotSet::default());
+        for slot in claimed.without(&held).iter() {
+            // A slot that we import changes its owner like any other. The import stays open until an operator ends it.
+            let is_stuck =
+                self.planted.is(Mistake::OpenSlotsStay) && self.table.importing.contains_key(&slot);
+            if is_stuck || self.defends(slot, of) {
+                continue;
+            }
+            let owner = self.table.owner(slot);
+            let free = owner.is_none() || self.table.unclaimed.contains(slot);
+            let outdated = owner.is_some_and(|owner| self.members[owner].config_epoch < config_epoch);
+            if free || outdated || self.planted.is(Mistake::OldClaims) {
+                taken.insert(slot);
+                if owner == Some(ours) {
+                    lost.insert(slot);
+                }
+            }
+        }
+        self.assign(&taken, Some(of));
+        let replaced = !lost.is_empty() && self.members[ours].slot_count == 0;
+        let heir = if replaced { self.heir(ours, of) } else { None };
+        // Our master outbids this claim if it has just taken the slots by a migration. They may be its only ones.
+        let is_contested = ours != self.me
+            && self.table.defended.as_ref().is_some_and(|taken| !taken.common(&lost).is_empty());
+        let may_leave =
+            replaced && !is_contested && (self.config.allow_replica_migration || claimed.len() == lost.len());
+        if let Some(master) = heir.or(may_leave.then_some(of)) {
+            let text = format!(
+                "Configuration change detected. Reconfiguring myself as a replica of {}",
+                self.name(master)
+            );
+            self.log(Level::Notice, text);
+            self.follow(master);
+        } else if ours == self.me && !lost.is_empty() {
+            self.out.push_back(Output::DropKeys { slots: Arc::new(lost) });
+        } else {
+            self.follow_grandmaster();
+        }
+    }
+
+    /// The master with slots in the shard of `former`. It need not be the `last_taker` of its slots: we may hear last of some that the
+    /// shard gave away before its failover.
+    fn heir(&self, former: Key, last_taker: Key) -> Option<Key> {
+        let mut masters = std::iter::once(last_taker).chain(self.members.voters().map(|(key, _)| key));
+        masters.find(|key| self.members[*key].shard == self.members[former].shard)
+    }
+
+    /// In a shard whose master has no slots, no claim shows that it was replaced. So we follow another master of our shard that has
+    /// slots, or that has just turned from a replica of `former_master` into a master with a newer epoch.
+    pub(super) fn follow_successor(&mut self, sender: Key, former_master: Option<Key>) {
+        let ours = self.members[self.me].master().unwrap_or(self.me);
+        let (head, node) = (&self.members[ours], &self.members[sender]);
+        if sender == ours || head.slot_count > 0 || node.is_replica() || node.shard != head.shard {
+            return;
+        }
+        if node.slot_count > 0 || former_master == Some(ours) && node.config_epoch > head.config_epoch {
+            let name = self.name(sender);
+            self.log(
+                Level::Notice,
+                format!("Configuration change detected. Reconfiguring myself as a replica of {name}"),
+            );
+            self.follow(sender);
+        }
+    }
+
+    /// If our master has become a replica, we follow the same master.
+    pub(super) fn follow_grandmaster(&mut self) {
+        let Some(above) = self.master_of_my_master() else { return };
+        let name = self.name(above);
+        let text = format!("I'm a sub-replica! Reconfiguring myself as a replica of grandmaster {name}");
+        self.log(Level::Notice, text);
+        self.follow(above);
+    }
+
+    fn master_of_my_master(&self) -> Option<Key> {
+        let above = self.members[self.members[self.me].master()?].master()?;
+        (above != self.me).then_some(above)
+    }
+
+    /// Becomes a replica of `master`. We own nothing then.
+    pub(super) fn follow(&mut self, master: Key) {
+        debug_assert!(master != self.me && self.members[self.me].slot_count == 0);
+        let shard = self.members[master].shard;
+        self.set_role(self.me, Role::Replica(Some(master)));
+        let me = &mut self.members[self.me];
+        me.migrate_to = false;
+        if std::mem::replace(&mut me.shard, shard) != shard {
+            self.table.close_all();
+        }
+        self.end_hand_over();
+        self.election = Default::default();
+        self.changed();
+        self.follow_master();
+    }
+
+    /// Has replication go to where our master is.
+    pub(super) fn follow_master(&mut self) {
+        let Some(master) = self.members[self.me].master().map(|master| &self.members[master]) else { return };
+        if master.has_address() {
+            let port = if self.config.tls { master.tls_port } else { master.tcp_port };
+            self.out.push_back(Output::Follow { node: master.id, ip: master.ip.clone(), port });
+            self.disk.following = true;
+        }
+    }
+
+    /// Takes the slots of our master, under an epoch that is ours already.
+    pub(super) fn take_over(&mut self) {
+        let Some(master) = self.members[self.me].master() else { return };
+        let slots = self.members[master].slots.clone();
+        self.set_master_role(self.me);
+        self.assign(&slots, Some(self.me));
+        self.inherit_open_slots();
+        self.election = Default::default();
+        self.end_hand_over();
+    }
+}

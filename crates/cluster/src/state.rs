@@ -1,0 +1,173 @@
+//! Whether the cluster is ok, as far as this node can see: it serves clients only then.
+//!
+//! It is not if a slot has no working owner (unless `cluster-require-full-coverage no`), or if this node cannot reach a
+//! majority of the masters. The second rule keeps the minority's side of a partition from taking writes that would be
+//! lost. A master there counts from the last that it heard of the others, and they from the first that it did not answer,
+//! which comes later: so it has stopped by the time at which they can have replaced it.
+//!
+//! A master that was out of the majority's reach, or has just started, waits a while before it serves again: it may
+//! have been replaced, and is about to hear of it.
+
+use redoubt_wire::slot_set::SlotSet;
+
+use super::members::{Key, Node};
+use super::mistakes::Mistake;
+use super::{Cluster, Level, Ms, Now};
+
+/// How long a master that has just started waits.
+const AFTER_START_MS: Ms = 2000;
+/// How long a master waits that was cut off: the node timeout, within these bounds.
+const AFTER_RETURN_MS: std::ops::RangeInclusive<Ms> = 500..=5000;
+
+#[derive(Debug)]
+pub(super) struct State {
+    /// Whether clients are served.
+    pub ok: bool,
+    /// It has to be judged anew.
+    pub dirty: bool,
+    /// When to look again although nothing happens.
+    pub due: Ms,
+    /// A dataset is being loaded. A promotion would call that off, and leave the shard empty.
+    pub loading: bool,
+    started_at: Ms,
+    /// We have won an election in this run, so our role is newer than our start.
+    pub was_elected: bool,
+    /// Whether a majority is out of reach.
+    cut_off: bool,
+    /// When we last came back to it.
+    returned_at: Option<Ms>,
+}
+
+impl State {
+    pub fn new(now: Ms) -> State {
+        State {
+            ok: false,
+            dirty: true,
+            due: Ms::MAX,
+            loading: false,
+            started_at: now,
+            was_elected: false,
+            cut_off: false,
+            returned_at: None,
+        }
+    }
+
+    /// We did not run for so long that we may have been replaced.
+    pub fn doubt(&mut self, now: Ms) {
+        self.returned_at = Some(now);
+        self.dirty = true;
+    }
+}
+
+impl Cluster {
+    /// Whether this node serves clients.
+    pub fn is_ok(&self) -> bool {
+        self.state.ok
+    }
+
+    /// The node begins or ends to load a dataset. Meanwhile it does not stand for election.
+    pub fn set_loading(&mut self, now: Now, loading: bool) {
+        self.look_at_clock(now);
+        self.state.loading = loading;
+        self.finish();
+    }
+
+    /// The node has loaded its data, and has keys of the slots `occupied`. A master's wait after its start begins now. A slot
+    /// without an owner becomes ours. Returns [`Cluster::foreign_slots`].
+    pub fn data_loaded(&mut self, now: Now, occupied: &SlotSet) -> SlotSet {
+        self.look_at_clock(now);
+        if self.members[self.me].is_replica() {
+            return SlotSet::default();
+        }
+        self.state = State::new(now.ms);
+        let mut unowned = SlotSet::default();
+        for slot in occupied.without(&self.members[self.me].slots).iter() {
+            match self.table.owner(slot) {
+                _ if self.table.importing.contains_key(&slot) => {}
+                None => {
+                    unowned.insert(slot);
+                    let text =
+                        format!("I have keys for unassigned slot {slot}. Taking responsibility for it.");
+                    self.log(Level::Notice, text);
+                }
+                Some(owner) if self.planted.is(Mistake::ImportStrayKeys) => {
+                    _ = self.table.importing.insert(slot, owner)
+                }
+                Some(_) => {}
+            }
+        }
+        self.assign(&unowned, Some(self.me));
+        self.changed();
+        self.finish();
+        self.foreign_slots(occupied)
+    }
+
+    /// Those of the slots that another shard owns and that we do not import. Keys of them come from a file that is older than a
+    /// reshard, and their owner may have changed or deleted them since. A master sets them aside.
+    pub fn foreign_slots(&self, slots: &SlotSet) -> SlotSet {
+        let shard = self.members[self.me].shard;
+        let is_foreign = |slot: &u16| {
+            self.table.owner(*slot).is_some_and(|owner| self.members[owner].shard != shard)
+                && !self.table.importing.contains_key(slot)
+        };
+        slots.iter().filter(is_foreign).collect()
+    }
+
+    /// Whether we may have been replaced without knowing it: then our vote could be a second one of our shard, and a new
+    /// epoch would take the slots back from our successor.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        let patience = self.config.node_timeout_ms.clamp(*AFTER_RETURN_MS.start(), *AFTER_RETURN_MS.end());
+        let since = self.state.returned_at.map_or(0, |at| at + patience);
+        let has_just_started =
+            !self.state.was_elected && self.now.ms < self.state.started_at + AFTER_START_MS;
+        self.state.cut_off || self.now.ms < since || has_just_started
+    }
+
+    pub(super) fn judge_state(&mut self) {
+        if !std::mem::take(&mut self.state.dirty) {
+            return;
+        }
+        let now = self.now.ms;
+        self.state.due = Ms::MAX;
+        let timeout = self.config.node_timeout_ms;
+        let size = self.members.voters().count();
+        // When each master that is up will have been silent for too long; the latest first.
+        let until =
+            |(key, node): (Key, &Node)| if key == self.me { Ms::MAX } else { node.heard_at + timeout };
+        let mut reach: Vec<Ms> = self.members.voters().filter(|(_, node)| node.is_up()).map(until).collect();
+        reach.sort_unstable_by(|a, b| b.cmp(a));
+        let lost_at = reach.get(self.quorum() - 1).copied().unwrap_or(0);
+        let cut_off = lost_at <= now;
+        if !cut_off {
+            self.state.due = lost_at;
+        }
+        if std::mem::replace(&mut self.state.cut_off, cut_off && size > 0) && !cut_off {
+            self.state.returned_at = Some(now);
+        }
+        let covered: usize = self
+            .members
+            .iter()
+            .filter(|(_, n)| !n.has_failed())
+            .map(|(_, n)| usize::from(n.slot_count))
+            .sum();
+        let covered =
+            !self.config.require_full_coverage || covered == usize::from(redoubt_wire::slots::SLOT_COUNT);
+        let mut ok = covered && !cut_off;
+        if ok && self.members[self.me].is_master() {
+            let patience = timeout.clamp(*AFTER_RETURN_MS.start(), *AFTER_RETURN_MS.end());
+            let from = self.state.returned_at.map_or(0, |at| at + patience);
+            let from = if self.state.ok { from } else { from.max(self.state.started_at + AFTER_START_MS) };
+            if now < from {
+                ok = false;
+                self.state.due = self.state.due.min(from);
+            }
+        }
+        self.wake_at(self.state.due);
+        if ok != self.state.ok {
+            let (level, word) = if ok { (Level::Notice, "ok") } else { (Level::Warning, "fail") };
+            self.log(level, format!("Cluster state changed: {word}"));
+            self.state.ok = ok;
+            self.map.dirty = true;
+        }
+    }
+}

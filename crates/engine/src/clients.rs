@@ -1,0 +1,339 @@
+//! The registry of sessions, and sets of clients.
+//!
+//! A client's number never comes back in the life of a process. What belongs to the connection
+//! itself (socket, outbox) is the driver's, under the same number.
+//!
+//! INFO must not visit every session, so the registry keeps a [`Census`]. A session is counted when it is put in, and uncounted
+//! when it is taken out or lent for a change.
+
+use std::collections::{BTreeSet, HashMap, btree_set};
+use std::sync::Arc;
+
+use redoubt_values::steps::{Counted, step};
+
+use super::Engine;
+use super::session::{Class, ClientId, Session};
+use crate::config::Share;
+
+/// The largest buffers of late are those of the last one or two periods of this length.
+const PEAK_PERIOD_MS: u64 = 4000;
+
+/// All sessions but the one whose batch runs.
+#[derive(Debug, Default)]
+pub struct Clients {
+    sessions: HashMap<ClientId, Box<Session>, ahash::RandomState>,
+    next_id: ClientId,
+    /// Our address on the newest connection, which most others share.
+    laddr: Arc<str>,
+    /// The sums over all sessions but `lent`.
+    census: Census,
+    /// The session that [`Clients::get_mut`] gave out last, and that may have changed since.
+    lent: Option<ClientId>,
+    /// The largest input and output of the period before this one.
+    earlier_peaks: (usize, usize),
+    period_began_ms: u64,
+    /// Bytes of buffers whose clients were evicted, and which their connections have yet to free. The driver keeps it up to date.
+    pub leaving_bytes: usize,
+}
+
+/// What INFO tells of all clients together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Census {
+    /// Clients that are no replicas.
+    pub connected: usize,
+    /// Clients that wait for something other than their own input.
+    pub blocked: usize,
+    /// Clients that wait for keys and have a limit.
+    pub waits_with_deadline: usize,
+    /// The memory of ordinary clients.
+    pub normal_bytes: usize,
+    /// The memory of replicas' connections.
+    pub replica_bytes: usize,
+    /// The most unparsed input that a client has had of late.
+    pub peak_input: usize,
+    /// The most replies that have waited for a client of late.
+    pub peak_output: usize,
+}
+
+impl Census {
+    #[inline]
+    fn add(&mut self, session: &Session) {
+        self.change(session, |sum, part| *sum += part);
+        self.peak_input = self.peak_input.max(session.buffers.input);
+        self.peak_output = self.peak_output.max(session.buffers.output);
+    }
+
+    #[inline]
+    fn subtract(&mut self, session: &Session) {
+        self.change(session, |sum, part| *sum -= part);
+    }
+
+    #[inline(always)]
+    fn change(&mut self, session: &Session, change: impl Fn(&mut usize, usize)) {
+        let has_deadline = session.wait.as_ref().is_some_and(|wait| wait.deadline_ms.is_some());
+        change(&mut self.connected, usize::from(session.class != Class::Replica));
+        change(&mut self.blocked, usize::from(session.blocked));
+        change(&mut self.waits_with_deadline, usize::from(has_deadline));
+        match session.class {
+            Class::Normal => change(&mut self.normal_bytes, session.memory()),
+            Class::Replica => change(&mut self.replica_bytes, session.memory()),
+            Class::Master => {}
+        }
+    }
+}
+
+impl Clients {
+    /// The number of the next client.
+    pub fn next_id(&mut self) -> ClientId {
+        self.next_id += 1;
+        self.next_id
+    }
+
+    /// The text of our address on a connection, in the memory that the last connection's has if it is the same.
+    pub fn share_laddr(&mut self, laddr: &str) -> Arc<str> {
+        if *self.laddr != *laddr {
+            self.laddr = Arc::from(laddr);
+        }
+        self.laddr.clone()
+    }
+
+    /// Adds a session, or puts one back after its batch.
+    pub fn put(&mut self, session: Box<Session>) {
+        self.census.add(&session);
+        self.sessions.insert(session.id, session);
+    }
+
+    /// Takes a session out, for its batch or for good.
+    pub fn take(&mut self, id: ClientId) -> Option<Box<Session>> {
+        self.count_lent();
+        self.sessions.remove(&id).inspect(|session| self.census.subtract(session))
+    }
+
+    /// A session by its number.
+    pub fn get(&self, id: ClientId) -> Option<&Session> {
+        self.sessions.get(&id).map(|s| &**s)
+    }
+
+    /// A session by its number, to change it.
+    pub fn get_mut(&mut self, id: ClientId) -> Option<&mut Session> {
+        self.count_lent();
+        let session = self.sessions.get_mut(&id)?;
+        self.census.subtract(session);
+        self.lent = Some(id);
+        Some(session)
+    }
+
+    #[inline]
+    fn count_lent(&mut self) {
+        if let Some(session) = self.lent.take().and_then(|id| self.sessions.get(&id)) {
+            self.census.add(session);
+        }
+    }
+
+    /// The figures of all sessions in the registry, and of the `running` one.
+    pub fn census(&self, running: &Session) -> Census {
+        let mut census = self.census;
+        self.lent
+            .and_then(|id| self.get(id))
+            .into_iter()
+            .chain([running])
+            .for_each(|session| census.add(session));
+        census.peak_input = census.peak_input.max(self.earlier_peaks.0);
+        census.peak_output = census.peak_output.max(self.earlier_peaks.1);
+        census
+    }
+
+    /// Forgets the largest buffers of long ago, if that is due at the monotonic time `now_ms`.
+    pub fn age_peaks(&mut self, now_ms: u64) {
+        if now_ms.saturating_sub(self.period_began_ms) >= PEAK_PERIOD_MS {
+            let mut census = Census::default();
+            self.iter().for_each(|session| census.add(session));
+            self.earlier_peaks = (self.census.peak_input, self.census.peak_output);
+            (self.census, self.lent, self.period_began_ms) = (census, None, now_ms);
+        }
+    }
+
+    /// All sessions in the registry, in order of their numbers.
+    pub fn sorted(&self) -> Vec<&Session> {
+        let mut all: Vec<&Session> = self.iter().collect();
+        all.sort_unstable_by_key(|s| s.id);
+        all
+    }
+
+    /// All sessions in the registry, in no order.
+    pub fn iter(&self) -> impl Iterator<Item = &Session> {
+        self.sessions.values().inspect(|_| step()).map(|s| &**s)
+    }
+
+    /// Lets `change` work on all sessions in the registry, in no order.
+    pub fn change_all(&mut self, mut change: impl FnMut(&mut Session)) {
+        self.count_lent();
+        for session in self.sessions.values_mut() {
+            self.census.subtract(session);
+            change(session);
+            self.census.add(session);
+        }
+    }
+
+    /// How many sessions the registry holds.
+    pub fn len(&self) -> usize {
+        self.sessions.len()
+    }
+
+    /// No session.
+    pub fn is_empty(&self) -> bool {
+        self.sessions.is_empty()
+    }
+}
+
+impl Engine {
+    /// The bytes that all clients together may hold now, if there is a limit. One that nobody has set applies only near
+    /// `maxmemory`, where their memory would cost keys or refuse writes.
+    #[inline]
+    pub fn clients_limit(&self) -> Option<usize> {
+        let is_near =
+            |limit: &usize| (self.memory_used)().saturating_add(*limit) as u64 > self.config.maxmemory;
+        self.config
+            .clients_limit()
+            .filter(|limit| self.config.maxmemory_clients != Share::Auto || is_near(limit))
+    }
+}
+
+/// Clients in the order of their numbers. One joins or leaves in a few steps, however many there are.
+#[derive(Debug, Default)]
+pub struct ClientSet(BTreeSet<Counted<ClientId>>);
+
+impl ClientSet {
+    /// No client.
+    pub const fn new() -> ClientSet {
+        ClientSet(BTreeSet::new())
+    }
+
+    /// Adds a client.
+    pub fn insert(&mut self, client: ClientId) {
+        self.0.insert(Counted(client));
+    }
+
+    /// Takes a client out, if it is there.
+    pub fn remove(&mut self, client: ClientId) {
+        self.0.remove(&Counted(client));
+    }
+
+    /// Moves all clients of `other` here.
+    pub fn take_all(&mut self, other: &mut ClientSet) {
+        match self.is_empty() {
+            true => std::mem::swap(self, other),
+            false => self.0.extend(std::mem::take(&mut other.0)),
+        }
+    }
+
+    /// Whether the client is there.
+    pub fn contains(&self, client: ClientId) -> bool {
+        self.0.contains(&Counted(client))
+    }
+
+    /// How many there are.
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether there is none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// All of them.
+    pub fn iter(&self) -> impl Iterator<Item = &ClientId> {
+        self.into_iter()
+    }
+}
+
+impl<'a> IntoIterator for &'a ClientSet {
+    type Item = &'a ClientId;
+    type IntoIter =
+        std::iter::Map<btree_set::Iter<'a, Counted<ClientId>>, fn(&Counted<ClientId>) -> &ClientId>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.iter().map(|client| {
+            step();
+            &client.0
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use redoubt_values::steps::{assert_proportional, steps_of};
+
+    use super::*;
+    use crate::testing::Harness;
+
+    /// Connects `count` clients, each of which sends `line` with its number in the place of `{}`.
+    fn crowd(count: usize, line: &str) -> (Harness, Vec<ClientId>) {
+        let mut h = Harness::new();
+        let clients: Vec<_> = (0..count).map(|_| h.connect()).collect();
+        clients.iter().for_each(|client| drop(h.run_as(*client, &line.replace("{}", &client.to_string()))));
+        (h, clients)
+    }
+
+    #[test]
+    fn the_census_follows_every_way_to_change_a_session() {
+        let (mut h, clients) = crowd(5, "SUBSCRIBE a {}");
+        h.run_as(clients[0], "RESET");
+        h.run_as(clients[0], "BLPOP k 10");
+        h.engine.clients.change_all(|session| session.buffers.input += 7);
+        h.engine.clients.get_mut(clients[1]).expect("it is connected").blocked = true;
+        h.engine.disconnect(clients[1]);
+        h.engine.clients.get_mut(clients[2]).expect("it is connected").class = Class::Replica;
+        let running = h.engine.clients.take(h.client).expect("it is connected");
+        h.engine.clients.get_mut(clients[3]).expect("it is connected").buffers.output = 900;
+        let mut counted = Census::default();
+        h.engine.clients.iter().chain([&*running]).for_each(|session| counted.add(session));
+        assert_eq!(h.engine.clients.census(&running), counted);
+        assert_eq!((counted.connected, counted.blocked, counted.waits_with_deadline), (4, 1, 1));
+        h.engine.clients.get_mut(clients[3]).expect("it is connected").buffers.output = 900;
+        h.engine.disconnect(clients[3]);
+        let peaks = [1, 2].map(|periods| {
+            h.engine.clients.age_peaks(periods * PEAK_PERIOD_MS);
+            h.engine.clients.census(&running).peak_output
+        });
+        assert_eq!(peaks, [900, 0]);
+    }
+
+    #[test]
+    fn info_and_its_kin_visit_no_client_and_no_key() {
+        for line in ["PING", "BLPOP {} 10", "WATCH {}", "CLIENT TRACKING ON BCAST PREFIX {}:", "SUBSCRIBE {}"]
+        {
+            let (mut h, clients) = crowd(200, line);
+            let reader = h.connect();
+            h.run_as(reader, "CLIENT TRACKING ON");
+            (0..200).for_each(|n| drop(h.run_as(reader, &format!("GET key:{n}"))));
+            for call in ["INFO everything", "MEMORY STATS", &format!("CLIENT KILL ID {}", clients[7])] {
+                let steps = steps_of(|| drop(h.run(call)));
+                assert!(steps < 20, "{call} beside {line}: {steps} steps");
+            }
+        }
+    }
+
+    #[test]
+    fn clients_that_share_a_channel_or_a_key_come_and_go_in_proportion_to_their_number() {
+        for line in
+            ["SUBSCRIBE a", "SSUBSCRIBE a", "PSUBSCRIBE a*", "WATCH a", "CLIENT TRACKING ON BCAST PREFIX a"]
+        {
+            assert_proportional(1000, |count| {
+                steps_of(|| {
+                    let (mut h, clients) = crowd(count, line);
+                    clients.into_iter().for_each(|client| h.engine.disconnect(client));
+                })
+            });
+        }
+    }
+
+    #[test]
+    fn a_watcher_is_told_once_however_often_its_key_changes() {
+        assert_proportional(500, |count| {
+            let (mut h, _) = crowd(count, "WATCH a");
+            steps_of(|| (0..count).for_each(|_| drop(h.run("INCR a"))))
+        });
+    }
+}

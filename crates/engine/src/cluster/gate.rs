@@ -1,0 +1,167 @@
+//! The gate that sends clients to the node of their keys.
+//!
+//! It finds a command's keys by its key specs; `cluster/route.rs` has the rules. Nearly every command has one key, of a slot that is
+//! served here and does not move: that costs the key's slot and one bit of the map.
+
+use redoubt_cluster::route::{Refused, Request, WhenDown};
+use redoubt_cluster::slot_map::SlotMap;
+use redoubt_wire::slots::key_slot;
+use smallvec::SmallVec;
+
+use crate::Engine;
+use crate::commands::Command;
+use crate::commands::keys::{BeginSearch, FindKeys, KeySpec};
+use crate::commands::spec::Flags;
+use crate::error::{CommandError, Handled};
+use crate::session::Session;
+
+type Keys<'a> = SmallVec<[&'a [u8]; 8]>;
+
+impl Engine {
+    /// Refuses a command that is not for this node. `flags` are those that count for it.
+    #[inline(always)]
+    pub(crate) fn route(
+        &mut self,
+        session: &Session,
+        command: &Command,
+        args: &[&[u8]],
+        flags: Flags,
+    ) -> Handled {
+        let Some(member) = &mut self.cluster else { return Ok(()) };
+        match command.spec.key_specs {
+            [KeySpec { begin: BeginSearch::Index(1), find: FindKeys::Range { last: 0, .. }, .. }] => {
+                let slot = self.keyspace.slot(args[1]);
+                if member.map.is_settled_here(slot) {
+                    member.slot = Some(slot);
+                    return Ok(());
+                }
+            }
+            [] if command.spec.name != "exec" => return Ok(()),
+            _ => {}
+        }
+        self.route_by_all_keys(session, command, args, flags)
+    }
+
+    #[inline(never)]
+    fn route_by_all_keys(
+        &mut self,
+        session: &Session,
+        command: &Command,
+        args: &[&[u8]],
+        flags: Flags,
+    ) -> Handled {
+        let slot = self.slot_of_call(session, command, args, flags);
+        let slot = slot.map_err(|refused| CommandError::new(refused.text(self.audience())))?;
+        if let Some(member) = &mut self.cluster {
+            member.slot = slot;
+        }
+        Ok(())
+    }
+
+    /// Refuses a command of a script whose keys are not here. With `one_slot` they have to lie in the slot of the script's other keys.
+    pub(crate) fn route_in_script(
+        &mut self,
+        session: &Session,
+        command: &Command,
+        args: &[&[u8]],
+        one_slot: bool,
+    ) -> Handled {
+        let attempted = |what| CommandError::new(format!("ERR Script attempted to {what}"));
+        let slot =
+            self.slot_of_call(session, command, args, command.spec.flags).map_err(
+                |refused| match refused {
+                    Refused::Down => attempted("access a key while the cluster is down"),
+                    Refused::DownForWrites => {
+                        attempted("execute a write command while the cluster is down and readonly")
+                    }
+                    _ => attempted("access a non local key in a cluster node"),
+                },
+            )?;
+        if let (Some(member), Some(slot), true) = (&mut self.cluster, slot, one_slot)
+            && *member.slot.get_or_insert(slot) != slot
+        {
+            return Err(attempted("access keys that do not hash to the same slot"));
+        }
+        Ok(())
+    }
+
+    /// Exchanges the slot of the running command, for a script that lets other clients in.
+    pub(crate) fn replace_routed_slot(&mut self, slot: Option<u16>) -> Option<u16> {
+        std::mem::replace(&mut self.cluster.as_mut()?.slot, slot)
+    }
+
+    /// The slot of a call's keys, if it has keys and may run here. EXEC has the keys of its whole queue.
+    fn slot_of_call(
+        &self,
+        session: &Session,
+        command: &Command,
+        args: &[&[u8]],
+        flags: Flags,
+    ) -> Result<Option<u16>, Refused<'_>> {
+        let Some(member) = &self.cluster else { return Ok(None) };
+        let mut keys = Keys::new();
+        gather_keys(command, args, &mut keys);
+        if command.spec.name == "exec" {
+            session.tx.queue.iter().for_each(|queued| gather_keys(queued.command, &queued.args(), &mut keys));
+        }
+        let request = Request {
+            writes: flags.has(Flags::WRITE),
+            sharded_pubsub: command.has(Flags::PUBSUB),
+            migrates: command.spec.name == "migrate",
+            // A client that has waited for a key was let in before.
+            asking: session.asking || flags.has(Flags::ASKING) || self.is_serving,
+            reads_replicas: session.reads_replicas,
+        };
+        let when_down = WhenDown {
+            reads: self.config.cluster_allow_reads_when_down,
+            sharded_pubsub: self.config.cluster_allow_pubsubshard_when_down,
+        };
+        member.map.route(keys.iter().copied(), request, when_down, |key| self.live_kind(0, key).is_some())
+    }
+
+    /// A client's command is through, with a reply of `reply_bytes`; it began at tick `began_ns`.
+    #[inline]
+    pub(crate) fn end_routed(
+        &mut self,
+        session: &mut Session,
+        args: &[&[u8]],
+        reply_bytes: usize,
+        began_ns: u64,
+    ) {
+        let Some(member) = &mut self.cluster else { return };
+        // ASKING counts for the next command, or for a whole transaction.
+        if session.asking && !session.tx.open {
+            session.asking = session.last_command.is_some_and(|command| command.spec.name == "asking");
+        }
+        if let Some(slot) = member.slot.take()
+            && self.config.cluster_slot_stats_enabled
+        {
+            member.stats.count(slot, args, reply_bytes, self.last_tick.saturating_sub(began_ns));
+        }
+    }
+
+    /// Ends the waits for keys that nobody will write here any more.
+    pub(super) fn redirect_waiting(&mut self, map: &SlotMap) {
+        let audience = self.audience();
+        self.refuse_waits(|session, command, key| {
+            let slot = key_slot(key);
+            let reads_here = session.reads_replicas && !command.has(Flags::WRITE) && map.is_of_my_shard(slot);
+            let refused = match map.owner(slot) {
+                _ if !map.ok => Refused::Down,
+                _ if reads_here || map.is_mine(slot) || map.importing_from(slot).is_some() => return None,
+                Some(owner) => Refused::Moved(slot, owner),
+                None => Refused::NotServed,
+            };
+            Some(CommandError::new(refused.text(audience)))
+        });
+    }
+}
+
+/// Appends the keys of a call, or its shard channels.
+fn gather_keys<'a>(command: &Command, args: &[&'a [u8]], keys: &mut Keys<'a>) {
+    match command.spec.name {
+        "spublish" => keys.push(args[1]),
+        "ssubscribe" | "sunsubscribe" => keys.extend_from_slice(&args[1..]),
+        _ => keys.extend(command.spec.keys_of(args).into_iter().flatten().map(|key| args[key.position])),
+    }
+}

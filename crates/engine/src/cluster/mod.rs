@@ -1,0 +1,364 @@
+//! Where the engine meets the cluster: it routes by the cluster's map, and takes the role that the cluster gives it.
+//!
+//! The state machine of the cluster has a lock and a thread of its own, so that a long command never makes a node look dead. The
+//! engine reaches it through a [`Bus`]. The engine may take the bus's lock; the bus never takes the engine's. What the machine wants
+//! of the engine waits as *orders*, which the engine takes before a client's batch and after a CLUSTER command:
+//!
+//! ```text
+//! bus thread   the last vote arrives ─► nodes.conf is written ─► orders: Promote, Route(map)
+//! worker       SET k v: the batch begins ─► take_orders: master, new map ─► the gate lets SET pass
+//! ```
+
+mod gate;
+pub mod slot_stats;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use redoubt_cluster as cluster;
+use redoubt_cluster::message::Body;
+use redoubt_cluster::slot_map::SlotMap;
+use redoubt_cluster::{Audience, Cluster, ConnId, Input, Ms, NEVER, Now};
+use redoubt_keyspace::Keyspace;
+use redoubt_replication::hold::Hold;
+use redoubt_wire::slot_set::SlotSet;
+use slot_stats::SlotStats;
+
+use super::Engine;
+use super::error::{CommandError, Handled};
+use super::load::Loading;
+use super::pause::{Pause, Reason};
+use super::request::Output;
+use super::session::{Class, ClientId};
+use crate::config::{Config, MasterAddress};
+use crate::snapshot::Replaced;
+
+/// So many keys of lost slots are deleted in one turn with the lock.
+const DROPS_PER_TURN: usize = 256;
+
+/// The engine's way to the state machine of the cluster, and to its connections.
+pub trait Bus: Send + Sync + std::fmt::Debug {
+    /// Calls `act` once with the machine, and carries out what the machine then wants of the network and the disk.
+    fn visit(&self, act: &mut dyn FnMut(&mut Cluster, Now));
+    /// Whether [`Bus::take_orders`] may have something. It takes no lock.
+    fn has_orders(&self, now_ms: Ms) -> bool;
+    /// What the machine wants of the engine, oldest first.
+    fn take_orders(&self) -> Vec<cluster::Output>;
+    /// Tells how far replication is: see [`Input::Replication`].
+    fn set_progress(&self, offset: u64, master_heard_at: Ms);
+    /// Takes over the directives.
+    fn configure(&self, config: &Config);
+    /// The connections to other nodes.
+    fn links(&self) -> LinkFigures;
+    /// DEBUG DROP-CLUSTER-PACKET-FILTER: messages of this type are dropped when they arrive.
+    fn drop_messages(&self, kind: Option<u16>);
+}
+
+/// What INFO and CLUSTER LINKS tell of the bus's connections.
+#[derive(Debug, Default)]
+pub struct LinkFigures {
+    /// The bytes that wait to be sent on each.
+    pub waiting: BTreeMap<ConnId, usize>,
+    /// How many were closed at `cluster-link-sendbuf-limit`.
+    pub over_limit: u64,
+}
+
+/// What the engine keeps as a member of a cluster.
+#[derive(Debug)]
+pub struct Member {
+    /// The way to the state machine.
+    pub bus: Arc<dyn Bus>,
+    /// The map that commands are routed by.
+    pub map: Arc<SlotMap>,
+    /// Clients that wait or listen have not been held against it yet.
+    map_is_new: bool,
+    /// What commands have cost, by slot.
+    pub stats: SlotStats,
+    /// The slot of the running command, if it has keys.
+    slot: Option<u16>,
+    /// Slots that another master has taken, and whose keys are still to be deleted here.
+    lost: SlotSet,
+    /// Writes are held back for a successor, which has not been told the offset yet.
+    owes_offset: bool,
+    /// The state machine was last told that a dataset is being loaded.
+    loads: bool,
+    /// What the state machine was last told: that our master forgot, and that our data may differ from its own.
+    standing: (bool, bool),
+    /// Messages of this batch for subscribers on other nodes.
+    published: Vec<Published>,
+}
+
+#[derive(Debug)]
+struct Published {
+    sharded: bool,
+    channel: Vec<u8>,
+    message: Vec<u8>,
+}
+
+impl Member {
+    /// Calls `act` with the state machine. Orders that follow from it wait for the next batch.
+    pub fn visit<R>(&self, act: impl FnOnce(&mut Cluster, Now) -> R) -> R {
+        let (mut act, mut result) = (Some(act), None);
+        self.bus.visit(&mut |cluster, now| result = act.take().map(|act| act(cluster, now)));
+        result.expect("a visit calls its function once")
+    }
+
+    /// Has a message go to the other nodes when the batch ends.
+    pub fn publish(&mut self, sharded: bool, channel: &[u8], message: &[u8]) {
+        self.published.push(Published { sharded, channel: channel.into(), message: message.into() });
+    }
+
+    /// Bytes that wait to be sent to other nodes.
+    pub fn unsent_bytes(&self) -> usize {
+        let size = |p: &Published| cluster::codec::HEADER_LEN + p.channel.len() + p.message.len();
+        self.published.iter().map(size).chain(self.bus.links().waiting.into_values()).sum()
+    }
+}
+
+impl Engine {
+    /// Makes the node a member of a cluster. To be called before clients come.
+    pub fn join_cluster(&mut self, bus: Arc<dyn Bus>) {
+        debug_assert!(self.config.cluster_enabled, "the keys are kept by slot");
+        self.cluster = Some(Box::new(Member {
+            bus,
+            map: Arc::default(),
+            map_is_new: false,
+            stats: SlotStats::default(),
+            slot: None,
+            lost: SlotSet::default(),
+            owes_offset: false,
+            loads: false,
+            standing: (false, false),
+            published: Vec::new(),
+        }));
+        self.take_orders();
+    }
+
+    /// The node as a member, or the error of a command that needs a cluster.
+    pub fn member(&self) -> Result<&Member, CommandError> {
+        self.cluster
+            .as_deref()
+            .ok_or_else(|| CommandError::new("ERR This instance has cluster support disabled"))
+    }
+
+    /// Fails with `text` in a cluster.
+    pub fn not_in_cluster(&self, text: &str) -> Handled {
+        if self.cluster.is_some() { Err(CommandError::new(text)) } else { Ok(()) }
+    }
+
+    /// How clients are told where nodes are.
+    pub fn audience(&self) -> Audience {
+        Audience { tls: false, endpoints: self.config.cluster_preferred_endpoint_type }
+    }
+
+    /// Calls `act` with the state machine, and obeys the orders that follow from it.
+    pub fn with_cluster<R>(&mut self, act: impl FnOnce(&mut Cluster, Now) -> R) -> Result<R, CommandError> {
+        let result = self.member()?.visit(act);
+        self.take_orders();
+        Ok(result)
+    }
+
+    /// Obeys the orders that wait.
+    pub fn take_orders(&mut self) {
+        let orders = self.cluster.as_ref().map(|member| member.bus.take_orders());
+        orders.into_iter().flatten().for_each(|order| self.obey(order));
+    }
+
+    /// A batch of `client` begins. The role must not change under a command of the master's stream.
+    #[inline]
+    pub(super) fn take_orders_before(&mut self, client: ClientId) {
+        if self.cluster.as_ref().is_some_and(|member| member.bus.has_orders(self.last_tick / 1_000_000))
+            && self.clients.get(client).is_some_and(|session| session.class != Class::Master)
+        {
+            self.take_orders();
+        }
+    }
+
+    fn obey(&mut self, order: cluster::Output) {
+        let Some(member) = &mut self.cluster else { return };
+        match order {
+            cluster::Output::Route(map) => self.take_map(map),
+            cluster::Output::Follow { node, ip, port } => {
+                member.lost = SlotSet::default();
+                let master = MasterAddress { host: ip.to_string(), port };
+                if self.config.replicaof.as_ref() != Some(&master) {
+                    self.follow(master.host, port);
+                    self.output(Output::RoleChanged);
+                }
+                self.replication.set_master_node(node.to_string());
+            }
+            cluster::Output::Promote => {
+                // A replica that was never in sync has what its files held, and no master has deleted anything from that.
+                let is_from_files =
+                    self.replication.link().is_some_and(|link| link.in_sync_until().is_none());
+                if self.promote() {
+                    self.settle_migrations();
+                    if is_from_files {
+                        self.set_foreign_keys_aside(|cluster, _, occupied| cluster.foreign_slots(occupied));
+                    }
+                    self.output(Output::RoleChanged);
+                }
+            }
+            cluster::Output::DropData => {
+                self.give_up_data();
+                self.invalidate_all();
+                self.effects.append(0, &[b"FLUSHALL"]);
+                self.effects.end_unit();
+                self.output(Output::FlushedAll);
+            }
+            cluster::Output::DropKeys { slots } => {
+                member.lost.extend(&slots.without(&self.resharding.recorded()))
+            }
+            cluster::Output::HoldWrites { for_ms } => self.hold_writes(for_ms),
+            cluster::Output::ReleaseWrites => self.unpause(Reason::Failover),
+            cluster::Output::Deliver { message } => match &message.body {
+                Body::Publish { sharded: false, channel, message } => drop(self.publish(channel, message)),
+                Body::Publish { channel, message, .. } => drop(self.publish_in_shard(channel, message)),
+                _ => {}
+            },
+            other => debug_assert!(false, "{other:?} is for the driver"),
+        }
+    }
+
+    /// A replica takes over. It is told where the stream stands still when the batch has ended: an EXEC may be under way.
+    fn hold_writes(&mut self, for_ms: Ms) {
+        self.pause(Reason::Failover, Pause { until_ms: self.now_ms + for_ms as i64, all: false });
+        if let Some(member) = &mut self.cluster {
+            member.owes_offset = true;
+        }
+    }
+
+    pub(super) fn route_by(&mut self, map: Arc<SlotMap>) {
+        let Some(member) = &mut self.cluster else { return };
+        member.stats.keep_only(|slot| map.is_of_my_shard(slot));
+        member.lost = member.lost.without(&self.resharding.recorded());
+        // A slot that comes back must not find what was left of it.
+        let returns = |slot: &u16| map.is_mine(*slot) || map.importing_from(*slot).is_some();
+        let back: SlotSet = member.lost.iter().filter(returns).collect();
+        member.lost = member.lost.without(&back);
+        (member.map, member.map_is_new) = (map, true);
+        for slot in back.iter() {
+            self.drop_keys(slot, usize::MAX);
+        }
+    }
+
+    /// Sends away the clients that wait or listen where the map no longer wants them. To be called between batches.
+    #[inline]
+    pub fn redirect_idle_clients(&mut self) {
+        if self.resharding.stale && self.loading == Loading::No {
+            self.settle_migrations();
+        }
+        let Some(member) = self.cluster.as_mut().filter(|member| member.map_is_new) else { return };
+        member.map_is_new = false;
+        let map = member.map.clone();
+        self.redirect_waiting(&map);
+        self.end_shard_channels(|slot| !map.is_of_my_shard(slot));
+    }
+
+    /// Deletes some keys of slots that were lost. Returns whether there may be more. While writes are paused it deletes none.
+    pub fn drop_lost_keys(&mut self) -> bool {
+        let mut left = DROPS_PER_TURN;
+        while let Some(slot) = self.cluster.as_ref().and_then(|member| member.lost.iter().next()) {
+            if left == 0 || self.writes_paused() {
+                return true;
+            }
+            left -= self.drop_keys(slot, left).max(1);
+            if let (Some(member), 0) = (&mut self.cluster, self.keyspace.table(0).slot_len(slot)) {
+                member.lost.remove(slot);
+            }
+        }
+        false
+    }
+
+    /// The keys live on elsewhere, so there is no keyspace event.
+    pub(super) fn drop_keys(&mut self, slot: u16, most: usize) -> usize {
+        self.remove_keys(slot, most, None)
+    }
+
+    /// Deletes keys of a slot, here and on the replicas, and says how many. Their values go to `kept`, or are freed.
+    fn remove_keys(&mut self, slot: u16, most: usize, mut kept: Option<&mut Keyspace>) -> usize {
+        let keys = self.keyspace.table(0).stored_keys(slot, most, rand::Rng::random(&mut self.rng));
+        for key in &keys {
+            let Some(object) = self.keyspace.remove(0, key) else { continue };
+            match &mut kept {
+                Some(kept) => _ = kept.put(0, object),
+                None => self.keyspace.discard(object),
+            }
+            self.stats.dirty += 1;
+            self.tell_of_change(0, key, false);
+        }
+        if !keys.is_empty() {
+            let names = keys.iter().map(|key| &**key);
+            self.effects.append(0, &std::iter::once(&b"DEL"[..]).chain(names).collect::<Vec<_>>());
+            self.effects.end_unit();
+        }
+        keys.len()
+    }
+
+    /// Tells the bus what a batch has left for it. To be called when the stream has taken the batch's effects.
+    #[inline]
+    pub fn settle_cluster(&mut self) {
+        let Some(member) = &mut self.cluster else { return };
+        let offset = self.effects.offset();
+        let forgot = matches!(self.replication.hold(), Some(Hold::MasterForgot { .. }));
+        match self.replication.link().map(|link| link.in_sync_until()) {
+            None => member.bus.set_progress(offset, NEVER),
+            Some(Some(heard_at)) => member.bus.set_progress(offset, heard_at),
+            Some(None) if forgot => member.bus.set_progress(offset, NEVER),
+            // What it holds is not its master's.
+            Some(None) => member.bus.set_progress(0, NEVER),
+        }
+        let standing = (forgot, self.replication.may_differ());
+        if std::mem::replace(&mut member.standing, standing) != standing {
+            member.visit(|cluster, now| {
+                // The cluster may have chosen another master, in an order that still waits.
+                let master = cluster.master_id().map(|id| id.to_string());
+                cluster.set_master_forgot(now, forgot && master.as_deref() == self.replication.master_node());
+                cluster.set_may_differ(now, standing.1);
+            });
+        }
+        let loads = self.loading == Loading::Exclusive;
+        if std::mem::replace(&mut member.loads, loads) != loads {
+            member.visit(|cluster, now| cluster.set_loading(now, loads));
+        }
+        if std::mem::take(&mut member.owes_offset) {
+            member.visit(|cluster, now| cluster.handle(now, Input::WritesHeld { offset }));
+        }
+        if !member.published.is_empty() {
+            let published = std::mem::take(&mut member.published);
+            member.visit(|cluster, _| {
+                published.into_iter().for_each(|p| cluster.publish(p.sharded, p.channel, p.message));
+            });
+        }
+    }
+
+    /// The node has loaded its own files: the cluster learns which slots have keys here. The driver delivers the outputs
+    /// before it frees the lock.
+    pub fn tell_cluster_of_keys(&mut self) {
+        // This hides the keys that a migration answers for.
+        self.settle_migrations();
+        self.set_foreign_keys_aside(Cluster::data_loaded);
+    }
+
+    /// Takes the keys of other shards' slots out of the dataset; `choose` finds those among the slots that have keys. The keys may
+    /// be the last copy, since the files may be a backup.
+    fn set_foreign_keys_aside(&mut self, choose: impl FnOnce(&mut Cluster, Now, &SlotSet) -> SlotSet) {
+        let Some(member) = &self.cluster else { return };
+        let keys = self.keyspace.table(0);
+        let occupied = SlotSet::full().iter().filter(|slot| keys.slot_len(*slot) > 0).collect();
+        let slots = member.visit(|cluster, now| choose(cluster, now, &occupied));
+        let Some(first) = slots.iter().next() else { return };
+        let mut keyspace = self.keyspace.empty_like();
+        for slot in slots.iter() {
+            while self.remove_keys(slot, DROPS_PER_TURN, Some(&mut keyspace)) > 0 {}
+        }
+        self.output(Output::Log(format!(
+            "The loaded files have {} keys of {} slots that other shards own, such as slot {first}. They are probably older than a \
+             reshard, so these keys are neither served nor merged.",
+            keyspace.len(),
+            slots.len()
+        )));
+        let replaced = Replaced { keyspace, libraries: Vec::new(), notes: self.access_notes() };
+        self.output(Output::SetAside(Box::new(replaced)));
+    }
+}

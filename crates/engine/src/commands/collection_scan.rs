@@ -1,0 +1,118 @@
+//! What SSCAN, HSCAN and ZSCAN have in common: `key cursor [MATCH pattern] [COUNT count]`, and their reply.
+//!
+//! ```text
+//! let cursor = cursor(args[2])?;                        // faults of the cursor come first,
+//! let Some(set) = … else { return empty(reply) };       // then the key,
+//! let scan = Scan::parse(&args[3..])?;                  // and then the options
+//! scan.answer(reply, |scan, reply| set.scan(cursor, scan.count, |member| scan.visit(member, &[], reply)))
+//! ```
+
+use redoubt_values::Entry;
+use redoubt_wire::glob::glob_match;
+use redoubt_wire::resp::reply::Reply;
+
+use super::args::{self, is};
+use super::lists::reply_entry;
+use crate::error::{CommandError, Handled, SYNTAX};
+
+/// Reads the cursor of a call of SCAN or its kin. Clients without unsigned numbers send a large one as a negative one.
+pub fn cursor(arg: &[u8]) -> Result<u64, CommandError> {
+    let cursor = std::str::from_utf8(arg).ok().and_then(|text| match text.strip_prefix('-') {
+        Some(size) => size.parse().ok().map(u64::wrapping_neg),
+        None if text.is_empty() => Some(0),
+        None => text.parse().ok(),
+    });
+    cursor.ok_or_else(|| CommandError::new("ERR invalid cursor"))
+}
+
+/// The answer where there is nothing to visit.
+pub fn empty(reply: &mut Reply) -> Handled {
+    reply.array(2);
+    reply.bulk(b"0");
+    reply.array(0);
+    Ok(())
+}
+
+/// What a call visits.
+#[derive(Debug)]
+pub struct Scan<'a> {
+    /// How many elements to visit. A small value is visited whole.
+    pub count: usize,
+    pattern: Option<&'a [u8]>,
+    /// How many texts the reply has so far.
+    written: usize,
+}
+
+impl<'a> Scan<'a> {
+    /// Reads the options, which stand behind the cursor.
+    pub fn parse(options: &[&'a [u8]]) -> Result<Scan<'a>, CommandError> {
+        let mut scan = Scan { count: 10, pattern: None, written: 0 };
+        for pair in options.chunks(2) {
+            match pair {
+                [option, count] if is(option, "count") => {
+                    let count = usize::try_from(args::int(count)?);
+                    scan.count = count.ok().filter(|count| *count > 0).ok_or(SYNTAX)?;
+                }
+                [option, pattern] if is(option, "match") => {
+                    scan.pattern = (*pattern != b"*").then_some(*pattern);
+                }
+                _ => return Err(SYNTAX),
+            }
+        }
+        Ok(scan)
+    }
+
+    /// Adds an element to the reply if the pattern lets it through, and whatever belongs to it.
+    pub fn visit(&mut self, element: Entry<'_>, others: &[Entry<'_>], reply: &mut Reply) {
+        let wanted = self
+            .pattern
+            .is_none_or(|pattern| element.with_bytes(|element| glob_match(pattern, element, false)));
+        if wanted {
+            reply_entry(element, reply);
+            others.iter().for_each(|other| reply_entry(*other, reply));
+            self.written += 1 + others.len();
+        }
+    }
+
+    /// Writes the reply. `walk` visits elements and returns the next cursor.
+    pub fn answer(
+        mut self,
+        reply: &mut Reply,
+        walk: impl FnOnce(&mut Scan<'a>, &mut Reply) -> u64,
+    ) -> Handled {
+        let mut elements = Reply::new(reply.protocol);
+        let cursor = walk(&mut self, &mut elements);
+        reply.array(2);
+        reply.bulk(cursor.to_string().as_bytes());
+        reply.array(self.written);
+        reply.buf.append(&mut elements.buf);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use crate::testing::Harness;
+
+    #[test]
+    fn a_page_of_a_large_value_has_as_many_elements_as_count_says() {
+        let long = "x".repeat(70);
+        for (add, scan) in [("HSET k {} 1", "HSCAN"), ("SADD k {}", "SSCAN"), ("ZADD k 1 {}", "ZSCAN")] {
+            let mut h = Harness::new();
+            (0..200).for_each(|n| drop(h.run(&add.replace("{}", &format!("{long}{n}")))));
+            for count in [1, 10, 50, 199] {
+                let (mut cursor, mut seen) = ("0".to_owned(), BTreeSet::new());
+                while seen.is_empty() || cursor != "0" {
+                    let reply = h.run(&format!("{scan} k {cursor} COUNT {count}"));
+                    let page: Vec<_> = reply.lines().filter(|line| line.starts_with('x')).collect();
+                    assert_eq!(page.len(), count.min(200 - seen.len()), "{scan} COUNT {count}");
+                    assert!(page.into_iter().all(|element| seen.insert(element.to_owned())));
+                    cursor = reply.lines().nth(2).expect("a cursor").to_owned();
+                }
+                assert_eq!(seen.len(), 200);
+            }
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Commands on positions. An index of positions is a sorted set whose scores are geohashes of 52 bits (`geo/cells.rs`), so
+//! that all other commands on sorted sets work on it as well.
+
+mod cells;
+mod search;
+#[cfg(test)]
+mod tests;
+
+use redoubt_wire::resp::reply::Reply;
+
+use self::cells::{Cell, Position};
+use super::args::is;
+use super::sorted_sets::{float, zadd};
+use super::{Cx, Row, table};
+use crate::error::{CommandError, Handled, SYNTAX};
+use crate::typed::as_sorted_set;
+
+/// The rows of this family.
+pub const ROWS: &[Row] = &[
+    (&table::GEOADD, geoadd),
+    (&table::GEODIST, geodist),
+    (&table::GEOHASH, geohash),
+    (&table::GEOPOS, geopos),
+    (&table::GEORADIUS, search::georadius),
+    (&table::GEORADIUSBYMEMBER, search::georadiusbymember),
+    (&table::GEORADIUSBYMEMBER_RO, search::georadiusbymember_ro),
+    (&table::GEORADIUS_RO, search::georadius_ro),
+    (&table::GEOSEARCH, search::geosearch),
+    (&table::GEOSEARCHSTORE, search::geosearchstore),
+];
+
+/// Reads longitude and latitude.
+fn position(longitude: &[u8], latitude: &[u8]) -> Result<Position, CommandError> {
+    let position = Position { longitude: float(longitude)?, latitude: float(latitude)? };
+    if position.is_valid() {
+        return Ok(position);
+    }
+    let Position { longitude, latitude } = position;
+    Err(CommandError::new(format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}")))
+}
+
+/// The metres of a unit.
+fn unit(word: &[u8]) -> Result<f64, CommandError> {
+    let units = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
+    let found = units.into_iter().find(|(name, _)| is(word, name)).map(|(_, metres)| metres);
+    found.ok_or_else(|| CommandError::new("ERR unsupported unit provided. please use M, KM, FT, MI"))
+}
+
+/// Writes a distance: four digits after the point.
+fn reply_distance(distance: f64, reply: &mut Reply) {
+    let parts = (distance * 10_000.0).round_ties_even() as i64;
+    reply.bulk(format!("{}.{:04}", parts / 10_000, parts % 10_000).as_bytes());
+}
+
+/// Writes longitude and latitude: up to 17 digits after the point.
+fn reply_position(position: Position, reply: &mut Reply) {
+    reply.array(2);
+    for degrees in [position.longitude, position.latitude] {
+        let text = format!("{degrees:.17}");
+        let text = text.trim_end_matches('0').trim_end_matches('.');
+        reply.double_text(if text == "-0" { "0" } else { text });
+    }
+}
+
+/// GEOADD key [NX | XX] [CH] longitude latitude member …: a ZADD with the positions' scores, for replicas as well.
+fn geoadd(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let is_option = |word: &&&[u8]| ["nx", "xx", "ch"].iter().any(|option| is(word, option));
+    let options = args[2..].iter().take_while(is_option).count();
+    let (head, positions) = args.split_at(2 + options);
+    let both = |word| head[2..].iter().any(|option| is(option, word));
+    if !positions.len().is_multiple_of(3) || both("nx") && both("xx") {
+        return Err(SYNTAX);
+    }
+    let score = |entry: &[&[u8]]| Ok(position(entry[0], entry[1])?.score().to_string());
+    let scores: Vec<String> = positions.chunks_exact(3).map(score).collect::<Result<_, CommandError>>()?;
+    let mut call: Vec<&[u8]> = head.to_vec();
+    call[0] = b"zadd";
+    for (score, entry) in scores.iter().zip(positions.chunks_exact(3)) {
+        call.extend([score.as_bytes(), entry[2]]);
+    }
+    zadd(cx, &call, false, reply)
+}
+
+/// GEODIST key member1 member2 [unit].
+fn geodist(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let metres = match args[4..] {
+        [] => 1.0,
+        [word] => unit(word)?,
+        _ => return Err(SYNTAX),
+    };
+    let set = cx.read(args[1]).map(as_sorted_set).transpose()?;
+    let of = |member| set.and_then(|set| set.score(member)).map(Position::of_score);
+    match (of(args[2]), of(args[3])) {
+        (Some(one), Some(other)) => reply_distance(one.distance(other) / metres, reply),
+        _ => reply.null(),
+    }
+    Ok(())
+}
+
+/// GEOHASH key member …
+fn geohash(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let set = cx.read(args[1]).map(as_sorted_set).transpose()?;
+    reply.array(args.len() - 2);
+    for member in &args[2..] {
+        let score = set.and_then(|set| set.score(member));
+        let text = score.map(|score| Cell::geohash(Position::of_score(score)));
+        reply.bulk_or_null(text.as_ref().map(|text| text.as_slice()));
+    }
+    Ok(())
+}
+
+/// GEOPOS key member …
+fn geopos(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let set = cx.read(args[1]).map(as_sorted_set).transpose()?;
+    reply.array(args.len() - 2);
+    for member in &args[2..] {
+        match set.and_then(|set| set.score(member)) {
+            Some(score) => reply_position(Position::of_score(score), reply),
+            None => reply.null_array(),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,367 @@
+//! Hash commands. Those on the expiry of fields are in `hashes/expiry.rs`.
+
+mod expiry;
+
+use rand::{Rng, SeedableRng};
+use rand_xoshiro::Xoshiro256PlusPlus;
+use redoubt_keyspace::object::{Object, Value};
+use redoubt_values::{Entry, Hash, HashLimits};
+use redoubt_wire::resp::reply::Reply;
+
+use super::args::{self, Expire, is};
+use super::collection_scan::{Scan, cursor, empty};
+use super::lists::reply_entry;
+use super::long_double::LongDouble;
+use super::random::{Draws, repeat};
+use super::work::READ_AT_ONCE;
+use super::{Cx, Row, table};
+use crate::config::KeyspaceEvents;
+use crate::error;
+use crate::error::{CommandError, Handled, NOT_FLOAT, OUT_OF_RANGE, OVERFLOW, SYNTAX};
+use crate::typed::{as_hash, as_hash_mut};
+
+/// The rows of this family.
+pub const ROWS: &[Row] = &[
+    (&table::HDEL, hdel),
+    (&table::HEXISTS, hexists),
+    (&table::HGET, hget),
+    (&table::HGETALL, |cx, args, reply| read_all(cx, args, Part::Both, reply)),
+    (&table::HINCRBY, hincrby),
+    (&table::HINCRBYFLOAT, hincrbyfloat),
+    (&table::HKEYS, |cx, args, reply| read_all(cx, args, Part::Fields, reply)),
+    (&table::HLEN, hlen),
+    (&table::HMGET, hmget),
+    (&table::HMSET, |cx, args, reply| {
+        hset(cx, args)?;
+        reply.ok();
+        Ok(())
+    }),
+    (&table::HRANDFIELD, hrandfield),
+    (&table::HSCAN, hscan),
+    (&table::HSET, |cx, args, reply| {
+        let added = hset(cx, args)?;
+        reply.integer(added as i64);
+        Ok(())
+    }),
+    (&table::HSETNX, hsetnx),
+    (&table::HSTRLEN, hstrlen),
+    (&table::HVALS, |cx, args, reply| read_all(cx, args, Part::Values, reply)),
+    (&table::HEXPIRE, |cx, args, reply| expiry::hexpire(cx, args, Expire::Ex, reply)),
+    (&table::HPEXPIRE, |cx, args, reply| expiry::hexpire(cx, args, Expire::Px, reply)),
+    (&table::HEXPIREAT, |cx, args, reply| expiry::hexpire(cx, args, Expire::ExAt, reply)),
+    (&table::HPEXPIREAT, |cx, args, reply| expiry::hexpire(cx, args, Expire::PxAt, reply)),
+    (&table::HTTL, |cx, args, reply| expiry::httl(cx, args, Expire::Ex, reply)),
+    (&table::HPTTL, |cx, args, reply| expiry::httl(cx, args, Expire::Px, reply)),
+    (&table::HEXPIRETIME, |cx, args, reply| expiry::httl(cx, args, Expire::ExAt, reply)),
+    (&table::HPEXPIRETIME, |cx, args, reply| expiry::httl(cx, args, Expire::PxAt, reply)),
+    (&table::HPERSIST, expiry::hpersist),
+    (&table::HGETDEL, expiry::hgetdel),
+    (&table::HGETEX, expiry::hgetex),
+    (&table::HSETEX, expiry::hsetex),
+];
+
+/// Changes the hash at `key`, which is made if there is none and the change adds a field.
+fn change<R>(
+    cx: &mut Cx<'_>,
+    key: &[u8],
+    change: impl FnOnce(&mut Hash, &HashLimits) -> Result<R, CommandError>,
+) -> Result<R, CommandError> {
+    let limits = cx.engine.hash_limits();
+    let Some(mut object) = cx.open(key) else {
+        let mut hash = Hash::new();
+        let result = change(&mut hash, &limits)?;
+        if !hash.is_empty() {
+            cx.put(Object::new(key, Value::Hash(Box::new(hash)), None));
+        }
+        return Ok(result);
+    };
+    let hash = as_hash_mut(&mut object)?;
+    let next_expiry_ms = hash.next_expiry_ms();
+    let result = change(hash, &limits);
+    if hash.next_expiry_ms() != next_expiry_ms {
+        drop(object);
+        cx.engine.keyspace.reschedule(cx.session.db, key);
+    }
+    result
+}
+
+/// Deletes the expired ones among the `fields` that a write builds on; on a writable replica too.
+fn expire_before_write(cx: &mut Cx<'_>, key: &[u8], fields: &[&[u8]]) {
+    if !cx.engine.keyspace.expiring_hashes(cx.db()).is_empty() && cx.exists_for_write(key) {
+        cx.engine.expire_fields(cx.session.db, key, fields);
+    }
+}
+
+/// Shows `tell` the value of each field in `args`, which are a command, a key and fields. A master deletes the expired ones.
+#[inline]
+fn read_fields(cx: &mut Cx<'_>, args: &[&[u8]], mut tell: impl FnMut(Option<Entry<'_>>)) -> Handled {
+    let (key, fields, now_ms) = (args[1], &args[2..], cx.engine.field_clock_ms());
+    let hash = cx.read(key).map(as_hash).transpose()?;
+    fields.iter().for_each(|field| tell(hash.and_then(|hash| hash.get_live(field, now_ms))));
+    if hash.and_then(Hash::next_expiry_ms).is_some_and(|at_ms| at_ms < now_ms) && cx.engine.may_expire() {
+        cx.engine.expire_fields(cx.session.db, key, fields);
+    }
+    Ok(())
+}
+
+/// HSET and HMSET key field value …: returns how many fields are new.
+fn hset(cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<usize, CommandError> {
+    let (key, pairs) = (args[1], &args[2..]);
+    if !pairs.len().is_multiple_of(2) {
+        return Err(error::wrong_arity(&cx.command.full_name));
+    }
+    let added = change(cx, key, |hash, limits| {
+        hash.prepare_growth(pairs, limits);
+        Ok(pairs.chunks_exact(2).filter(|pair| hash.set(pair[0], pair[1], limits)).count())
+    })?;
+    cx.commit_many(key, KeyspaceEvents::HASH, "hset", pairs.len() / 2);
+    cx.effect(args);
+    Ok(added)
+}
+
+/// HSETNX key field value.
+fn hsetnx(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let (key, field, value) = (args[1], args[2], args[3]);
+    expire_before_write(cx, key, &[field]);
+    let added = change(cx, key, |hash, limits| Ok(!hash.contains(field) && hash.set(field, value, limits)))?;
+    if added {
+        cx.commit(key, KeyspaceEvents::HASH, "hset");
+        cx.effect(args);
+    }
+    reply.integer(added as i64);
+    Ok(())
+}
+
+/// HINCRBY key field increment.
+fn hincrby(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let (key, field, increment) = (args[1], args[2], args::int(args[3])?);
+    expire_before_write(cx, key, &[field]);
+    let sum = change(cx, key, |hash, limits| {
+        let old = hash.get(field).map(|value| value.with_bytes(args::int)).transpose();
+        let old = old.map_err(|_| CommandError::new("ERR hash value is not an integer"))?.unwrap_or(0);
+        let sum = old.checked_add(increment).ok_or(OVERFLOW)?;
+        hash.update(field, itoa::Buffer::new().format(sum).as_bytes(), limits);
+        Ok(sum)
+    })?;
+    cx.commit(key, KeyspaceEvents::HASH, "hincrby");
+    cx.effect(args);
+    reply.integer(sum);
+    Ok(())
+}
+
+/// HINCRBYFLOAT key field increment: replicas are told the sum, so that their arithmetic does not matter.
+fn hincrbyfloat(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let (key, field) = (args[1], args[2]);
+    let increment = LongDouble::parse(args[3]).ok_or(NOT_FLOAT)?;
+    if increment.plus(LongDouble::ZERO).is_none() {
+        return Err(CommandError::new("ERR value is NaN or Infinity"));
+    }
+    expire_before_write(cx, key, &[field]);
+    let (sum, expiry_ms) = change(cx, key, |hash, limits| {
+        let old = hash.get(field).map_or(Some(LongDouble::ZERO), |value| value.with_bytes(LongDouble::parse));
+        let old = old.ok_or_else(|| CommandError::new("ERR hash value is not a float"))?;
+        let sum = old.plus(increment);
+        let sum = sum.ok_or_else(|| CommandError::new("ERR increment would produce NaN or Infinity"))?;
+        let sum = sum.to_string();
+        hash.update(field, sum.as_bytes(), limits);
+        Ok((sum, hash.expiry_ms(field)))
+    })?;
+    cx.commit(key, KeyspaceEvents::HASH, "hincrbyfloat");
+    expiry::effect_of_update(cx, key, field, sum.as_bytes(), expiry_ms);
+    reply.bulk(sum.as_bytes());
+    Ok(())
+}
+
+/// HDEL key field …
+fn hdel(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let key = args[1];
+    let (removed, is_empty) = change(cx, key, |hash, _| {
+        Ok((args[2..].iter().filter(|field| hash.remove(field)).count(), hash.is_empty()))
+    })?;
+    if removed > 0 {
+        cx.commit_many(key, KeyspaceEvents::HASH, "hdel", removed);
+        cx.effect(args);
+        cx.delete_if_empty(key, is_empty);
+    }
+    reply.integer(removed as i64);
+    Ok(())
+}
+
+fn reply_value(value: Option<Entry<'_>>, reply: &mut Reply) {
+    match value {
+        Some(value) => reply_entry(value, reply),
+        None => reply.null(),
+    }
+}
+
+/// HGET key field.
+fn hget(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    read_fields(cx, args, |value| reply_value(value, reply))
+}
+
+/// HMGET key field …
+fn hmget(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    reply.array(args.len() - 2);
+    read_fields(cx, args, |value| reply_value(value, reply))
+}
+
+/// HEXISTS key field.
+fn hexists(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    read_fields(cx, args, |value| reply.integer(value.is_some().into()))
+}
+
+/// HSTRLEN key field.
+fn hstrlen(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    read_fields(cx, args, |value| reply.integer(value.map_or(0, Entry::byte_len) as i64))
+}
+
+/// HLEN key. As in Redis, an expired field counts until it is deleted.
+fn hlen(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let len = cx.read(args[1]).map(as_hash).transpose()?.map_or(0, Hash::len);
+    reply.integer(len as i64);
+    Ok(())
+}
+
+/// What of a hash is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Part {
+    Fields,
+    Values,
+    Both,
+}
+
+impl Part {
+    fn write(self, hash: &Hash, now_ms: i64, reply: &mut Reply) {
+        let expired = hash.count_expired(now_ms);
+        match self {
+            Part::Both => reply.map(hash.len() - expired),
+            _ => reply.array(hash.len() - expired),
+        }
+        for (field, value) in hash.iter() {
+            if expired > 0 && field.with_bytes(|field| hash.is_expired(field, now_ms)) {
+                continue;
+            }
+            if self != Part::Values {
+                reply_entry(field, reply);
+            }
+            if self != Part::Fields {
+                reply_entry(value, reply);
+            }
+        }
+    }
+}
+
+/// HGETALL, HKEYS and HVALS key.
+fn read_all(cx: &mut Cx<'_>, args: &[&[u8]], part: Part, reply: &mut Reply) -> Handled {
+    let now_ms = cx.engine.field_clock_ms();
+    match cx.read(args[1]).map(as_hash).transpose()? {
+        None => part.write(&Hash::new(), now_ms, reply),
+        Some(hash) if hash.len() <= READ_AT_ONCE => part.write(hash, now_ms, reply),
+        Some(hash) => {
+            let (hash, len) = (hash.clone(), hash.len());
+            cx.read_all(hash, len, move |hash, reply| part.write(hash, now_ms, reply), reply);
+        }
+    }
+    Ok(())
+}
+
+/// Answers with `write`, which makes `draws` from the hash at `key` without its expired fields.
+fn draw_from(
+    cx: &mut Cx<'_>,
+    key: &[u8],
+    draws: Draws,
+    write: impl Fn(&Hash, &mut Reply) + Send + Sync + 'static,
+    reply: &mut Reply,
+) -> Handled {
+    let now_ms = cx.engine.field_clock_ms();
+    if !cx.engine.keyspace.expiring_hashes(cx.db()).is_empty() && cx.engine.may_expire() {
+        cx.engine.expire_earliest_fields(cx.session.db, key);
+    }
+    let Some(hash) = cx.read(key).map(as_hash).transpose()? else {
+        write(&Hash::new(), reply);
+        return Ok(());
+    };
+    let (count, expired) = (draws.count(hash.len()), hash.count_expired(now_ms));
+    if count <= READ_AT_ONCE && expired == 0 {
+        write(hash, reply);
+        return Ok(());
+    }
+    let write_live = move |hash: &Hash, reply: &mut Reply| {
+        let mut live = hash.clone();
+        hash.expired(now_ms).for_each(|field| _ = field.with_bytes(|field| live.remove(field)));
+        write(&live, reply);
+    };
+    let hash = hash.clone();
+    cx.read_all(hash, count + expired, write_live, reply);
+    Ok(())
+}
+
+/// HRANDFIELD key [count [WITHVALUES]].
+fn hrandfield(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let rng = Xoshiro256PlusPlus::seed_from_u64(cx.engine.rng.random());
+    let Some(count) = args.get(2) else {
+        let write = move |hash: &Hash, reply: &mut Reply| {
+            reply_value(hash.random(&mut rng.clone()).map(|(field, _)| field), reply);
+        };
+        return draw_from(cx, args[1], Draws::Distinct(1), write, reply);
+    };
+    let draws = Draws::parse(count)?;
+    let with_values = match &args[3..] {
+        [] => false,
+        [option] if is(option, "withvalues") => true,
+        _ => return Err(SYNTAX),
+    };
+    if with_values && args::int(count)?.unsigned_abs() > i64::MAX as u64 / 2 {
+        return Err(OUT_OF_RANGE);
+    }
+    let write = move |hash: &Hash, reply: &mut Reply| {
+        let (mut rng, start) = (rng.clone(), reply.buf.len());
+        let count = if hash.is_empty() { 0 } else { draws.count(hash.len()) };
+        reply.array(if with_values && !reply.resp3() { 2 * count } else { count });
+        let write = |(field, value): (Entry<'_>, Entry<'_>), reply: &mut Reply| {
+            if with_values && reply.resp3() {
+                reply.array(2);
+            }
+            reply_entry(field, reply);
+            if with_values {
+                reply_entry(value, reply);
+            }
+        };
+        match draws {
+            Draws::Distinct(_) if count == hash.len() => hash.iter().for_each(|pair| write(pair, reply)),
+            Draws::Distinct(_) => {
+                hash.random_distinct(count, &mut rng).for_each(|pair| write(pair, reply));
+            }
+            Draws::Repeated(_) => {
+                repeat(count, start, reply, |reply| {
+                    hash.random(&mut rng).into_iter().for_each(|pair| write(pair, reply));
+                });
+            }
+        }
+    };
+    draw_from(cx, args[1], draws, write, reply)
+}
+
+/// HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES].
+fn hscan(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let (cursor, now_ms) = (cursor(args[2])?, cx.engine.field_clock_ms());
+    let Some(hash) = cx.read(args[1]).map(as_hash).transpose()? else { return empty(reply) };
+    let (mut options, mut values) = (Vec::new(), 1);
+    for &word in &args[3..] {
+        // Behind MATCH the word is a pattern.
+        match options.len().is_multiple_of(2) && is(word, "novalues") {
+            true => values = 0,
+            false => options.push(word),
+        }
+    }
+    Scan::parse(&options)?.answer(reply, |scan, reply| {
+        hash.scan(cursor, scan.count, |field, value| {
+            if !field.with_bytes(|field| hash.is_expired(field, now_ms)) {
+                scan.visit(field, &[value][..values], reply);
+            }
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests;

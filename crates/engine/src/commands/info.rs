@@ -1,0 +1,453 @@
+//! INFO: the node's state in sections of `field:value` lines, named and ordered as in Redis 7.2,
+//! since dashboards and Sentinel read them by name and people by eye.
+//!
+//! A field is measured, or it is 0 because the node never does that work: it does not fork, defragment, or load modules.
+
+use std::collections::BTreeSet;
+use std::fmt::{Display, Write};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use redoubt_replication::info::{ReplicationInfo, write_field};
+use redoubt_replication::role::ReplicaSettings;
+use redoubt_wire::resp::reply::Reply;
+
+use super::{COMMANDS, Cx, Row, table};
+use crate::Engine;
+use crate::error::Handled;
+use crate::facts::{
+    FileMode, LoadProgress, Purpose, REDIS_VERSION, REDOUBT_VERSION, RunningSnapshot, ShutdownPhase,
+};
+use crate::load::Loading;
+
+/// The rows of this family.
+pub const ROWS: &[Row] = &[(&table::INFO, info)];
+
+/// Writes a section's lines.
+type Section = fn(&Cx<'_>, &mut Lines);
+
+/// The sections in their order: name, title, whether INFO without arguments shows it.
+const SECTIONS: &[(&str, &str, bool, Section)] = &[
+    ("server", "Server", true, server),
+    ("clients", "Clients", true, clients),
+    ("memory", "Memory", true, super::memory::info_section),
+    ("persistence", "Persistence", true, persistence),
+    ("stats", "Stats", true, stats),
+    ("replication", "Replication", true, |cx, out| {
+        cx.engine.replication_info().format(&mut out.text);
+        if cx.engine.cluster.is_none() {
+            out.text.push_str(&cx.engine.replication.feed.insync.status().to_string());
+        }
+    }),
+    ("cpu", "CPU", true, cpu),
+    ("modules", "Modules", true, |_, _| {}),
+    ("commandstats", "Commandstats", false, command_stats),
+    ("errorstats", "Errorstats", true, error_stats),
+    ("latencystats", "Latencystats", false, latency_stats),
+    ("cluster", "Cluster", true, |cx, out| {
+        out.field("cluster_enabled", &u8::from(cx.engine.cluster.is_some()))
+    }),
+    ("keyspace", "Keyspace", true, keyspace),
+    ("debug", "Debug", false, debug),
+];
+
+/// `field:value` lines under construction.
+#[derive(Debug, Default)]
+pub(super) struct Lines {
+    text: String,
+}
+
+impl Lines {
+    /// Appends a line.
+    pub(super) fn field(&mut self, name: &str, value: &dyn Display) {
+        write_field(&mut self.text, name, value);
+    }
+
+    /// Appends several.
+    pub(super) fn fields(&mut self, fields: &[(&str, &dyn Display)]) {
+        fields.iter().for_each(|(name, value)| self.field(name, *value));
+    }
+}
+
+/// INFO [section …].
+fn info(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let mut wanted: BTreeSet<Vec<u8>> = args[1..].iter().map(|name| name.to_ascii_lowercase()).collect();
+    if wanted.is_empty() {
+        wanted.insert(b"default".to_vec());
+    }
+    let has = |name: &str| wanted.contains(name.as_bytes());
+    let all = has("all") || has("everything");
+    let mut out = Lines::default();
+    for (name, title, by_default, write) in SECTIONS {
+        // INFO calls the section of modules by two names.
+        let named = has(name) || (*name == "modules" && has("module_list"));
+        if (all && *name != "debug") || named || (*by_default && has("default")) {
+            if !out.text.is_empty() {
+                out.text.push_str("\r\n");
+            }
+            let _ = write!(out.text, "# {title}\r\n");
+            write(cx, &mut out);
+        }
+    }
+    reply.verbatim("txt", out.text.as_bytes());
+    Ok(())
+}
+
+fn server(cx: &Cx<'_>, out: &mut Lines) {
+    let (engine, process) = (&*cx.engine, &cx.engine.facts.process);
+    let config = &engine.config;
+    let uptime = (engine.now_ms - process.started_ms).max(0) / 1000;
+    out.fields(&[
+        ("redis_version", &REDIS_VERSION),
+        ("redoubt_version", &REDOUBT_VERSION),
+        ("redis_git_sha1", &"00000000"),
+        ("redis_git_dirty", &0),
+        ("redis_build_id", &"0"),
+        ("redis_mode", &engine.mode()),
+        ("os", &process.os),
+        ("arch_bits", &usize::BITS),
+        ("monotonic_clock", &"POSIX clock_gettime"),
+        ("multiplexing_api", &"epoll"),
+        ("process_id", &process.pid),
+        ("process_supervised", &process.supervisor),
+        ("run_id", &process.run_id),
+        ("tcp_port", &config.port),
+        ("server_time_usec", &engine.now_us()),
+        ("uptime_in_seconds", &uptime),
+        ("uptime_in_days", &(uptime / 86_400)),
+        ("hz", &config.hz),
+        ("configured_hz", &config.hz),
+        ("lru_clock", &engine.lru_clock()),
+        ("executable", &process.executable),
+        ("config_file", &process.config_file),
+        ("io_threads_active", &u8::from(config.io_threads > 1)),
+    ]);
+    if let Some(ShutdownPhase::WaitsUntil(end_ms)) = process.shutdown {
+        out.field("shutdown_in_milliseconds", &(end_ms - engine.now_ms));
+    }
+    for (i, listener) in process.listeners.iter().enumerate() {
+        out.field(&format!("listener{i}"), listener);
+    }
+}
+
+fn clients(cx: &Cx<'_>, out: &mut Lines) {
+    let (census, keys) = (cx.engine.clients.census(cx.session), cx.engine.key_figures());
+    out.fields(&[
+        ("connected_clients", &census.connected),
+        ("cluster_connections", &cx.engine.member().map_or(0, |member| member.bus.links().waiting.len())),
+        ("maxclients", &cx.engine.config.maxclients),
+        ("client_recent_max_input_buffer", &census.peak_input),
+        ("client_recent_max_output_buffer", &census.peak_output),
+        ("blocked_clients", &census.blocked),
+        ("tracking_clients", &keys.trackers),
+        ("clients_in_timeout_table", &census.waits_with_deadline),
+        ("total_blocking_keys", &keys.blocking),
+        ("total_blocking_keys_on_nokey", &keys.blocking_on_loss),
+    ]);
+}
+
+fn persistence(cx: &Cx<'_>, out: &mut Lines) {
+    let engine = &*cx.engine;
+    let p = &engine.facts.persistence;
+    let running_snapshot = p.running_snapshot.unwrap_or(RunningSnapshot {
+        purpose: Purpose::Save,
+        since_ms: 0,
+        keys_done: 0,
+        keys_total: 0,
+    });
+    let (done, total) = (running_snapshot.keys_done, running_snapshot.keys_total);
+    let percent = if total == 0 { 0.0 } else { done as f64 / total as f64 * 100.0 };
+    let secs = |runs: bool| if runs { (engine.now_ms - running_snapshot.since_ms).max(0) / 1000 } else { -1 };
+    let rewrites = p.cuts_for(Purpose::Rewrite);
+    let saves = p.running_snapshot.is_some() && !rewrites;
+    let status = |failed: bool| if failed { "err" } else { "ok" };
+    let file = &p.file;
+    let figure = |figure: &AtomicU64| figure.load(Ordering::Relaxed);
+    let enabled = file.mode != FileMode::Off;
+    out.fields(&[
+        ("loading", &u8::from(engine.loading == Loading::Exclusive)),
+        ("async_loading", &u8::from(engine.loading == Loading::Async)),
+        ("current_cow_peak", &0),
+        ("current_cow_size", &0),
+        ("current_cow_size_age", &0),
+        ("current_fork_perc", &format_args!("{percent:.2}")),
+        ("current_save_keys_processed", &done),
+        ("current_save_keys_total", &total),
+        ("rdb_changes_since_last_save", &engine.stats.dirty),
+        ("rdb_bgsave_in_progress", &u8::from(saves)),
+        ("rdb_last_save_time", &(p.last_save_ms / 1000)),
+        ("rdb_last_bgsave_status", &status(engine.save_failed)),
+        ("rdb_last_bgsave_time_sec", &p.last_bgsave_secs.map_or(-1, |s| s as i64)),
+        ("rdb_current_bgsave_time_sec", &secs(saves)),
+        ("rdb_saves", &p.saves),
+        ("rdb_last_cow_size", &0),
+        ("rdb_last_load_keys_expired", &p.keys_expired),
+        ("rdb_last_load_keys_loaded", &p.keys_loaded),
+        ("aof_enabled", &u8::from(enabled)),
+        ("aof_rewrite_in_progress", &u8::from(rewrites)),
+        ("aof_rewrite_scheduled", &u8::from(file.rewrite_waits)),
+        ("aof_last_rewrite_time_sec", &file.last_rewrite_secs.map_or(-1, |s| s as i64)),
+        ("aof_current_rewrite_time_sec", &secs(rewrites)),
+        ("aof_last_bgrewrite_status", &status(file.rewrite_failed)),
+        ("aof_rewrites", &file.rewrites),
+        ("aof_rewrites_consecutive_failures", &file.rewrite_failures),
+        ("aof_last_write_status", &status(file.figures.error.load(Ordering::Relaxed) != 0)),
+        ("aof_last_cow_size", &0),
+        ("module_fork_in_progress", &0),
+        ("module_fork_last_cow_size", &0),
+    ]);
+    if enabled {
+        out.fields(&[
+            ("aof_current_size", &figure(&file.figures.size)),
+            ("aof_base_size", &figure(&file.figures.base_size)),
+            ("aof_pending_rewrite", &u8::from(file.rewrite_waits)),
+            ("aof_buffer_length", &figure(&file.figures.pending)),
+            ("aof_pending_bio_fsync", &u8::from(file.figures.syncing.load(Ordering::Relaxed))),
+            ("aof_delayed_fsync", &figure(&file.figures.delayed)),
+        ]);
+    }
+    let aside = p.aside.lock();
+    let kept = aside.file.clone().unwrap_or_default();
+    out.fields(&[
+        ("aside_in_progress", &u8::from(aside.in_progress)),
+        ("aside_last_status", &status(aside.failed)),
+        ("aside_file", &kept.path.display()),
+        ("aside_time", &kept.time_s),
+        ("aside_size", &kept.bytes),
+    ]);
+    if let Some(loading) = &p.loading {
+        load_progress(loading, engine.now_ms, out);
+    }
+}
+
+fn load_progress(loading: &LoadProgress, now_ms: i64, out: &mut Lines) {
+    let LoadProgress { since_ms, total_bytes, loaded_bytes, rdb_used_mem } = *loading;
+    let percent = if total_bytes == 0 { 0.0 } else { loaded_bytes as f64 / total_bytes as f64 * 100.0 };
+    let elapsed = ((now_ms - since_ms).max(0) / 1000) as u64;
+    let left = total_bytes.saturating_sub(loaded_bytes);
+    let eta = if elapsed == 0 { 1 } else { elapsed.saturating_mul(left) / (loaded_bytes + 1) };
+    out.fields(&[
+        ("loading_start_time", &(since_ms / 1000)),
+        ("loading_total_bytes", &total_bytes),
+        ("loading_rdb_used_mem", &rdb_used_mem),
+        ("loading_loaded_bytes", &loaded_bytes),
+        ("loading_loaded_perc", &format_args!("{percent:.2}")),
+        ("loading_eta_seconds", &eta),
+    ]);
+}
+
+fn stats(cx: &Cx<'_>, out: &mut Lines) {
+    let (s, rates) = (&cx.engine.stats, &cx.engine.facts.rates);
+    let syncs = cx.engine.replication.feed.stats();
+    let denials = cx.engine.acl.denials();
+    let keys = cx.engine.key_figures();
+    // With several worker threads, as `io_threads_active` tells, these do all reads and writes.
+    let by_threads = u64::from(cx.engine.config.io_threads > 1);
+    let over_limit_ns = cx.engine.over_limit_for_ns();
+    let command_us = s.by_command.iter().map(|command| command.ns).sum::<u64>() / 1000;
+    out.fields(&[
+        ("total_connections_received", &s.connections_received),
+        ("total_commands_processed", &s.commands),
+        ("instantaneous_ops_per_sec", &rates.ops),
+        ("total_reads_processed", &s.reads_processed),
+        ("total_writes_processed", &s.writes_processed),
+        ("total_net_input_bytes", &(s.net_input_bytes + s.net_repl_input_bytes)),
+        ("total_net_output_bytes", &(s.net_output_bytes + s.net_repl_output_bytes)),
+        ("total_net_repl_input_bytes", &s.net_repl_input_bytes),
+        ("total_net_repl_output_bytes", &s.net_repl_output_bytes),
+        ("instantaneous_input_kbps", &format_args!("{:.2}", rates.input_kib)),
+        ("instantaneous_output_kbps", &format_args!("{:.2}", rates.output_kib)),
+        ("instantaneous_input_repl_kbps", &format_args!("{:.2}", rates.repl_input_kib)),
+        ("instantaneous_output_repl_kbps", &format_args!("{:.2}", rates.repl_output_kib)),
+        ("rejected_connections", &s.connections_rejected),
+        ("sync_full", &syncs.full),
+        ("sync_partial_ok", &syncs.partial_ok),
+        ("sync_partial_err", &syncs.partial_err),
+        ("expired_keys", &s.expired_keys),
+        ("expired_subkeys", &s.expired_fields),
+        ("expired_stale_perc", &format_args!("{:.2}", s.expired_stale_percent)),
+        ("expired_time_cap_reached_count", &s.expire_cycles_capped),
+        ("expire_cycle_cpu_milliseconds", &(s.expire_cycle_ns / 1_000_000)),
+        ("evicted_keys", &s.evicted_keys),
+        ("evicted_clients", &s.evicted_clients),
+        ("total_eviction_exceeded_time", &((s.over_limit_ns + over_limit_ns) / 1_000_000)),
+        ("current_eviction_exceeded_time", &(over_limit_ns / 1_000_000)),
+        ("keyspace_hits", &s.keyspace_hits),
+        ("keyspace_misses", &s.keyspace_misses),
+        ("pubsub_channels", &cx.engine.pubsub.channel_count()),
+        ("pubsub_patterns", &cx.engine.pubsub.pattern_count()),
+        ("pubsubshard_channels", &cx.engine.shard_pubsub.channel_count()),
+        ("latest_fork_usec", &0),
+        ("total_forks", &0),
+        ("migrate_cached_sockets", &cx.engine.courier.as_ref().map_or(0, |courier| courier.cached())),
+        ("slave_expires_tracked_keys", &cx.engine.own_expiring.len()),
+        ("active_defrag_hits", &0),
+        ("active_defrag_misses", &0),
+        ("active_defrag_key_hits", &0),
+        ("active_defrag_key_misses", &0),
+        ("total_active_defrag_time", &0),
+        ("current_active_defrag_time", &0),
+        ("tracking_total_keys", &keys.cached_keys),
+        ("tracking_total_items", &keys.cached_items),
+        ("tracking_total_prefixes", &keys.prefixes),
+        ("unexpected_error_replies", &cx.engine.replication.link().map_or(0, |link| link.failed_commands())),
+        ("total_error_replies", &s.error_replies),
+        ("dump_payload_sanitizations", &s.payloads_checked),
+        ("acl_access_denied_auth", &denials.auth),
+        ("acl_access_denied_cmd", &denials.commands),
+        ("acl_access_denied_key", &denials.keys),
+        ("acl_access_denied_channel", &denials.channels),
+        ("io_threaded_reads_processed", &(s.reads_processed * by_threads)),
+        ("io_threaded_writes_processed", &(s.writes_processed * by_threads)),
+        ("eventloop_cycles", &s.cycles.count),
+        ("eventloop_duration_sum", &(s.cycles.ns / 1000)),
+        ("eventloop_duration_cmd_sum", &command_us),
+        ("instantaneous_eventloop_cycles_per_sec", &rates.cycles),
+        ("instantaneous_eventloop_duration_usec", &rates.cycle_us),
+    ]);
+}
+
+/// Shown only when it is asked for by name.
+fn debug(cx: &Cx<'_>, out: &mut Lines) {
+    let cycles = &cx.engine.stats.cycles;
+    out.fields(&[
+        // The append-only file is written outside of all cycles.
+        ("eventloop_duration_aof_sum", &0),
+        ("eventloop_duration_cron_sum", &(cycles.timer_ns / 1000)),
+        ("eventloop_duration_max", &(cycles.longest_ns / 1000)),
+        ("eventloop_cmd_per_cycle_max", &cycles.most_commands),
+    ]);
+}
+
+fn cpu(cx: &Cx<'_>, out: &mut Lines) {
+    let cpu = (cx.engine.facts.cpu)();
+    for (name, us) in [
+        ("used_cpu_sys", cpu.system_us),
+        ("used_cpu_user", cpu.user_us),
+        ("used_cpu_sys_children", cpu.children_system_us),
+        ("used_cpu_user_children", cpu.children_user_us),
+        ("used_cpu_sys_main_thread", cpu.thread_system_us),
+        ("used_cpu_user_main_thread", cpu.thread_user_us),
+    ] {
+        out.field(name, &format_args!("{}.{:06}", us / 1_000_000, us % 1_000_000));
+    }
+}
+
+fn command_stats(cx: &Cx<'_>, out: &mut Lines) {
+    for (command, s) in COMMANDS.rows().iter().zip(&cx.engine.stats.by_command) {
+        if s.calls + s.failed + s.rejected == 0 {
+            continue;
+        }
+        let us = s.ns / 1000;
+        let per_call = if s.calls == 0 { 0.0 } else { us as f64 / s.calls as f64 };
+        let figures = format_args!(
+            "calls={},usec={us},usec_per_call={per_call:.2},rejected_calls={},failed_calls={}",
+            s.calls, s.rejected, s.failed
+        )
+        .to_string();
+        out.field(&format!("cmdstat_{}", command.full_name), &figures);
+    }
+}
+
+fn latency_stats(cx: &Cx<'_>, out: &mut Lines) {
+    if !cx.engine.config.latency_tracking {
+        return;
+    }
+    for (command, s) in COMMANDS.rows().iter().zip(&cx.engine.stats.by_command) {
+        if s.latency.calls() > 0 {
+            let us = |percent| s.latency.percentile_ns(percent) as f64 / 1000.0;
+            let percentiles = cx.engine.config.latency_percentiles.iter();
+            let figures = percentiles
+                .map(|&percent| format!("p{percent}={:.3}", us(percent)))
+                .collect::<Vec<_>>()
+                .join(",");
+            out.field(&format!("latency_percentiles_usec_{}", command.full_name), &figures);
+        }
+    }
+}
+
+fn error_stats(cx: &Cx<'_>, out: &mut Lines) {
+    for (code, count) in &cx.engine.stats.errors {
+        // A colon would end the field's name.
+        let code = code.replace(':', "_");
+        out.field(&format!("errorstat_{code}"), &format_args!("count={count}"));
+    }
+}
+
+fn keyspace(cx: &Cx<'_>, out: &mut Lines) {
+    let keyspace = &cx.engine.keyspace;
+    for db in 0..keyspace.databases() {
+        let table = keyspace.table(db);
+        let keys = table.visible_len();
+        if keys > 0 {
+            let (expires, avg_ttl) = (table.expiring().min(keys), keyspace.avg_ttl_ms(db));
+            // Tools that were made for Redis 7.2 expect three figures, and get no more unless fields expire.
+            let hashes = keyspace.expiring_hashes(db).len();
+            let more = if hashes > 0 { format!(",subexpiry={hashes}") } else { String::new() };
+            out.field(
+                &format!("db{db}"),
+                &format_args!("keys={keys},expires={expires},avg_ttl={avg_ttl}{more}"),
+            );
+        }
+    }
+}
+
+impl Engine {
+    /// The section of replication.
+    pub fn replication_info(&self) -> ReplicationInfo {
+        let settings = ReplicaSettings {
+            priority: self.config.replica_priority,
+            read_only: self.config.replica_read_only,
+            announced: self.config.replica_announced,
+        };
+        let offset = self.effects.offset();
+        let info = self.replication.info(self.monotonic_ms(), settings);
+        // Within a batch the effects are ahead of the stream.
+        ReplicationInfo { offset, ..info }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::Harness;
+
+    #[test]
+    fn sections_come_in_order_and_each_once() {
+        let mut h = Harness::new();
+        let titles = |text: &str| -> Vec<String> {
+            text.lines().filter_map(|line| line.strip_prefix("# ")).map(String::from).collect()
+        };
+        let by_default = titles(&h.run("INFO"));
+        assert_eq!(by_default.first().unwrap(), "Server");
+        assert_eq!(by_default.last().unwrap(), "Keyspace");
+        assert!(!by_default.contains(&"Commandstats".to_string()));
+        assert_eq!(titles(&h.run("INFO all")).len(), by_default.len() + 2);
+        assert_eq!(titles(&h.run("INFO keyspace CPU keyspace")), ["CPU", "Keyspace"]);
+        assert_eq!(h.run("INFO nothing"), "$0\r\n\r\n");
+    }
+
+    #[test]
+    fn counters_follow_the_commands() {
+        let mut h = Harness::new();
+        h.run("SET k v");
+        h.run("INCR k");
+        h.run("GET k x");
+        h.run("EXPIRE k 100");
+        let info = h.run("INFO everything");
+        for line in [
+            "redis_version:7.2.4",
+            "connected_clients:1",
+            "role:master",
+            "eventloop_cycles:4",
+            "cmdstat_incr:calls=1,usec=0,usec_per_call=0.00,rejected_calls=0,failed_calls=1",
+            "errorstat_ERR:count=2",
+            "latency_percentiles_usec_set:p50=0.001,p99=0.001,p99.9=0.001",
+            "db0:keys=1,expires=1,avg_ttl=0",
+        ] {
+            assert!(info.contains(&format!("{line}\r\n")), "{line} is not in {info}");
+        }
+        h.run("CONFIG SET latency-tracking-info-percentiles '0.0 100'");
+        assert!(h.run("INFO latencystats").contains("_set:p0=0.001,p100=0.001\r\n"));
+        h.run("CONFIG RESETSTAT");
+        assert!(h.run("INFO errorstats").ends_with("# Errorstats\r\n\r\n"));
+    }
+}

@@ -1,0 +1,373 @@
+//! The command table: one row a command, and the context in which its handler runs.
+//!
+//! A row pairs what is known about a command (`spec`: name, arity, flags, keys, documentation)
+//! with the function that carries it out. Everything that asks about commands (the gates, COMMAND,
+//! COMMAND DOCS, ACL, cluster routing) asks the row.
+
+use std::collections::HashMap;
+use std::sync::{LazyLock, OnceLock};
+
+use redoubt_keyspace::object::Object;
+use redoubt_keyspace::table::Opened;
+use redoubt_wire::resp::reply::Reply;
+
+use super::Engine;
+use super::error::{CommandError, Handled, unknown_command, unknown_subcommand};
+use super::request::{Hole, Task};
+use super::session::Session;
+use super::streak::is_plain;
+use super::streak::series::Series;
+use crate::access::Access;
+use crate::config::KeyspaceEvents;
+
+pub mod acl;
+pub mod args;
+pub mod bits;
+pub mod client;
+pub mod cluster;
+pub mod collection_scan;
+pub mod config;
+pub mod connection;
+pub mod debug;
+pub mod diagnostics;
+pub mod digest;
+pub mod dump;
+pub mod expire;
+pub mod functions;
+pub mod generic;
+pub mod geo;
+pub mod hashes;
+pub mod help;
+pub mod hyperloglog;
+pub mod info;
+pub mod key_finders;
+pub mod lcs;
+pub mod lists;
+pub mod lolwut;
+pub mod long_double;
+pub mod memory;
+pub mod migrate;
+pub mod modules;
+pub mod names;
+pub mod object;
+pub mod persistence;
+pub mod pubsub;
+pub mod random;
+pub mod redis;
+pub mod replication;
+pub mod scripts;
+pub mod server;
+pub mod sets;
+pub mod sort;
+pub mod sorted_set_waits;
+pub mod sorted_sets;
+pub mod streams;
+pub mod strings;
+pub mod table;
+pub mod transactions;
+pub mod walk;
+pub mod work;
+
+use names::Renames;
+pub use redoubt_wire::commands::{introspection, keys, spec};
+use spec::{CommandSpec, Flags};
+
+/// Carries a command out: reads `args` (the name first), writes exactly one reply or returns
+/// the error that is the reply.
+pub type Handler = fn(&mut Cx<'_>, &[&[u8]], &mut Reply) -> Handled;
+
+/// What a family's table pairs: a command and its handler.
+pub type Row = (&'static CommandSpec, Handler);
+
+/// One row of the command table.
+pub struct Command {
+    /// What is known about it.
+    pub spec: &'static CommandSpec,
+    /// What carries it out; a container has subcommands instead.
+    pub handler: Handler,
+    /// Its place among all rows, for statistics.
+    pub index: usize,
+    /// `container|subcommand` for a subcommand, else the name.
+    pub full_name: String,
+    /// It may be part of a streak (`engine/streak.rs`).
+    pub is_plain: bool,
+    /// How it runs as a series, if it can.
+    pub series: Option<Series>,
+}
+
+impl std::fmt::Debug for Command {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.full_name)
+    }
+}
+
+impl Command {
+    /// Whether the row has all of `flags`.
+    pub fn has(&self, flags: Flags) -> bool {
+        self.spec.flags.has(flags)
+    }
+}
+
+/// All commands by name.
+pub struct CommandTable {
+    rows: Vec<Command>,
+    by_name: HashMap<Box<[u8]>, usize, ahash::RandomState>,
+    renames: OnceLock<Renames>,
+}
+
+/// The table of this program.
+pub static COMMANDS: LazyLock<CommandTable> = LazyLock::new(|| CommandTable::new(rows()));
+
+impl CommandTable {
+    fn new(rows: Vec<Row>) -> Self {
+        let mut table =
+            CommandTable { rows: Vec::new(), by_name: HashMap::default(), renames: OnceLock::new() };
+        for (spec, handler) in rows {
+            let full_name = match spec.parent {
+                Some(parent) => format!("{parent}|{}", spec.name),
+                None => spec.name.to_string(),
+            };
+            let index = table.rows.len();
+            let twice = table.by_name.insert(full_name.as_bytes().into(), index);
+            assert!(twice.is_none(), "{full_name} stands twice in the command table");
+            table.rows.push(Command {
+                spec,
+                handler,
+                index,
+                full_name,
+                is_plain: is_plain(spec),
+                series: Series::of(spec),
+            });
+        }
+        table
+    }
+
+    /// Every row, subcommands included.
+    pub fn rows(&self) -> &[Command] {
+        &self.rows
+    }
+
+    /// Has clients call commands by other names from now on. This can be said once, at the start.
+    pub fn call_by(&self, renames: Renames) {
+        if renames == Renames::default() {
+            // Without renames a pipeline of one command needs no lookup.
+            return;
+        }
+        let first = self.renames.set(renames).is_ok();
+        assert!(first, "commands are renamed once, before clients come");
+    }
+
+    /// The command, not a subcommand, that clients call by `name`.
+    pub fn called(&self, name: &[u8]) -> Option<&Command> {
+        match self.renames.get() {
+            Some(renames) => renames.find(self, name),
+            None => self.find(name).filter(|command| command.spec.parent.is_none()),
+        }
+    }
+
+    /// Whether any name calls `command`, which is no subcommand.
+    pub fn can_be_called(&self, command: &Command) -> bool {
+        self.renames.get().is_none_or(|renames| renames.can_call(command))
+    }
+
+    /// What the table calls a command or subcommand (`config|get`) that clients call by `name`. What they
+    /// cannot call has a name that the table does not have.
+    pub fn table_name(&self, name: &[u8]) -> Vec<u8> {
+        let end = name.iter().position(|byte| *byte == b'|').unwrap_or(name.len());
+        let (first, rest) = name.split_at(end);
+        let first = self.called(first).map_or("", |command| command.spec.name);
+        [first.as_bytes(), rest].concat()
+    }
+
+    /// Whether `name` calls `command`, which is no container's.
+    #[inline]
+    pub fn is_call_of(&self, command: &Command, name: &[u8]) -> bool {
+        match self.renames.get() {
+            Some(renames) => renames.find(self, name).is_some_and(|called| called.index == command.index),
+            None => {
+                let own = command.spec.name.as_bytes();
+                own.len() == name.len()
+                    && own.iter().zip(name).all(|(own, byte)| *own == byte.to_ascii_lowercase())
+            }
+        }
+    }
+
+    /// The row of `full_name` (`get`, `config|get`), in any case.
+    pub fn find(&self, full_name: &[u8]) -> Option<&Command> {
+        let mut lower = [0u8; 64];
+        let lower = lower.get_mut(..full_name.len())?;
+        lower.copy_from_slice(full_name);
+        lower.make_ascii_lowercase();
+        self.by_name.get(&*lower).map(|&i| &self.rows[i])
+    }
+
+    /// The row that `args` call: a command or, for a container, its subcommand. Whether there are
+    /// as many arguments as it takes is another question.
+    pub fn resolve(&self, args: &[&[u8]]) -> Result<&Command, CommandError> {
+        let command = self.called(args[0]).ok_or_else(|| unknown_command(args))?;
+        self.resolve_within(command, args)
+    }
+
+    /// As `resolve`, for a command of our master's stream, which may have its name from there.
+    pub fn resolve_of_master(&self, args: &[&[u8]]) -> Result<&Command, CommandError> {
+        let original = || self.find(args[0]).filter(|command| command.spec.parent.is_none());
+        let command = self.called(args[0]).or_else(original).ok_or_else(|| unknown_command(args))?;
+        self.resolve_within(command, args)
+    }
+
+    fn resolve_within<'t>(
+        &'t self,
+        command: &'t Command,
+        args: &[&[u8]],
+    ) -> Result<&'t Command, CommandError> {
+        let command = match (command.spec.subcommands.is_empty(), args.get(1)) {
+            (false, Some(sub)) => {
+                let mut full = Vec::with_capacity(command.full_name.len() + 1 + sub.len());
+                full.extend_from_slice(command.full_name.as_bytes());
+                full.push(b'|');
+                full.extend_from_slice(sub);
+                self.find(&full).ok_or_else(|| unknown_subcommand(&command.full_name, sub))?
+            }
+            _ => command,
+        };
+        Ok(command)
+    }
+}
+
+/// What a handler works with: the engine, the session it serves, the row that called it.
+#[derive(Debug)]
+pub struct Cx<'e> {
+    /// The engine without the session.
+    pub engine: &'e mut Engine,
+    /// The session whose command runs.
+    pub session: &'e mut Session,
+    /// The row of the table.
+    pub command: &'static Command,
+    /// Nothing may wait, since the command is part of a step: [`Caller::may_wait`](super::execute::Caller::may_wait) of who called it.
+    pub in_exec: bool,
+}
+
+impl Cx<'_> {
+    /// The database that the session has selected.
+    pub fn db(&self) -> usize {
+        self.session.db
+    }
+
+    /// The time of this batch, in Unix ms.
+    pub fn now_ms(&self) -> i64 {
+        self.engine.now_ms
+    }
+
+    /// The live object at `key`; counts as an access.
+    pub fn read(&mut self, key: &[u8]) -> Option<&Object> {
+        self.engine.read(self.session.db, key, Access::Read)
+    }
+
+    /// The live object at `key`; counts as hit or miss, but not as an access.
+    pub fn ask(&mut self, key: &[u8]) -> Option<&Object> {
+        self.engine.read(self.session.db, key, Access::Ask)
+    }
+
+    /// The live object at `key`, for OBJECT: a hit or a miss, and nothing else.
+    pub fn inspect(&mut self, key: &[u8]) -> Option<&Object> {
+        self.engine.read(self.session.db, key, Access::Inspect)
+    }
+
+    /// The live object at `key`; leaves no trace.
+    pub fn peek(&mut self, key: &[u8]) -> Option<&Object> {
+        self.engine.read(self.session.db, key, Access::Peek)
+    }
+
+    /// Whether there is a live object at `key`, asked before a write: no hit and no miss.
+    pub fn exists_for_write(&mut self, key: &[u8]) -> bool {
+        !self.engine.expire_before_write(self.session.db, key)
+            && self.engine.keyspace.find(self.session.db, key).is_some()
+    }
+
+    /// Opens the live object at `key` to be changed in place.
+    pub fn open(&mut self, key: &[u8]) -> Option<Opened<'_>> {
+        self.engine.open(self.session.db, key)
+    }
+
+    /// Puts `object` at its key.
+    pub fn put(&mut self, object: Object) {
+        self.engine.put(self.session.db, object);
+    }
+
+    /// Deletes the live object at `key`.
+    pub fn delete(&mut self, key: &[u8]) -> bool {
+        self.engine.delete(self.session.db, key)
+    }
+
+    /// `key` has really changed.
+    pub fn commit(&mut self, key: &[u8], class: KeyspaceEvents, event: &str) {
+        self.engine.commit(self.session.db, key, class, event);
+    }
+
+    /// So many `elements` of `key` have really changed, one at least.
+    pub fn commit_many(&mut self, key: &[u8], class: KeyspaceEvents, event: &str, elements: usize) {
+        self.engine.commit_many(self.session.db, key, class, event, elements);
+    }
+
+    /// A second key has changed with the one that is committed: the two count as one change.
+    pub fn commit_with(&mut self, key: &[u8], class: KeyspaceEvents, event: &str) {
+        self.engine.commit_with(self.session.db, key, class, event);
+    }
+
+    /// One more event of a change that was committed.
+    pub fn note(&mut self, key: &[u8], class: KeyspaceEvents, event: &str) {
+        self.engine.notify_event(self.session.db, key, class, event);
+    }
+
+    /// Leaves a hole in the reply, which `task` fills.
+    pub fn pend(&mut self, task: Task, reply: &Reply) {
+        self.session.blocked |= task.blocks();
+        self.engine.holes.push(Hole { at: reply.buf.len(), task });
+    }
+
+    /// Appends an effect on the selected database.
+    pub fn effect(&mut self, args: &[&[u8]]) {
+        self.engine.effect(self.session.db, args);
+    }
+}
+
+/// Every row: the families' tables one after the other.
+fn rows() -> Vec<Row> {
+    [
+        acl::ROWS,
+        bits::ROWS,
+        client::ROWS,
+        cluster::ROWS,
+        config::ROWS,
+        connection::ROWS,
+        debug::ROWS,
+        diagnostics::ROWS,
+        dump::ROWS,
+        expire::ROWS,
+        functions::ROWS,
+        generic::ROWS,
+        geo::ROWS,
+        hashes::ROWS,
+        hyperloglog::ROWS,
+        info::ROWS,
+        lcs::ROWS,
+        lists::ROWS,
+        lolwut::ROWS,
+        memory::ROWS,
+        migrate::ROWS,
+        modules::ROWS,
+        object::ROWS,
+        pubsub::ROWS,
+        replication::ROWS,
+        scripts::ROWS,
+        server::ROWS,
+        sets::ROWS,
+        sort::ROWS,
+        sorted_set_waits::ROWS,
+        sorted_sets::ROWS,
+        streams::ROWS,
+        strings::ROWS,
+        transactions::ROWS,
+    ]
+    .concat()
+}

@@ -1,0 +1,86 @@
+//! SRANDMEMBER, HRANDFIELD and ZRANDMEMBER: what their counts mean.
+
+use redoubt_wire::resp::reply::Reply;
+
+use crate::commands::args;
+use crate::error::{CommandError, OUT_OF_RANGE};
+
+/// The most elements that one call may ask for with repetitions. Each takes room in the reply, however small the value is.
+const MOST_REPEATED: u64 = 1 << 27;
+
+/// The longest reply with repetitions. A short command could else ask for one long element until memory runs out.
+const MOST_REPEATED_BYTES: usize = 1 << 30;
+
+/// Has `draw` write `count` elements of the reply that begins at `start`. An error takes the place of a reply that grows too long.
+pub fn repeat(count: usize, start: usize, reply: &mut Reply, mut draw: impl FnMut(&mut Reply)) {
+    for drawn in 1..=count {
+        draw(reply);
+        let bytes = reply.buf.len() - start;
+        // Some draws tell how long the whole will be.
+        let expected = if drawn.is_multiple_of(4096) { bytes / drawn * count } else { bytes };
+        if expected > MOST_REPEATED_BYTES {
+            reply.buf.truncate(start);
+            return reply
+                .error("ERR value is out of range: the reply would exceed 1 GiB, ask for fewer elements");
+        }
+    }
+}
+
+/// How many elements are asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Draws {
+    /// So many different ones, or all.
+    Distinct(usize),
+    /// So many draws, one after the other, each from all.
+    Repeated(usize),
+}
+
+impl Draws {
+    /// Reads a count: a negative one asks for repetitions.
+    pub fn parse(count: &[u8]) -> Result<Draws, CommandError> {
+        let count = args::int_within(count, -i64::MAX..=i64::MAX)?;
+        if count < 0 && count.unsigned_abs() > MOST_REPEATED {
+            return Err(OUT_OF_RANGE);
+        }
+        let draws = usize::try_from(count.unsigned_abs()).map_err(|_| OUT_OF_RANGE)?;
+        Ok(if count < 0 { Draws::Repeated(draws) } else { Draws::Distinct(draws) })
+    }
+
+    /// How many elements come of a value that has `len`.
+    pub fn count(self, len: usize) -> usize {
+        match self {
+            Draws::Distinct(count) => count.min(len),
+            Draws::Repeated(count) => count,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counts_are_bounded() {
+        assert_eq!(Draws::parse(b"5"), Ok(Draws::Distinct(5)));
+        assert_eq!(Draws::parse(b"9223372036854775807").map(|draws| draws.count(3)), Ok(3));
+        assert_eq!(Draws::parse(b"-5").map(|draws| draws.count(3)), Ok(5));
+        assert_eq!(Draws::parse(b"-9223372036854775807"), Err(OUT_OF_RANGE));
+        let error = Draws::parse(b"-9223372036854775808").unwrap_err();
+        assert!(error.0.contains("must between -9223372036854775807 and 9223372036854775807"), "{error:?}");
+    }
+
+    #[test]
+    fn a_reply_that_would_take_all_memory_is_refused() {
+        let mut h = crate::testing::Harness::new();
+        for (add, draw) in [
+            ("SADD s", "SRANDMEMBER s -99999999"),
+            ("HSET h f", "HRANDFIELD h -99999999 WITHVALUES"),
+            ("ZADD z 1", "ZRANDMEMBER z -9999999"),
+        ] {
+            h.run(&format!("{add} {}", "x".repeat(1000)));
+            h.run("MULTI");
+            h.run(draw);
+            assert!(h.run("EXEC").starts_with("*1\r\n-ERR value is out of range: the reply"), "{draw}");
+        }
+    }
+}

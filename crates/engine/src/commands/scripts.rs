@@ -1,0 +1,137 @@
+//! EVAL in its four forms, and SCRIPT.
+
+use redoubt_wire::resp::reply::Reply;
+
+use super::args::{self, is};
+use super::help::{container, help};
+use super::{Cx, Row, table};
+use crate::error::{CommandError, Handled};
+use crate::scripts::run::Family;
+
+/// The rows of this family.
+pub const ROWS: &[Row] = &[
+    (&table::EVAL, eval),
+    (&table::EVAL_RO, eval),
+    (&table::EVALSHA, evalsha),
+    (&table::EVALSHA_RO, evalsha),
+    (&table::SCRIPT, container),
+    (&table::SCRIPT_DEBUG, debug),
+    (&table::SCRIPT_EXISTS, exists),
+    (&table::SCRIPT_FLUSH, flush),
+    (&table::SCRIPT_HELP, |_, args, reply| help(args, HELP, reply)),
+    (&table::SCRIPT_KILL, |cx, _, reply| kill(cx, Family::Scripts, reply)),
+    (&table::SCRIPT_LOAD, load),
+];
+
+const HELP: &[&str] = &[
+    "DEBUG (SYNC|NO)",
+    "    Run the next EVAL of this connection in the debugger, or do not.",
+    "EXISTS <sha1> [<sha1> ...]",
+    "    Tell for each SHA-1 whether EVALSHA would find its script.",
+    "FLUSH [ASYNC|SYNC]",
+    "    Forget all scripts. With ASYNC their memory is freed in the background.",
+    "KILL",
+    "    End the script that keeps the node busy, unless it has written.",
+    "LOAD <script>",
+    "    Compile a script, keep it, and answer with its SHA-1.",
+];
+
+/// EVAL script numkeys key … arg …
+fn eval(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    cx.engine.show_to_monitors(cx.session, cx.command, args);
+    let keys = key_count(args::int(args[2])?, args)?;
+    let (sha, code) = cx.engine.script_of(args[1], cx.engine.applying)?;
+    if let (Some(inbox), Some(outside), false) =
+        (&mut cx.session.debugger, &cx.engine.scripts.outside, cx.in_exec)
+    {
+        let started = outside.start_debugger(cx.session.id);
+        started.map_err(|why| CommandError::new(format!("ERR Can't start the debugger's thread: {why}")))?;
+        // The debugger answers.
+        inbox.has_begun = true;
+        cx.session.tell_debugger(args);
+        return Ok(());
+    }
+    cx.run_script(&sha, code, args, keys, reply)
+}
+
+/// EVALSHA sha1 numkeys key … arg …
+fn evalsha(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    cx.engine.show_to_monitors(cx.session, cx.command, args);
+    let keys = key_count(args::int(args[2])?, args)?;
+    if cx.session.debugger.is_some() {
+        return Err(CommandError::new("ERR Please use EVAL instead of EVALSHA for debugging"));
+    }
+    let found = cx.engine.scripts.cache.call_by_sha(args[1]);
+    let (sha, code) =
+        found.ok_or_else(|| CommandError::new("NOSCRIPT No matching script. Please use EVAL."))?;
+    cx.run_script(&sha, code, args, keys, reply)
+}
+
+/// Holds the number of keys against the call of EVAL or FCALL that names it.
+pub(super) fn key_count(count: i64, args: &[&[u8]]) -> Result<usize, CommandError> {
+    match usize::try_from(count) {
+        Ok(count) if count <= args.len() - 3 => Ok(count),
+        Ok(_) => Err(CommandError::new("ERR Number of keys can't be greater than number of args")),
+        Err(_) => Err(CommandError::new("ERR Number of keys can't be negative")),
+    }
+}
+
+/// SCRIPT DEBUG YES|SYNC|NO.
+fn debug(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    cx.session.debugger = match &args[2].to_ascii_lowercase()[..] {
+        b"no" => None,
+        b"sync" => Some(Box::default()),
+        b"yes" => {
+            return Err(CommandError::new(
+                "ERR SCRIPT DEBUG YES needs a fork, and this server does not fork. Use SYNC (redis-cli --ldb-sync-mode) on a node for tests: it keeps what the script writes.",
+            ));
+        }
+        _ => return Err(CommandError::new("ERR Use SCRIPT DEBUG YES/SYNC/NO")),
+    };
+    reply.ok();
+    Ok(())
+}
+
+/// SCRIPT EXISTS sha1 …
+fn exists(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    reply.array(args.len() - 2);
+    for sha in &args[2..] {
+        reply.integer(cx.engine.scripts.cache.flags_of(sha).is_some().into());
+    }
+    Ok(())
+}
+
+/// SCRIPT FLUSH [ASYNC|SYNC].
+fn flush(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let later = frees_later(&args[2..])
+        .ok_or_else(|| CommandError::new("ERR SCRIPT FLUSH only support SYNC|ASYNC option"))?;
+    let cache = std::mem::take(&mut cx.engine.scripts.cache);
+    if later {
+        cx.engine.keyspace.free_later(cache.count(), cache);
+    }
+    reply.ok();
+    Ok(())
+}
+
+/// Whether the options of a FLUSH say ASYNC; `None` if they are wrong.
+pub(super) fn frees_later(options: &[&[u8]]) -> Option<bool> {
+    match options {
+        [] => Some(false),
+        [mode] if is(mode, "sync") || is(mode, "async") => Some(is(mode, "async")),
+        _ => None,
+    }
+}
+
+/// SCRIPT KILL and FUNCTION KILL.
+pub(super) fn kill(cx: &mut Cx<'_>, family: Family, reply: &mut Reply) -> Handled {
+    let busy = cx.engine.scripts.busy.as_mut();
+    busy.ok_or_else(|| CommandError::new("NOTBUSY No scripts in execution right now."))?.kill(family)?;
+    reply.ok();
+    Ok(())
+}
+
+/// SCRIPT LOAD script.
+fn load(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    reply.bulk(&cx.engine.script_of(args[2], true)?.0);
+    Ok(())
+}

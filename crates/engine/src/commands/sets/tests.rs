@@ -1,0 +1,126 @@
+//! Set commands by their replies, events and effects.
+
+use crate::testing::Harness;
+
+/// The members in a reply, in order.
+fn members(reply: &str) -> Vec<String> {
+    let mut members: Vec<String> = reply.lines().skip(2).step_by(2).map(String::from).collect();
+    members.sort();
+    members
+}
+
+fn effects(h: &mut Harness, line: &str) -> String {
+    h.engine.effects.set_wanted(true);
+    let before = h.engine.effects.bytes().len();
+    let reply = h.run(line);
+    assert!(!reply.starts_with('-'), "{line}: {reply}");
+    String::from_utf8_lossy(&h.engine.effects.bytes()[before..]).replace("\r\n", " ")
+}
+
+#[test]
+fn sets_are_combined() {
+    let mut h = Harness::new();
+    h.run("SADD a 1 2 3 x");
+    h.run("SADD b 2 3 y");
+    h.run("SADD c 3 x");
+    assert_eq!(members(&h.run("SUNION a b none")), ["1", "2", "3", "x", "y"]);
+    assert_eq!(members(&h.run("SINTER a b")), ["2", "3"]);
+    assert_eq!(members(&h.run("SDIFF a b c")), ["1"]);
+    assert_eq!(h.run("SDIFF a a"), "*0\r\n");
+    assert_eq!(h.run("SDIFF none a"), "*0\r\n");
+    assert_eq!(h.run("SINTER a none"), "*0\r\n");
+    assert_eq!(h.run("SINTERCARD 2 a b"), ":2\r\n");
+    assert_eq!(h.run("SINTERCARD 2 a b LIMIT 1"), ":1\r\n");
+    assert_eq!(h.run("SINTERCARD 2 a b LIMIT 0"), ":2\r\n");
+    h.run("SET s 1");
+    for (line, error) in [
+        ("SINTERCARD 0 a", "ERR numkeys should be greater than 0"),
+        ("SINTERCARD x a", "ERR numkeys should be greater than 0"),
+        ("SINTERCARD 3 a b", "ERR Number of keys can't be greater than number of args"),
+        ("SINTERCARD 1 a LIMIT -1", "ERR LIMIT can't be negative"),
+        ("SINTERCARD 1 a b", "ERR syntax error"),
+        ("SINTER none s", "WRONGTYPE Operation against a key holding the wrong kind of value"),
+    ] {
+        assert_eq!(h.run(line), format!("-{error}\r\n"), "{line}");
+    }
+}
+
+#[test]
+fn stored_results_have_the_form_that_redis_gives_them() {
+    let mut h = Harness::new();
+    h.run("SADD ints 1 2 3");
+    h.run("SADD words 1 2 w");
+    for number in 0..600 {
+        h.run(&format!("SADD large {number} w{number}"));
+    }
+    for (line, encoding) in [
+        ("SUNIONSTORE d ints words", "listpack"),
+        ("SUNIONSTORE d ints", "intset"),
+        ("SINTERSTORE d ints words", "intset"),
+        ("SINTERSTORE d words large", "intset"),
+        ("SDIFFSTORE d words ints", "listpack"),
+        ("SDIFFSTORE d large ints", "hashtable"),
+        ("SINTERSTORE d large large", "hashtable"),
+    ] {
+        assert!(h.run(line).starts_with(':'), "{line}");
+        assert!(h.run("OBJECT ENCODING d").contains(encoding), "{line}: {}", h.run("OBJECT ENCODING d"));
+    }
+    h.run("SET d x EX 100");
+    assert_eq!(h.run("SUNIONSTORE d ints"), ":3\r\n");
+    assert_eq!(h.run("TTL d"), ":-1\r\n");
+    assert!(effects(&mut h, "SINTERSTORE d ints none").ends_with("*2 $3 DEL $1 d "));
+    assert_eq!(h.run("EXISTS d"), ":0\r\n");
+    assert_eq!(effects(&mut h, "SINTERSTORE d ints none"), "");
+}
+
+#[test]
+fn members_move_and_sets_vanish() {
+    let mut h = Harness::new();
+    h.run("SADD a 1 x");
+    h.run("SADD b 2");
+    assert_eq!(h.run("SMOVE a b x"), ":1\r\n");
+    assert_eq!(h.run("SMOVE a b x"), ":0\r\n");
+    assert_eq!(h.run("SMOVE a a 1"), ":1\r\n");
+    assert_eq!(h.run("SMOVE a new 1"), ":1\r\n");
+    assert_eq!(h.run("EXISTS a new"), ":1\r\n");
+    assert_eq!(h.run("SMISMEMBER b 2 x 3"), "*3\r\n:1\r\n:1\r\n:0\r\n");
+    assert_eq!(h.run("SMISMEMBER none 2"), "*1\r\n:0\r\n");
+    h.run("SET s 1");
+    assert!(h.run("SMOVE b s 2").starts_with("-WRONGTYPE"));
+    assert_eq!(h.run("SMOVE none s 2"), ":0\r\n");
+}
+
+#[test]
+fn replicas_are_told_which_members_were_popped() {
+    let mut h = Harness::new();
+    h.run("SADD s one");
+    assert!(effects(&mut h, "SPOP s").ends_with("*3 $4 SREM $1 s $3 one "));
+    assert_eq!(h.run("EXISTS s"), ":0\r\n");
+    h.run("SADD s a b c");
+    let told = effects(&mut h, "SPOP s 2");
+    assert_eq!(told.matches("SREM").count(), 1, "{told}");
+    assert_eq!(h.run("SCARD s"), ":1\r\n");
+    assert!(effects(&mut h, "SPOP s 7").contains("$1 s "));
+    assert_eq!((h.run("SPOP s"), h.run("SPOP s 2")), ("$-1\r\n".into(), "*0\r\n".into()));
+    h.run("SADD s a b");
+    assert_eq!(effects(&mut h, "SPOP s 0"), "");
+    assert_eq!(h.run("SPOP s -1"), "-ERR value is out of range, must be positive\r\n");
+    assert_eq!(h.run("SPOP s 1 2"), "-ERR syntax error\r\n");
+}
+
+#[test]
+fn random_members_are_different_or_not_as_asked() {
+    let mut h = Harness::new();
+    for number in 0..300 {
+        h.run(&format!("SADD s m{number}"));
+    }
+    let mut distinct = members(&h.run("SRANDMEMBER s 200"));
+    distinct.dedup();
+    assert_eq!(distinct.len(), 200);
+    assert_eq!(members(&h.run("SRANDMEMBER s 400")).len(), 300);
+    assert_eq!(members(&h.run("SRANDMEMBER s -400")).len(), 400);
+    let popped = members(&h.run("SPOP s 290"));
+    let left = members(&h.run("SMEMBERS s"));
+    assert_eq!((popped.len(), left.len()), (290, 10));
+    assert!(left.iter().all(|member| !popped.contains(member)));
+}

@@ -1,0 +1,414 @@
+//! SORT and SORT_RO: the elements of a list, a set or a sorted set, ordered by themselves or by other keys.
+//!
+//! Elements are copied out, given what they are compared by, ordered, and cut to the LIMIT. The
+//! order is total (equal weights are told apart by the elements themselves), so that a master
+//! and its replicas agree on what STORE writes; what is replicated is the result anyhow.
+
+use std::cmp::Ordering;
+
+use redoubt_keyspace::object::{Object, Value, ValueRef};
+use redoubt_values::{List, Set, SortedSet};
+use redoubt_wire::resp::reply::Reply;
+
+use super::strings::string_bytes;
+use super::work::Work;
+use super::{Cx, Row, args, table};
+use crate::config::KeyspaceEvents;
+use crate::error::{CommandError, Handled, SYNTAX, WRONG_TYPE};
+use crate::typed::as_hash;
+
+/// The rows of this family.
+pub const ROWS: &[Row] = &[
+    (&table::SORT, |cx, args, reply| sort(cx, args, true, reply)),
+    (&table::SORT_RO, |cx, args, reply| sort(cx, args, false, reply)),
+];
+
+/// In which order elements are wanted, and which part of them.
+#[derive(Clone, Copy, Debug)]
+struct Order {
+    descending: bool,
+    alpha: bool,
+    start: i64,
+    count: i64,
+}
+
+impl Order {
+    /// The elements that LIMIT lets through, of `len`.
+    fn range(&self, len: usize) -> std::ops::Range<usize> {
+        let start = usize::try_from(self.start.max(0)).map_or(len, |start| start.min(len));
+        let end = match usize::try_from(self.count) {
+            Ok(count) => start.saturating_add(count).min(len),
+            Err(_) => len,
+        };
+        start..end
+    }
+}
+
+/// What SORT is asked for.
+#[derive(Debug)]
+struct Options<'a> {
+    order: Order,
+    by: Option<&'a [u8]>,
+    get: Vec<&'a [u8]>,
+    store: Option<&'a [u8]>,
+}
+
+impl<'a> Options<'a> {
+    /// Reads the options. Where `may_follow` is not set, the client's user may not read all keys, so
+    /// that no pattern may lead to some.
+    fn parse(words: &[&'a [u8]], may_store: bool, may_follow: bool) -> Result<Options<'a>, CommandError> {
+        let mut options = Options {
+            order: Order { descending: false, alpha: false, start: 0, count: -1 },
+            by: None,
+            get: Vec::new(),
+            store: None,
+        };
+        let mut words = words.iter();
+        while let Some(word) = words.next() {
+            match word.to_ascii_lowercase().as_slice() {
+                b"asc" => options.order.descending = false,
+                b"desc" => options.order.descending = true,
+                b"alpha" => options.order.alpha = true,
+                b"limit" => {
+                    let (start, count) = (words.next().ok_or(SYNTAX)?, words.next().ok_or(SYNTAX)?);
+                    (options.order.start, options.order.count) = (args::int(start)?, args::int(count)?);
+                }
+                b"store" if may_store => options.store = Some(words.next().ok_or(SYNTAX)?),
+                b"by" => {
+                    let pattern = words.next().ok_or(SYNTAX)?;
+                    if !may_follow && pattern.contains(&b'*') {
+                        return Err(not_permitted("BY"));
+                    }
+                    options.by = Some(pattern);
+                }
+                b"get" => {
+                    let pattern = words.next().ok_or(SYNTAX)?;
+                    if !may_follow {
+                        return Err(not_permitted("GET"));
+                    }
+                    options.get.push(pattern);
+                }
+                _ => return Err(SYNTAX),
+            }
+        }
+        Ok(options)
+    }
+}
+
+/// The error of an option that leads to keys which the client's user may not read.
+fn not_permitted(option: &str) -> CommandError {
+    CommandError::new(format!("ERR {option} option of SORT denied due to insufficient ACL permissions."))
+}
+
+/// What an element is compared by.
+#[derive(Debug, PartialEq)]
+enum Weight {
+    /// A number; a key of BY that does not exist counts as 0.
+    Number(f64),
+    /// The bytes at a key of BY; a key that does not exist comes first.
+    Text(Option<Vec<u8>>),
+    /// The element itself.
+    Itself,
+}
+
+/// An element with its weight.
+#[derive(Debug)]
+struct Item {
+    element: Vec<u8>,
+    weight: Weight,
+}
+
+impl Item {
+    fn compare(&self, other: &Item) -> Ordering {
+        let by_weight = match (&self.weight, &other.weight) {
+            (Weight::Number(a), Weight::Number(b)) => a.partial_cmp(b).unwrap_or(Ordering::Equal),
+            // Texts that are equal leave the elements in their order.
+            (Weight::Text(a), Weight::Text(b)) => return a.cmp(b),
+            _ => Ordering::Equal,
+        };
+        by_weight.then_with(|| self.element.cmp(&other.element))
+    }
+}
+
+/// SORT key [BY pattern] [LIMIT offset count] [GET pattern …] [ASC|DESC] [ALPHA] [STORE destination].
+fn sort(cx: &mut Cx<'_>, args: &[&[u8]], may_store: bool, reply: &mut Reply) -> Handled {
+    let may_follow = cx.engine.may_read_all_keys(cx.session, cx.command, args);
+    let mut options = Options::parse(&args[2..], may_store, may_follow)?;
+    // Patterns lead to keys of any slot.
+    if options.by.is_some_and(|pattern| pattern.contains(&b'*')) {
+        cx.engine.not_in_cluster("ERR BY option of SORT denied in Cluster mode.")?;
+    }
+    if !options.get.is_empty() {
+        cx.engine.not_in_cluster("ERR GET option of SORT denied in Cluster mode.")?;
+    }
+    let source = cx.read(args[1]).map_or(Ok(Source::List(List::new())), Source::try_from)?;
+    if options.by.is_none() && options.get.is_empty() && options.store.is_none() {
+        cx.carry_out(Work::Sort(Sort { source, order: options.order }), reply);
+        return Ok(());
+    }
+    let (elements, is_set) = (source.elements(), matches!(source, Source::Set(_)));
+    let mut constant = options.by.is_some_and(|by| !by.contains(&b'*'));
+    if constant && is_set && (options.store.is_some() || cx.engine.scripts.is_calling) {
+        // What is stored, or what a script sees, must not depend on the order that a set happens to have.
+        constant = false;
+        options.order.alpha = true;
+        options.by = None;
+    }
+    let order = options.order;
+    let elements = match options.by {
+        _ if constant => unsorted(elements, order, is_set),
+        None => sorted(elements, order, |element| own_weight(element, order))?,
+        Some(pattern) => sorted(elements, order, |element| weight(follow(cx, pattern, element), order))?,
+    };
+    let outputs = outputs(cx, elements, &options.get);
+    match options.store {
+        Some(key) => store(cx, key, outputs, reply),
+        None => {
+            reply.array(outputs.len());
+            outputs.iter().for_each(|output| reply.bulk_or_null(output.as_deref()));
+        }
+    }
+    Ok(())
+}
+
+/// What is to be sorted, as it is now: a large value shares its parts with the one in the keyspace.
+#[derive(Clone, Debug)]
+enum Source {
+    List(List),
+    Set(Set),
+    SortedSet(SortedSet),
+}
+
+impl Source {
+    /// The elements in the order they have.
+    fn elements(&self) -> Vec<Vec<u8>> {
+        match self {
+            Source::List(list) => list.to_vec(0..list.len()),
+            Source::Set(set) => set.iter().map(|member| member.to_bytes().into_owned()).collect(),
+            Source::SortedSet(set) => set.iter().map(|(member, _)| member.to_bytes().into_owned()).collect(),
+        }
+    }
+}
+
+impl TryFrom<&Object> for Source {
+    type Error = CommandError;
+
+    fn try_from(object: &Object) -> Result<Source, CommandError> {
+        match object.value() {
+            ValueRef::List(list) => Ok(Source::List(list.clone())),
+            ValueRef::Set(set) => Ok(Source::Set(set.clone())),
+            ValueRef::SortedSet(set) => Ok(Source::SortedSet(set.clone())),
+            _ => Err(WRONG_TYPE),
+        }
+    }
+}
+
+/// A SORT that needs no other key.
+#[derive(Clone, Debug)]
+pub struct Sort {
+    source: Source,
+    order: Order,
+}
+
+impl Sort {
+    /// The elements of `object` in the order of their numbers.
+    #[cfg(test)]
+    pub fn plain(object: &Object) -> Result<Sort, CommandError> {
+        let order = Order { descending: false, alpha: false, start: 0, count: -1 };
+        Ok(Sort { source: Source::try_from(object)?, order })
+    }
+
+    /// How many elements there are.
+    pub fn steps(&self) -> usize {
+        match &self.source {
+            Source::List(list) => list.len(),
+            Source::Set(set) => set.len(),
+            Source::SortedSet(set) => set.len(),
+        }
+    }
+
+    /// Sorts, and writes the reply.
+    pub fn answer(self, reply: &mut Reply) {
+        match sorted(self.source.elements(), self.order, |element| own_weight(element, self.order)) {
+            Ok(elements) => {
+                reply.array(elements.len());
+                elements.iter().for_each(|element| reply.bulk(element));
+            }
+            Err(error) => reply.error(&error.0),
+        }
+    }
+}
+
+/// The elements that LIMIT lets through, as they stand; with DESC from the end, unless a set has no order.
+fn unsorted(mut elements: Vec<Vec<u8>>, order: Order, is_set: bool) -> Vec<Vec<u8>> {
+    if order.descending && !is_set {
+        elements.reverse();
+    }
+    let range = order.range(elements.len());
+    elements.drain(range).collect()
+}
+
+/// The elements that LIMIT lets through, of those in order.
+fn sorted(
+    elements: Vec<Vec<u8>>,
+    order: Order,
+    mut weigh: impl FnMut(&[u8]) -> Result<Weight, CommandError>,
+) -> Result<Vec<Vec<u8>>, CommandError> {
+    let mut items = Vec::with_capacity(elements.len());
+    for element in elements {
+        let weight = weigh(&element)?;
+        items.push(Item { element, weight });
+    }
+    if order.descending {
+        items.sort_by(|a, b| b.compare(a));
+    } else {
+        items.sort_by(Item::compare);
+    }
+    let range = order.range(items.len());
+    Ok(items.drain(range).map(|item| item.element).collect())
+}
+
+/// What an element is compared by if there is no BY.
+fn own_weight(element: &[u8], order: Order) -> Result<Weight, CommandError> {
+    if order.alpha { Ok(Weight::Itself) } else { number_weight(element) }
+}
+
+/// What an element is compared by for which BY has found `text`.
+fn weight(text: Option<Vec<u8>>, order: Order) -> Result<Weight, CommandError> {
+    match text {
+        text if order.alpha => Ok(Weight::Text(text)),
+        Some(text) => number_weight(&text),
+        None => Ok(Weight::Number(0.0)),
+    }
+}
+
+fn number_weight(text: &[u8]) -> Result<Weight, CommandError> {
+    let number = number(text).map(Weight::Number);
+    number.ok_or_else(|| CommandError::new("ERR One or more scores can't be converted into double"))
+}
+
+/// A floating point number; an empty text is 0, as strtod has it.
+fn number(text: &[u8]) -> Option<f64> {
+    if text.is_empty() {
+        return Some(0.0);
+    }
+    args::float(text.trim_ascii_start()).ok()
+}
+
+/// The string at the key that `pattern` names for `element`, or the value of a field in the hash there (`key->field`):
+/// `#` is the element itself.
+fn follow(cx: &mut Cx<'_>, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>> {
+    if pattern == b"#" {
+        return Some(element.to_vec());
+    }
+    let star = pattern.iter().position(|b| *b == b'*')?;
+    let rest = &pattern[star + 1..];
+    let arrow = rest.windows(2).position(|w| w == b"->").filter(|arrow| arrow + 2 < rest.len());
+    let key = [&pattern[..star], element, &rest[..arrow.unwrap_or(rest.len())]].concat();
+    let now_ms = cx.engine.field_clock_ms();
+    let object = cx.read(&key)?;
+    let text = match arrow {
+        Some(arrow) => as_hash(object).ok()?.get_live(&rest[arrow + 2..], now_ms)?.to_bytes(),
+        None => string_bytes(object).ok()?,
+    };
+    Some(text.into_owned())
+}
+
+/// The elements, or what each GET finds for each.
+fn outputs(cx: &mut Cx<'_>, elements: Vec<Vec<u8>>, get: &[&[u8]]) -> Vec<Option<Vec<u8>>> {
+    if get.is_empty() {
+        return elements.into_iter().map(Some).collect();
+    }
+    let mut outputs = Vec::with_capacity(elements.len() * get.len());
+    for element in &elements {
+        outputs.extend(get.iter().map(|pattern| follow(cx, pattern, element)));
+    }
+    outputs
+}
+
+/// Puts the outputs in a list at `key`, in place of what is there; nothing leaves no key.
+fn store(cx: &mut Cx<'_>, key: &[u8], outputs: Vec<Option<Vec<u8>>>, reply: &mut Reply) {
+    reply.integer(outputs.len() as i64);
+    if outputs.is_empty() {
+        if cx.delete(key) {
+            cx.commit(key, KeyspaceEvents::GENERIC, "del");
+            cx.effect(&[b"DEL", key]);
+        }
+        return;
+    }
+    let outputs: Vec<Vec<u8>> = outputs.into_iter().map(Option::unwrap_or_default).collect();
+    let limits = cx.engine.list_limits();
+    let mut list = List::new();
+    list.push_back_all(outputs.iter().map(Vec::as_slice), &limits);
+    let existed = cx.exists_for_write(key);
+    cx.put(Object::new(key, Value::List(Box::new(list)), None));
+    cx.commit_many(key, KeyspaceEvents::LIST, "sortstore", outputs.len());
+    if existed {
+        cx.effect(&[b"DEL", key]);
+    }
+    let mut effect: Vec<&[u8]> = vec![b"RPUSH", key];
+    effect.extend(outputs.iter().map(Vec::as_slice));
+    cx.effect(&effect);
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::Harness;
+
+    fn array(elements: &[&str]) -> String {
+        let bulks: String = elements.iter().map(|e| format!("${}\r\n{e}\r\n", e.len())).collect();
+        format!("*{}\r\n{bulks}", elements.len())
+    }
+
+    #[test]
+    fn by_number_by_text_and_by_other_keys() {
+        let mut h = Harness::new();
+        h.run("RPUSH l 10 9 1 -2.5");
+        assert_eq!(h.run("SORT l"), array(&["-2.5", "1", "9", "10"]));
+        assert_eq!(h.run("SORT l DESC LIMIT 1 2"), array(&["9", "1"]));
+        assert_eq!(h.run("SORT l ALPHA"), array(&["-2.5", "1", "10", "9"]));
+        h.run("MSET w1 3 w9 2 w10 1 w-2.5 4");
+        assert_eq!(h.run("SORT l BY w*"), array(&["10", "9", "1", "-2.5"]));
+        assert_eq!(h.run("SORT l BY w* GET # GET w* LIMIT 0 2"), array(&["10", "1", "9", "2"]));
+        assert_eq!(h.run("SORT l BY nosort"), array(&["10", "9", "1", "-2.5"]));
+        assert_eq!(h.run("SORT l BY nosort DESC LIMIT 0 1"), array(&["-2.5"]));
+        assert_eq!(h.run("SORT l GET x*->f LIMIT 0 1"), "*1\r\n$-1\r\n");
+        h.run("RPUSH t a");
+        assert_eq!(h.run("SORT t"), "-ERR One or more scores can't be converted into double\r\n");
+        assert_eq!(h.run("SORT none"), "*0\r\n");
+        assert_eq!(h.run("SORT_RO l STORE x"), "-ERR syntax error\r\n");
+        assert!(h.run("SORT w1").starts_with("-WRONGTYPE"));
+    }
+
+    #[test]
+    fn fields_of_hashes_are_followed() {
+        let mut h = Harness::new();
+        h.run("RPUSH l 1 2 3");
+        h.run("HSET w1 at 30 name c");
+        h.run("HSET w2 at 20");
+        h.run("SET w3 10");
+        assert_eq!(h.run("SORT l BY w*->at"), array(&["3", "2", "1"]));
+        assert_eq!(h.run("SORT l BY w*->at GET w*->name GET # LIMIT 2 1"), array(&["c", "1"]));
+        assert_eq!(h.run("SORT l BY nosort GET w*->at LIMIT 2 1"), "*1\r\n$-1\r\n");
+        h.run("SET w1-> x");
+        assert_eq!(
+            h.run("SORT l BY nosort GET w*-> LIMIT 0 1"),
+            array(&["x"]),
+            "an arrow to nothing is text"
+        );
+    }
+
+    #[test]
+    fn stored_results_replace_what_was_there() {
+        let mut h = Harness::new();
+        h.run("SADD s b a c");
+        h.run("SET d old");
+        h.engine.effects.set_wanted(true);
+        assert_eq!(h.run("SORT s BY nosort STORE d"), ":3\r\n");
+        assert_eq!(h.run("LRANGE d 0 -1"), array(&["a", "b", "c"]));
+        let text = String::from_utf8_lossy(h.engine.effects.bytes()).into_owned();
+        assert!(text.contains("$3\r\nDEL\r\n") && text.contains("$5\r\nRPUSH\r\n"), "{text}");
+        assert_eq!(h.run("SORT none STORE d"), ":0\r\n");
+        assert_eq!(h.run("EXISTS d"), ":0\r\n");
+    }
+}

@@ -1,0 +1,297 @@
+//! Unions, intersections and differences of sorted sets, and of sets, whose members count as having the score 1.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+
+use redoubt_keyspace::object::{Object, ValueRef};
+use redoubt_values::sorted_set::order;
+use redoubt_values::{Entry, Set, SortedSet};
+use redoubt_wire::resp::reply::Reply;
+
+use super::super::Cx;
+use super::super::args::{self, is};
+use super::{float, reply_members};
+use crate::error::{CommandError, Handled, SYNTAX, WRONG_TYPE};
+
+/// What becomes of several sets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Operation {
+    Union,
+    Intersection,
+    Difference,
+}
+
+/// How the scores of a member that several sets have become one.
+#[derive(Clone, Copy)]
+enum Aggregate {
+    Sum,
+    Min,
+    Max,
+}
+
+impl Aggregate {
+    fn join(self, a: f64, b: f64) -> f64 {
+        match self {
+            // Infinity less infinity counts as 0.
+            Aggregate::Sum => not_nan(a + b),
+            Aggregate::Min => {
+                if b < a {
+                    b
+                } else {
+                    a
+                }
+            }
+            Aggregate::Max => {
+                if b > a {
+                    b
+                } else {
+                    a
+                }
+            }
+        }
+    }
+}
+
+fn not_nan(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}
+
+/// One of the sets, with its weight.
+#[derive(Clone, Copy)]
+struct Source<'a> {
+    members: Members<'a>,
+    weight: f64,
+}
+
+#[derive(Clone, Copy)]
+enum Members<'a> {
+    Missing,
+    Set(&'a Set),
+    Sorted(&'a SortedSet),
+}
+
+impl<'a> Members<'a> {
+    fn of(object: Option<&'a Object>) -> Result<Self, CommandError> {
+        match object.map(Object::value) {
+            None => Ok(Members::Missing),
+            Some(ValueRef::Set(set)) => Ok(Members::Set(set)),
+            Some(ValueRef::SortedSet(set)) => Ok(Members::Sorted(set)),
+            Some(_) => Err(WRONG_TYPE),
+        }
+    }
+
+    fn len(self) -> usize {
+        match self {
+            Members::Missing => 0,
+            Members::Set(set) => set.len(),
+            Members::Sorted(set) => set.len(),
+        }
+    }
+
+    fn score(self, member: &[u8]) -> Option<f64> {
+        match self {
+            Members::Missing => None,
+            Members::Set(set) => set.contains(member).then_some(1.0),
+            Members::Sorted(set) => set.score(member),
+        }
+    }
+
+    fn iter(self) -> impl Iterator<Item = (Entry<'a>, f64)> {
+        let (set, sorted) = match self {
+            Members::Missing => (None, None),
+            Members::Set(set) => (Some(set), None),
+            Members::Sorted(set) => (None, Some(set)),
+        };
+        let set = set.into_iter().flat_map(|set| set.iter().map(|member| (member, 1.0)));
+        set.chain(sorted.into_iter().flat_map(SortedSet::iter))
+    }
+}
+
+/// A call without its destination: `numkeys key … [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`.
+struct Call<'w, 'a> {
+    keys: &'w [&'a [u8]],
+    options: &'w [&'a [u8]],
+}
+
+/// The options of a call.
+struct Options {
+    weights: Vec<f64>,
+    aggregate: Aggregate,
+    with_scores: bool,
+}
+
+impl<'w, 'a> Call<'w, 'a> {
+    fn read(words: &'w [&'a [u8]], command: &str) -> Result<Self, CommandError> {
+        let count = args::int(words[0])?;
+        if count < 1 {
+            return Err(CommandError::new(format!(
+                "ERR at least 1 input key is needed for '{command}' command"
+            )));
+        }
+        let count = usize::try_from(count).ok().filter(|count| *count < words.len()).ok_or(SYNTAX)?;
+        let (keys, options) = words[1..].split_at(count);
+        Ok(Call { keys, options })
+    }
+
+    fn options(&self, operation: Operation, stores: bool) -> Result<Options, CommandError> {
+        let count = self.keys.len();
+        let mut options =
+            Options { weights: vec![1.0; count], aggregate: Aggregate::Sum, with_scores: false };
+        let weighs = operation != Operation::Difference;
+        let mut rest = self.options;
+        while let Some((option, after)) = rest.split_first() {
+            if weighs && after.len() >= count && is(option, "weights") {
+                for (weight, word) in options.weights.iter_mut().zip(after) {
+                    *weight =
+                        float(word).map_err(|_| CommandError::new("ERR weight value is not a float"))?;
+                }
+                rest = &after[count..];
+            } else if weighs && !after.is_empty() && is(option, "aggregate") {
+                options.aggregate = match after[0].to_ascii_lowercase().as_slice() {
+                    b"sum" => Aggregate::Sum,
+                    b"min" => Aggregate::Min,
+                    b"max" => Aggregate::Max,
+                    _ => return Err(SYNTAX),
+                };
+                rest = &after[1..];
+            } else if !stores && is(option, "withscores") {
+                options.with_scores = true;
+                rest = after;
+            } else {
+                return Err(SYNTAX);
+            }
+        }
+        Ok(options)
+    }
+}
+
+/// The sets at `keys`. They are read one after the other as any command reads a key, and then borrowed together.
+fn members_of<'c>(cx: &'c mut Cx<'_>, keys: &[&[u8]]) -> Result<Vec<Members<'c>>, CommandError> {
+    let mut live = Vec::with_capacity(keys.len());
+    for key in keys {
+        let object = cx.read(key);
+        Members::of(object)?;
+        live.push(object.is_some());
+    }
+    let (keyspace, db) = (&cx.engine.keyspace, cx.session.db);
+    let find = |(key, live): (&&[u8], bool)| Members::of(keyspace.find(db, key).filter(|_| live));
+    keys.iter().zip(live).map(find).collect()
+}
+
+/// A result: distinct members in order.
+type Combined<'a> = Vec<(Cow<'a, [u8]>, f64)>;
+
+fn combine<'a>(operation: Operation, members: Vec<Members<'a>>, options: &Options) -> Combined<'a> {
+    let aggregate = options.aggregate;
+    let sources = members.into_iter().zip(&options.weights);
+    let mut sources: Vec<Source<'a>> =
+        sources.map(|(members, weight)| Source { members, weight: *weight }).collect();
+    if operation != Operation::Difference {
+        // The smallest first, as in Redis: the order in which scores are added decides on their last digit.
+        sources.sort_by_key(|source| source.members.len());
+    }
+    let first = sources[0];
+    let weighted = |source: &Source<'_>, score: f64| not_nan(source.weight * score);
+    let mut result: Combined<'a> = match operation {
+        Operation::Union => {
+            let mut scores: HashMap<Cow<'a, [u8]>, f64, ahash::RandomState> = HashMap::default();
+            for source in &sources {
+                for (member, score) in source.members.iter() {
+                    let score = weighted(source, score);
+                    let joined = |old: &mut f64| *old = aggregate.join(*old, score);
+                    scores.entry(member.to_bytes()).and_modify(joined).or_insert(score);
+                }
+            }
+            scores.into_iter().collect()
+        }
+        Operation::Intersection => {
+            let in_all = |(member, score): (Entry<'a>, f64)| {
+                let (bytes, score) = (member.to_bytes(), weighted(&first, score));
+                let joined = sources[1..].iter().try_fold(score, |joined, source| {
+                    Some(aggregate.join(joined, source.members.score(&bytes)? * source.weight))
+                })?;
+                Some((bytes, joined))
+            };
+            first.members.iter().filter_map(in_all).collect()
+        }
+        Operation::Difference => {
+            let in_no_other = |(member, _): &(Cow<'a, [u8]>, f64)| {
+                !sources[1..].iter().any(|source| source.members.score(member).is_some())
+            };
+            let members = first.members.iter().map(|(member, score)| (member.to_bytes(), score));
+            members.filter(in_no_other).collect()
+        }
+    };
+    result.sort_unstable_by(order);
+    result
+}
+
+/// ZUNION, ZINTER and ZDIFF numkeys key … [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX] [WITHSCORES].
+fn answer(cx: &mut Cx<'_>, args: &[&[u8]], operation: Operation, reply: &mut Reply) -> Handled {
+    let call = Call::read(&args[1..], &cx.command.full_name)?;
+    let members = members_of(cx, call.keys)?;
+    let options = call.options(operation, false)?;
+    let combined = combine(operation, members, &options);
+    let entries = combined.iter().map(|(member, score)| (Entry::Str(member), *score));
+    reply_members(entries, combined.len(), options.with_scores, reply);
+    Ok(())
+}
+
+/// ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE destination numkeys key … [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX].
+fn store(cx: &mut Cx<'_>, args: &[&[u8]], operation: Operation, reply: &mut Reply) -> Handled {
+    let call = Call::read(&args[2..], &cx.command.full_name)?;
+    let limits = cx.engine.sorted_set_limits();
+    let members = members_of(cx, call.keys)?;
+    let options = call.options(operation, true)?;
+    let combined = combine(operation, members, &options);
+    let set = (!combined.is_empty()).then(|| SortedSet::from_sorted(&combined, &limits));
+    drop(combined);
+    cx.store_sorted_set(args[1], set, cx.command.spec.name, args, reply);
+    Ok(())
+}
+
+pub(super) fn zunion(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    answer(cx, args, Operation::Union, reply)
+}
+
+pub(super) fn zinter(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    answer(cx, args, Operation::Intersection, reply)
+}
+
+pub(super) fn zdiff(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    answer(cx, args, Operation::Difference, reply)
+}
+
+pub(super) fn zunionstore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    store(cx, args, Operation::Union, reply)
+}
+
+pub(super) fn zinterstore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    store(cx, args, Operation::Intersection, reply)
+}
+
+pub(super) fn zdiffstore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    store(cx, args, Operation::Difference, reply)
+}
+
+/// ZINTERCARD numkeys key … [LIMIT limit].
+pub(super) fn zintercard(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let call = Call::read(&args[1..], &cx.command.full_name)?;
+    let mut members = members_of(cx, call.keys)?;
+    let mut limit = 0;
+    for option in call.options.chunks(2) {
+        let [word, number] = option else { return Err(SYNTAX) };
+        if !is(word, "limit") {
+            return Err(SYNTAX);
+        }
+        let number = args::int(number).ok().and_then(|number| usize::try_from(number).ok());
+        limit = number.ok_or_else(|| CommandError::new("ERR LIMIT can't be negative"))?;
+    }
+    members.sort_by_key(|members| members.len());
+    let in_all = |(member, _): &(Entry<'_>, f64)| {
+        member.with_bytes(|bytes| members[1..].iter().all(|members| members.score(bytes).is_some()))
+    };
+    let limit = if limit == 0 { usize::MAX } else { limit };
+    reply.integer(members[0].iter().filter(in_all).take(limit).count() as i64);
+    Ok(())
+}

@@ -1,0 +1,311 @@
+//! XREAD and XREADGROUP.
+
+use redoubt_keyspace::object::Kind;
+use redoubt_values::stream::{Group, Log, Pending, StreamId};
+use redoubt_wire::resp::reply::{DeferredLen, Reply};
+
+use super::super::{Cx, args};
+use super::effects::{GroupChanges, progress};
+use super::{no_group, parse_id, reply_entries, reply_stream_entry};
+use crate::blocking::{WaitForKeys, deadline_in_ms};
+use crate::config::KeyspaceEvents;
+use crate::error::{CommandError, Handled, SYNTAX};
+use crate::typed::{as_stream, as_stream_mut};
+
+/// From where on a stream is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Start {
+    /// Behind this ID. For a group: what is pending with the consumer behind it.
+    Behind(StreamId),
+    /// `>`: what the group has not read.
+    Unread,
+}
+
+/// The options of a call.
+#[derive(Debug)]
+struct Options<'a> {
+    /// The group and the consumer.
+    group: Option<(&'a [u8], &'a [u8])>,
+    count: usize,
+    /// BLOCK: how long to wait for an entry, in Unix ms; `Some(None)` is without a limit.
+    deadline_ms: Option<Option<i64>>,
+    no_ack: bool,
+    keys: &'a [&'a [u8]],
+    ids: &'a [&'a [u8]],
+}
+
+impl<'a> Options<'a> {
+    fn parse(args: &'a [&'a [u8]], for_group: bool, now_ms: i64) -> Result<Options<'a>, CommandError> {
+        let only_group = |option: &str| {
+            CommandError::new(format!(
+                "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
+            ))
+        };
+        let mut options =
+            Options { group: None, count: usize::MAX, deadline_ms: None, no_ack: false, keys: &[], ids: &[] };
+        let mut rest = &args[1..];
+        while let [word, behind @ ..] = rest {
+            rest = match word.to_ascii_lowercase().as_slice() {
+                b"block" if !behind.is_empty() => {
+                    options.deadline_ms = Some(deadline_in_ms(behind[0], now_ms)?);
+                    &behind[1..]
+                }
+                b"count" if !behind.is_empty() => {
+                    options.count = match args::int(behind[0])? {
+                        ..=0 => usize::MAX,
+                        count => count as usize,
+                    };
+                    &behind[1..]
+                }
+                b"streams" if !behind.is_empty() => {
+                    if !behind.len().is_multiple_of(2) {
+                        let (name, id) = if for_group { ("xreadgroup", '>') } else { ("xread", '$') };
+                        return Err(CommandError::new(format!(
+                            "ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{id}' must be specified."
+                        )));
+                    }
+                    (options.keys, options.ids) = behind.split_at(behind.len() / 2);
+                    break;
+                }
+                b"group" if behind.len() >= 2 => {
+                    if !for_group {
+                        return Err(only_group("GROUP"));
+                    }
+                    options.group = Some((behind[0], behind[1]));
+                    &behind[2..]
+                }
+                b"noack" if !for_group => return Err(only_group("NOACK")),
+                b"noack" => {
+                    options.no_ack = true;
+                    behind
+                }
+                _ => return Err(SYNTAX),
+            };
+        }
+        if options.keys.is_empty() {
+            return Err(SYNTAX);
+        }
+        if for_group && options.group.is_none() {
+            return Err(CommandError::new("ERR Missing GROUP option for XREADGROUP"));
+        }
+        Ok(options)
+    }
+
+    /// Nothing was read: waits for an entry if the call says so, and answers with a null otherwise. `args` is the call as it is to
+    /// run again.
+    fn wait_or_give_up(&self, cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) {
+        let waits = self.deadline_ms.is_some_and(|deadline_ms| {
+            // A group may go, which ends the wait with an error.
+            let on_loss = self.group.is_some();
+            cx.wait_for_keys(&WaitForKeys { keys: self.keys, kind: Kind::Stream, on_loss, deadline_ms }, args)
+        });
+        if !waits {
+            reply.null_array();
+        }
+    }
+}
+
+/// Writes the name of a stream, which what was read of it follows.
+fn reply_stream_name(key: &[u8], reply: &mut Reply) {
+    // In RESP3 the streams are a map.
+    if !reply.resp3() {
+        reply.array(2);
+    }
+    reply.bulk(key);
+}
+
+/// Writes how many streams were read before what was read of them.
+fn set_streams_len(at: DeferredLen, streams: usize, reply: &mut Reply) {
+    if reply.resp3() {
+        reply.set_map_len(at, streams);
+    } else {
+        reply.set_array_len(at, streams);
+    }
+}
+
+/// XREAD [COUNT count] [BLOCK ms] STREAMS key … id ….
+pub fn xread(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let options = Options::parse(args, false, cx.now_ms())?;
+    refuse_block_in_script(cx, &options)?;
+    let mut behind = Vec::with_capacity(options.keys.len());
+    for (key, id) in options.keys.iter().zip(options.ids) {
+        let log = cx.read(key).map(as_stream).transpose()?.map(|stream| &stream.log);
+        let last_id = log.map_or(StreamId::MIN, |log| log.last_id);
+        behind.push(match *id {
+            b"$" => last_id,
+            b"+" => log.and_then(|log| log.last_entry_id()?.previous()).unwrap_or(last_id),
+            b">" => {
+                return Err(CommandError::new(
+                    "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
+                ));
+            }
+            id => parse_id(id)?,
+        });
+    }
+    let (at, mut read) = (reply.deferred(), 0);
+    for (key, behind) in options.keys.iter().zip(&behind) {
+        let Some(stream) = cx.peek(key).map(as_stream).transpose()? else { continue };
+        let last = stream.log.last_entry_id().filter(|last| last > behind);
+        let Some(start) = last.and(behind.next()) else { continue };
+        reply_stream_name(key, reply);
+        reply_entries(stream.log.range(start, StreamId::MAX).take(options.count), reply);
+        read += 1;
+    }
+    if read > 0 {
+        set_streams_len(at, read, reply);
+        return Ok(());
+    }
+    // `$` and `+` stand for the stream's end as it was when the wait began.
+    let texts: Vec<_> = behind.iter().map(|id| id.text()).collect();
+    let mut words = args.to_vec();
+    for (word, text) in words[args.len() - texts.len()..].iter_mut().zip(&texts) {
+        if matches!(*word, b"$" | b"+") {
+            *word = text;
+        }
+    }
+    options.wait_or_give_up(cx, &words, reply);
+    Ok(())
+}
+
+/// XREADGROUP GROUP group consumer [COUNT count] [BLOCK ms] [NOACK] STREAMS key … id ….
+pub fn xreadgroup(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let options = Options::parse(args, true, cx.now_ms())?;
+    refuse_block_in_script(cx, &options)?;
+    let (group, consumer) = options.group.unwrap_or_default();
+    let mut froms = Vec::with_capacity(options.keys.len());
+    for (key, id) in options.keys.iter().zip(options.ids) {
+        let stream = cx.read(key).map(as_stream).transpose()?;
+        if stream.and_then(|stream| stream.group(group)).is_none() {
+            return Err(no_group(key, group, " in XREADGROUP with GROUP option"));
+        }
+        froms.push(match *id {
+            b">" => Start::Unread,
+            b"$" => {
+                return Err(CommandError::new(
+                    "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set.",
+                ));
+            }
+            id => match parse_id(id)? {
+                // Redis takes the greatest ID for the sign.
+                StreamId::MAX => Start::Unread,
+                id => Start::Behind(id),
+            },
+        });
+    }
+    let (at, mut read) = (reply.deferred(), 0);
+    for (key, from) in options.keys.iter().zip(froms) {
+        let now_ms = cx.now_ms();
+        let Some(mut object) = cx.open(key) else { continue };
+        let Some((log, state)) = as_stream_mut(&mut object)?.with_group(group) else { continue };
+        let mut changes = GroupChanges::new(state.add_consumer(consumer, now_ms));
+        state.seen(consumer, now_ms);
+        let reader = Reader { consumer, now_ms, no_ack: options.no_ack };
+        match from {
+            Start::Behind(id) => {
+                reply_stream_name(key, reply);
+                reader.reply_held(log, state, id, options.count, &mut changes, reply);
+                read += 1;
+            }
+            Start::Unread if log.last_entry_id().is_some_and(|last| last > state.last_id) => {
+                reply_stream_name(key, reply);
+                reader.reply_unread(log, state, options.count, &mut changes, reply);
+                read += 1;
+            }
+            Start::Unread => {}
+        }
+        let progress = progress(state);
+        drop(object);
+        if changes.created {
+            cx.note(key, KeyspaceEvents::STREAM, "xgroup-createconsumer");
+        }
+        changes.write(cx, key, group, consumer, progress);
+    }
+    if read > 0 {
+        set_streams_len(at, read, reply);
+    } else {
+        options.wait_or_give_up(cx, args, reply);
+    }
+    Ok(())
+}
+
+/// Who reads for a group.
+struct Reader<'a> {
+    consumer: &'a [u8],
+    now_ms: i64,
+    no_ack: bool,
+}
+
+impl Reader<'_> {
+    /// Writes entries that the group has not read, and makes them pending.
+    fn reply_unread(
+        &self,
+        log: &Log,
+        group: &mut Group,
+        count: usize,
+        changes: &mut GroupChanges,
+        reply: &mut Reply,
+    ) {
+        let Some(start) = group.last_id.next() else { return reply.array(0) };
+        let mut deliver = |id: StreamId| {
+            group.entries_read = log.entries_read_after(group, id);
+            group.last_id = id;
+            changes.moved = true;
+            if !self.no_ack {
+                // It may be pending already, if somebody has set the group back.
+                group.assign(id, self.consumer, self.now_ms, 1);
+                if let Some(pending) = group.pending().get(id) {
+                    changes.claim(Pending::clone(pending));
+                }
+            }
+        };
+        let entries = log.range(start, StreamId::MAX).take(count);
+        reply_entries(entries.inspect(|entry| deliver(entry.id)), reply);
+        if !self.no_ack && changes.moved {
+            group.active(self.consumer, self.now_ms);
+        }
+    }
+
+    /// Writes the entries that are pending with the consumer, which are delivered once more by that. Of those that the stream has no
+    /// longer there is but the ID.
+    fn reply_held(
+        &self,
+        log: &Log,
+        group: &mut Group,
+        behind: StreamId,
+        count: usize,
+        changes: &mut GroupChanges,
+        reply: &mut Reply,
+    ) {
+        let held = group.consumer(self.consumer).zip(behind.next());
+        let ids: Vec<StreamId> = held.map_or_else(Vec::new, |(consumer, start)| {
+            consumer.pending().iter_from(start).take(count).copied().collect()
+        });
+        reply.array(ids.len());
+        for id in ids {
+            match log.entry(id) {
+                Some(entry) => {
+                    reply_stream_entry(&entry, reply);
+                    // Applications give an entry up by its count of deliveries, so that has to outlive a failover.
+                    if let Some(pending) = group.delivered_again(id, self.now_ms) {
+                        changes.claim(pending.clone());
+                    }
+                }
+                None => {
+                    reply.array(2);
+                    reply.bulk(&id.text());
+                    reply.null_array();
+                }
+            }
+        }
+    }
+}
+
+fn refuse_block_in_script(cx: &Cx<'_>, options: &Options<'_>) -> Handled {
+    if cx.engine.scripts.is_calling && options.deadline_ms.is_some() {
+        let name = cx.command.spec.name;
+        return Err(CommandError::new(format!(
+            "ERR {name} command is not allowed with BLOCK option from scripts"
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,382 @@
+//! CLUSTER, and the commands with which a client says how it wants to be routed.
+
+use crate::commands::spec::{
+    Argument, CommandSpec, Flags, Group, acl, block, command, flag, flags, integer, one_of, string,
+};
+
+const CHANGES: Flags = flags![NO_ASYNC_LOADING ADMIN STALE];
+/// What tells of the cluster and not of the data is answered during a load as well, as in Valkey.
+const TELLS: Flags = flags![LOADING STALE];
+const MIGRATES: Flags = CHANGES.with(Flags::NOSCRIPT);
+const WHICH: &[Argument] = &[string("name").token("ID"), flag("all", "ALL")];
+const VARIES: &[&str] = &["nondeterministic_output"];
+const RANGE: Argument = block("range", &[integer("start-slot"), integer("end-slot")]);
+
+const fn sub(
+    name: &'static str,
+    arity: i16,
+    since: &'static str,
+    complexity: &'static str,
+    summary: &'static str,
+) -> CommandSpec {
+    command(name, arity, Group::Cluster, since, complexity, summary).of("cluster")
+}
+
+/// `CLUSTER`.
+pub static CLUSTER: CommandSpec = command(
+    "cluster",
+    -2,
+    Group::Cluster,
+    "3.0.0",
+    "Depends on the subcommand",
+    "Groups the commands that show and change a cluster.",
+)
+.subcommands(&[
+    &CLUSTER_ADDSLOTS,
+    &CLUSTER_ADDSLOTSRANGE,
+    &CLUSTER_BUMPEPOCH,
+    &CLUSTER_CANCELSLOTMIGRATIONS,
+    &CLUSTER_COUNT_FAILURE_REPORTS,
+    &CLUSTER_COUNTKEYSINSLOT,
+    &CLUSTER_DELSLOTS,
+    &CLUSTER_DELSLOTSRANGE,
+    &CLUSTER_FAILOVER,
+    &CLUSTER_FLUSHSLOTS,
+    &CLUSTER_FORGET,
+    &CLUSTER_GETKEYSINSLOT,
+    &CLUSTER_GETSLOTMIGRATIONS,
+    &CLUSTER_HANDOVER,
+    &CLUSTER_HELP,
+    &CLUSTER_INFO,
+    &CLUSTER_KEYSLOT,
+    &CLUSTER_LINKS,
+    &CLUSTER_MEET,
+    &CLUSTER_MIGRATESLOTS,
+    &CLUSTER_MIGRATION,
+    &CLUSTER_MYID,
+    &CLUSTER_MYSHARDID,
+    &CLUSTER_NODES,
+    &CLUSTER_REPLICAS,
+    &CLUSTER_REPLICATE,
+    &CLUSTER_RESET,
+    &CLUSTER_SAVECONFIG,
+    &CLUSTER_SET_CONFIG_EPOCH,
+    &CLUSTER_SETSLOT,
+    &CLUSTER_SHARDS,
+    &CLUSTER_SLAVES,
+    &CLUSTER_SLOT_STATS,
+    &CLUSTER_SLOTS,
+]);
+
+/// `CLUSTER ADDSLOTS`.
+pub static CLUSTER_ADDSLOTS: CommandSpec =
+    sub("addslots", -3, "3.0.0", "O(N) in the slots", "Gives this node slots that have no owner.")
+        .flags(CHANGES)
+        .args(&[integer("slot").multiple()]);
+
+/// `CLUSTER ADDSLOTSRANGE`.
+pub static CLUSTER_ADDSLOTSRANGE: CommandSpec = sub(
+    "addslotsrange",
+    -4,
+    "7.0.0",
+    "O(N) in the slots",
+    "Gives this node ranges of slots that have no owner.",
+)
+.flags(CHANGES)
+.args(&[RANGE.multiple()]);
+
+/// `CLUSTER BUMPEPOCH`.
+pub static CLUSTER_BUMPEPOCH: CommandSpec =
+    sub("bumpepoch", 2, "3.0.0", "O(N) in the nodes", "Takes a new configuration epoch without an election.")
+        .flags(CHANGES)
+        .tips(VARIES);
+
+/// `CLUSTER CANCELSLOTMIGRATIONS`.
+pub static CLUSTER_CANCELSLOTMIGRATIONS: CommandSpec = sub(
+    "cancelslotmigrations",
+    2,
+    "9.0.0",
+    "O(N) in the migrations",
+    "Cancels the atomic migrations that leave this node.",
+)
+.flags(MIGRATES);
+
+/// `CLUSTER COUNT-FAILURE-REPORTS`.
+pub static CLUSTER_COUNT_FAILURE_REPORTS: CommandSpec = sub(
+    "count-failure-reports",
+    3,
+    "3.0.0",
+    "O(N) in the nodes",
+    "Counts the masters that cannot reach a node.",
+)
+.flags(flags![ADMIN STALE])
+.tips(VARIES)
+.args(&[string("node-id")]);
+
+/// `CLUSTER COUNTKEYSINSLOT`.
+pub static CLUSTER_COUNTKEYSINSLOT: CommandSpec =
+    sub("countkeysinslot", 3, "3.0.0", "O(1)", "Counts the keys that this node has of a slot.")
+        .flags(flags![STALE])
+        .args(&[integer("slot")]);
+
+/// `CLUSTER DELSLOTS`.
+pub static CLUSTER_DELSLOTS: CommandSpec =
+    sub("delslots", -3, "3.0.0", "O(N) in the slots", "Has this node forget the owners of slots.")
+        .flags(CHANGES)
+        .args(&[integer("slot").multiple()]);
+
+/// `CLUSTER DELSLOTSRANGE`.
+pub static CLUSTER_DELSLOTSRANGE: CommandSpec = sub(
+    "delslotsrange",
+    -4,
+    "7.0.0",
+    "O(N) in the slots",
+    "Has this node forget the owners of ranges of slots.",
+)
+.flags(CHANGES)
+.args(&[RANGE.multiple()]);
+
+/// `CLUSTER FAILOVER`.
+pub static CLUSTER_FAILOVER: CommandSpec =
+    sub("failover", -2, "3.0.0", "O(1)", "Has this replica take the place of its master.")
+        .flags(CHANGES)
+        .args(&[one_of("options", &[flag("force", "FORCE"), flag("takeover", "TAKEOVER")]).optional()]);
+
+/// `CLUSTER FLUSHSLOTS`.
+pub static CLUSTER_FLUSHSLOTS: CommandSpec =
+    sub("flushslots", 2, "3.0.0", "O(N) in the slots", "Gives up all slots of this node.").flags(CHANGES);
+
+/// `CLUSTER FORGET`.
+pub static CLUSTER_FORGET: CommandSpec =
+    sub("forget", 3, "3.0.0", "O(N) in the nodes", "Takes a node out of the cluster.")
+        .flags(CHANGES)
+        .args(&[string("node-id")]);
+
+/// `CLUSTER GETKEYSINSLOT`.
+pub static CLUSTER_GETKEYSINSLOT: CommandSpec =
+    sub("getkeysinslot", 4, "3.0.0", "O(N) in the keys listed", "Lists keys that this node has of a slot.")
+        .flags(flags![STALE])
+        .tips(VARIES)
+        .args(&[integer("slot"), integer("count")]);
+
+/// `CLUSTER GETSLOTMIGRATIONS`.
+pub static CLUSTER_GETSLOTMIGRATIONS: CommandSpec = sub(
+    "getslotmigrations",
+    2,
+    "9.0.0",
+    "O(N) in the migrations",
+    "Lists the atomic migrations of this node.",
+)
+.flags(flags![ADMIN STALE])
+.tips(VARIES);
+
+/// `CLUSTER HANDOVER`.
+pub static CLUSTER_HANDOVER: CommandSpec = sub(
+    "handover",
+    -7,
+    "7.2.0",
+    "O(N) in the slots",
+    "Carries an atomic migration between two nodes. Redoubt's own.",
+)
+.flags(flags![ADMIN STALE NOSCRIPT NO_MULTI SKIP_SLOWLOG])
+.args(&[string("verb"), string("name"), string("argument").multiple()])
+.syscmd();
+
+/// `CLUSTER HELP`.
+pub static CLUSTER_HELP: CommandSpec =
+    sub("help", 2, "5.0.0", "O(1)", "Explains the subcommands of CLUSTER.").flags(flags![LOADING STALE]);
+
+/// `CLUSTER INFO`.
+pub static CLUSTER_INFO: CommandSpec =
+    sub("info", 2, "3.0.0", "O(N) in the nodes", "Tells the state of the cluster, as this node sees it.")
+        .flags(TELLS)
+        .tips(VARIES);
+
+/// `CLUSTER KEYSLOT`.
+pub static CLUSTER_KEYSLOT: CommandSpec =
+    sub("keyslot", 3, "3.0.0", "O(N) in the length of the key", "Tells the slot of a key.")
+        .flags(TELLS)
+        .args(&[string("key")]);
+
+/// `CLUSTER LINKS`.
+pub static CLUSTER_LINKS: CommandSpec =
+    sub("links", 2, "7.0.0", "O(N) in the nodes", "Lists the connections of the bus.")
+        .flags(TELLS)
+        .tips(VARIES);
+
+/// `CLUSTER MEET`.
+pub static CLUSTER_MEET: CommandSpec =
+    sub("meet", -4, "3.0.0", "O(1)", "Makes one cluster of this node and another.").flags(CHANGES).args(&[
+        string("ip"),
+        integer("port"),
+        integer("cluster-bus-port").optional().since("4.0.0"),
+    ]);
+
+/// `CLUSTER MIGRATESLOTS`.
+pub static CLUSTER_MIGRATESLOTS: CommandSpec = sub(
+    "migrateslots",
+    -4,
+    "9.0.0",
+    "O(N) in the slots",
+    "Moves slots of this node to other masters, atomically.",
+)
+.flags(MIGRATES)
+.args(&[block(
+    "migration",
+    &[
+        RANGE.token("SLOTSRANGE").multiple(),
+        string("node-id").token("NODE"),
+        block("login", &[string("username"), string("password")]).token("AUTH").optional(),
+    ],
+)
+.multiple()]);
+
+/// `CLUSTER MIGRATION`.
+pub static CLUSTER_MIGRATION: CommandSpec = sub(
+    "migration",
+    -3,
+    "8.4.0",
+    "O(N) in the slots",
+    "Moves slots to this node atomically, or shows and controls such migrations.",
+)
+.flags(MIGRATES)
+.args(&[one_of(
+    "subcommand",
+    &[
+        RANGE.token("IMPORT").multiple(),
+        one_of("status", WHICH).token("STATUS"),
+        one_of("cancel", WHICH).token("CANCEL"),
+        one_of("pause", WHICH).token("PAUSE"),
+        one_of("resume", WHICH).token("RESUME"),
+    ],
+)]);
+
+/// `CLUSTER MYID`.
+pub static CLUSTER_MYID: CommandSpec = sub("myid", 2, "3.0.0", "O(1)", "Tells this node's id.").flags(TELLS);
+
+/// `CLUSTER MYSHARDID`.
+pub static CLUSTER_MYSHARDID: CommandSpec =
+    sub("myshardid", 2, "7.2.0", "O(1)", "Tells the id of this node's shard.").flags(TELLS).tips(VARIES);
+
+/// `CLUSTER NODES`.
+pub static CLUSTER_NODES: CommandSpec =
+    sub("nodes", 2, "3.0.0", "O(N) in the nodes", "Lists the nodes with their addresses, roles and slots.")
+        .flags(TELLS)
+        .tips(VARIES);
+
+/// `CLUSTER REPLICAS`.
+pub static CLUSTER_REPLICAS: CommandSpec =
+    sub("replicas", 3, "5.0.0", "O(N) in the nodes", "Lists the replicas of a master.")
+        .flags(flags![ADMIN STALE])
+        .tips(VARIES)
+        .args(&[string("node-id")]);
+
+/// `CLUSTER REPLICATE`.
+pub static CLUSTER_REPLICATE: CommandSpec =
+    sub("replicate", 3, "3.0.0", "O(1)", "Makes this node a replica of a master.")
+        .flags(CHANGES)
+        .args(&[string("node-id")]);
+
+/// `CLUSTER RESET`.
+pub static CLUSTER_RESET: CommandSpec = sub(
+    "reset",
+    -2,
+    "3.0.0",
+    "O(N) in the nodes",
+    "Has this node leave its cluster; HARD also gives it a new id.",
+)
+.flags(flags![ADMIN STALE NOSCRIPT])
+.args(&[one_of("reset-type", &[flag("hard", "HARD"), flag("soft", "SOFT")]).optional()]);
+
+/// `CLUSTER SAVECONFIG`.
+pub static CLUSTER_SAVECONFIG: CommandSpec =
+    sub("saveconfig", 2, "3.0.0", "O(N) in the nodes", "Writes nodes.conf.").flags(CHANGES);
+
+/// `CLUSTER SET-CONFIG-EPOCH`.
+pub static CLUSTER_SET_CONFIG_EPOCH: CommandSpec =
+    sub("set-config-epoch", 3, "3.0.0", "O(1)", "Gives a new node its first configuration epoch.")
+        .flags(CHANGES)
+        .args(&[integer("config-epoch")]);
+
+/// `CLUSTER SETSLOT`.
+pub static CLUSTER_SETSLOT: CommandSpec =
+    sub("setslot", -4, "3.0.0", "O(1)", "Begins or ends the move of a slot, key by key.")
+        .flags(CHANGES)
+        .args(&[
+            integer("slot"),
+            one_of(
+                "subcommand",
+                &[
+                    string("importing").token("IMPORTING").shown_as("node-id"),
+                    string("migrating").token("MIGRATING").shown_as("node-id"),
+                    string("node").token("NODE").shown_as("node-id"),
+                    flag("stable", "STABLE"),
+                ],
+            ),
+        ]);
+
+/// `CLUSTER SHARDS`.
+pub static CLUSTER_SHARDS: CommandSpec =
+    sub("shards", 2, "7.0.0", "O(N) in the nodes", "Lists the shards with their slots and nodes.")
+        .flags(TELLS)
+        .tips(VARIES);
+
+/// `CLUSTER SLAVES`.
+pub static CLUSTER_SLAVES: CommandSpec =
+    sub("slaves", 3, "3.0.0", "O(N) in the nodes", "Lists the replicas of a master.")
+        .flags(flags![ADMIN STALE])
+        .tips(VARIES)
+        .deprecated("5.0.0", "`CLUSTER REPLICAS`")
+        .args(&[string("node-id")]);
+
+/// `CLUSTER SLOT-STATS`.
+pub static CLUSTER_SLOT_STATS: CommandSpec =
+    sub("slot-stats", -4, "8.2.0", "O(N) in the slots", "Tells the keys and the load of this shard's slots.")
+        .flags(flags![LOADING STALE])
+        .tips(VARIES)
+        .args(&[one_of(
+            "filter",
+            &[
+                RANGE.token("SLOTSRANGE"),
+                block(
+                    "orderby",
+                    &[
+                        string("metric"),
+                        integer("limit").token("LIMIT").optional(),
+                        one_of("order", &[flag("asc", "ASC"), flag("desc", "DESC")]).optional(),
+                    ],
+                )
+                .token("ORDERBY"),
+            ],
+        )]);
+
+/// `CLUSTER SLOTS`.
+pub static CLUSTER_SLOTS: CommandSpec =
+    sub("slots", 2, "3.0.0", "O(N) in the nodes", "Lists the ranges of slots with their nodes.")
+        .flags(TELLS)
+        .tips(VARIES)
+        .deprecated("7.0.0", "`CLUSTER SHARDS`");
+
+/// `ASKING`.
+pub static ASKING: CommandSpec =
+    command("asking", 1, Group::Cluster, "3.0.0", "O(1)", "Says that the next command follows an ASK.")
+        .flags(flags![FAST])
+        .acl(acl![CONNECTION]);
+
+/// `READONLY`.
+pub static READONLY: CommandSpec =
+    command("readonly", 1, Group::Cluster, "3.0.0", "O(1)", "Lets this connection read from a replica.")
+        .flags(flags![FAST LOADING STALE])
+        .acl(acl![CONNECTION]);
+
+/// `READWRITE`.
+pub static READWRITE: CommandSpec = command(
+    "readwrite",
+    1,
+    Group::Cluster,
+    "3.0.0",
+    "O(1)",
+    "Has a replica send this connection to its master again.",
+)
+.flags(flags![FAST LOADING STALE])
+.acl(acl![CONNECTION]);

@@ -1,0 +1,308 @@
+//! Commands on positions.
+
+use crate::commands::keys::{BeginSearch, FindKeys, KeyFlags, KeySpec, access, key_at};
+use crate::commands::spec::{
+    ArgumentType, CommandSpec, Group, acl, arg, block, command, flag, flags, integer, key, one_of, string,
+};
+
+/// The key behind `word`, which is looked for from word `from` on.
+const fn key_behind(word: &'static str, from: i16, flags: KeyFlags) -> KeySpec {
+    let find = FindKeys::Range { last: 0, step: 1, limit: 0 };
+    KeySpec { flags, begin: BeginSearch::Keyword { word, from }, find }
+}
+
+/// `GEOADD`.
+pub static GEOADD: CommandSpec = command(
+    "geoadd",
+    -5,
+    Group::Geo,
+    "3.2.0",
+    "O(log(N)) for each member given",
+    "Adds members with their positions to an index, or moves those that are there.",
+)
+.flags(flags![WRITE DENYOOM])
+.acl(acl![GEO])
+.keys(&[key_at(1, access![RW UPDATE])])
+.args(&[
+    key("key", 0),
+    one_of("condition", &[flag("nx", "NX"), flag("xx", "XX")]).since("6.2.0").optional(),
+    flag("change", "CH").since("6.2.0").optional(),
+    block(
+        "data",
+        &[arg("longitude", ArgumentType::Double), arg("latitude", ArgumentType::Double), string("member")],
+    )
+    .multiple(),
+]);
+
+/// `GEODIST`.
+pub static GEODIST: CommandSpec =
+    command("geodist", -4, Group::Geo, "3.2.0", "O(1)", "Tells how far two members are from each other.")
+        .flags(flags![READONLY])
+        .acl(acl![GEO])
+        .keys(&[key_at(1, access![RO ACCESS])])
+        .args(&[
+            key("key", 0),
+            string("member1"),
+            string("member2"),
+            one_of("unit", &[flag("m", "m"), flag("km", "km"), flag("ft", "ft"), flag("mi", "mi")])
+                .optional(),
+        ]);
+
+/// `GEOHASH`.
+pub static GEOHASH: CommandSpec = command(
+    "geohash",
+    -2,
+    Group::Geo,
+    "3.2.0",
+    "O(1) for each member given",
+    "Returns the positions of members as geohashes.",
+)
+.flags(flags![READONLY])
+.acl(acl![GEO])
+.keys(&[key_at(1, access![RO ACCESS])])
+.args(&[key("key", 0), string("member").multiple().optional()]);
+
+/// `GEOPOS`.
+pub static GEOPOS: CommandSpec = command(
+    "geopos",
+    -2,
+    Group::Geo,
+    "3.2.0",
+    "O(1) for each member given",
+    "Returns the positions of members as longitude and latitude.",
+)
+.flags(flags![READONLY])
+.acl(acl![GEO])
+.keys(&[key_at(1, access![RO ACCESS])])
+.args(&[key("key", 0), string("member").multiple().optional()]);
+
+/// `GEORADIUS`.
+pub static GEORADIUS: CommandSpec = command(
+    "georadius",
+    -6,
+    Group::Geo,
+    "3.2.0",
+    "O(N+log(M)) for N members of M near the area",
+    "Finds the members within a distance of a position, and returns or stores them.",
+)
+.flags(flags![WRITE DENYOOM])
+.acl(acl![GEO])
+.keys(&[
+    key_at(1, access![RO ACCESS]),
+    key_behind("STORE", 6, access![OW UPDATE]),
+    key_behind("STOREDIST", 6, access![OW UPDATE]),
+])
+.deprecated("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument")
+.args(&[
+    key("key", 0),
+    arg("longitude", ArgumentType::Double),
+    arg("latitude", ArgumentType::Double),
+    arg("radius", ArgumentType::Double),
+    one_of("unit", &[flag("m", "m"), flag("km", "km"), flag("ft", "ft"), flag("mi", "mi")]),
+    flag("withcoord", "WITHCOORD").optional(),
+    flag("withdist", "WITHDIST").optional(),
+    flag("withhash", "WITHHASH").optional(),
+    block("count-block", &[integer("count").token("COUNT"), flag("any", "ANY").since("6.2.0").optional()])
+        .optional(),
+    one_of("order", &[flag("asc", "ASC"), flag("desc", "DESC")]).optional(),
+    one_of(
+        "store",
+        &[
+            key("storekey", 1).token("STORE").shown_as("key"),
+            key("storedistkey", 2).token("STOREDIST").shown_as("key"),
+        ],
+    )
+    .optional(),
+]);
+
+/// `GEORADIUS_RO`.
+pub static GEORADIUS_RO: CommandSpec = command(
+    "georadius_ro",
+    -6,
+    Group::Geo,
+    "3.2.10",
+    "O(N+log(M)) for N members of M near the area",
+    "Finds the members within a distance of a position.",
+)
+.flags(flags![READONLY])
+.acl(acl![GEO])
+.keys(&[key_at(1, access![RO ACCESS])])
+.deprecated("6.2.0", "`GEOSEARCH` with the `BYRADIUS` argument")
+.args(&[
+    key("key", 0),
+    arg("longitude", ArgumentType::Double),
+    arg("latitude", ArgumentType::Double),
+    arg("radius", ArgumentType::Double),
+    one_of("unit", &[flag("m", "m"), flag("km", "km"), flag("ft", "ft"), flag("mi", "mi")]),
+    flag("withcoord", "WITHCOORD").optional(),
+    flag("withdist", "WITHDIST").optional(),
+    flag("withhash", "WITHHASH").optional(),
+    block("count-block", &[integer("count").token("COUNT"), flag("any", "ANY").since("6.2.0").optional()])
+        .optional(),
+    one_of("order", &[flag("asc", "ASC"), flag("desc", "DESC")]).optional(),
+]);
+
+/// `GEORADIUSBYMEMBER`.
+pub static GEORADIUSBYMEMBER: CommandSpec = command(
+    "georadiusbymember",
+    -5,
+    Group::Geo,
+    "3.2.0",
+    "O(N+log(M)) for N members of M near the area",
+    "Finds the members within a distance of another, and returns or stores them.",
+)
+.flags(flags![WRITE DENYOOM])
+.acl(acl![GEO])
+.keys(&[
+    key_at(1, access![RO ACCESS]),
+    key_behind("STORE", 5, access![OW UPDATE]),
+    key_behind("STOREDIST", 5, access![OW UPDATE]),
+])
+.deprecated("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments")
+.args(&[
+    key("key", 0),
+    string("member"),
+    arg("radius", ArgumentType::Double),
+    one_of("unit", &[flag("m", "m"), flag("km", "km"), flag("ft", "ft"), flag("mi", "mi")]),
+    flag("withcoord", "WITHCOORD").optional(),
+    flag("withdist", "WITHDIST").optional(),
+    flag("withhash", "WITHHASH").optional(),
+    block("count-block", &[integer("count").token("COUNT"), flag("any", "ANY").optional()]).optional(),
+    one_of("order", &[flag("asc", "ASC"), flag("desc", "DESC")]).optional(),
+    one_of(
+        "store",
+        &[
+            key("storekey", 1).token("STORE").shown_as("key"),
+            key("storedistkey", 2).token("STOREDIST").shown_as("key"),
+        ],
+    )
+    .optional(),
+]);
+
+/// `GEORADIUSBYMEMBER_RO`.
+pub static GEORADIUSBYMEMBER_RO: CommandSpec = command(
+    "georadiusbymember_ro",
+    -5,
+    Group::Geo,
+    "3.2.10",
+    "O(N+log(M)) for N members of M near the area",
+    "Finds the members within a distance of another.",
+)
+.flags(flags![READONLY])
+.acl(acl![GEO])
+.keys(&[key_at(1, access![RO ACCESS])])
+.deprecated("6.2.0", "`GEOSEARCH` with the `BYRADIUS` and `FROMMEMBER` arguments")
+.args(&[
+    key("key", 0),
+    string("member"),
+    arg("radius", ArgumentType::Double),
+    one_of("unit", &[flag("m", "m"), flag("km", "km"), flag("ft", "ft"), flag("mi", "mi")]),
+    flag("withcoord", "WITHCOORD").optional(),
+    flag("withdist", "WITHDIST").optional(),
+    flag("withhash", "WITHHASH").optional(),
+    block("count-block", &[integer("count").token("COUNT"), flag("any", "ANY").optional()]).optional(),
+    one_of("order", &[flag("asc", "ASC"), flag("desc", "DESC")]).optional(),
+]);
+
+/// `GEOSEARCH`.
+pub static GEOSEARCH: CommandSpec = command(
+    "geosearch",
+    -7,
+    Group::Geo,
+    "6.2.0",
+    "O(N+log(M)) for N members of M near the area",
+    "Finds the members in a circle or a box.",
+)
+.flags(flags![READONLY])
+.acl(acl![GEO])
+.keys(&[key_at(1, access![RO ACCESS])])
+.args(&[
+    key("key", 0),
+    one_of(
+        "from",
+        &[
+            string("member").token("FROMMEMBER"),
+            block(
+                "fromlonlat",
+                &[arg("longitude", ArgumentType::Double), arg("latitude", ArgumentType::Double)],
+            )
+            .token("FROMLONLAT"),
+        ],
+    ),
+    one_of(
+        "by",
+        &[
+            block(
+                "circle",
+                &[
+                    arg("radius", ArgumentType::Double).token("BYRADIUS"),
+                    one_of("unit", &[flag("m", "m"), flag("km", "km"), flag("ft", "ft"), flag("mi", "mi")]),
+                ],
+            ),
+            block(
+                "box",
+                &[
+                    arg("width", ArgumentType::Double).token("BYBOX"),
+                    arg("height", ArgumentType::Double),
+                    one_of("unit", &[flag("m", "m"), flag("km", "km"), flag("ft", "ft"), flag("mi", "mi")]),
+                ],
+            ),
+        ],
+    ),
+    one_of("order", &[flag("asc", "ASC"), flag("desc", "DESC")]).optional(),
+    block("count-block", &[integer("count").token("COUNT"), flag("any", "ANY").optional()]).optional(),
+    flag("withcoord", "WITHCOORD").optional(),
+    flag("withdist", "WITHDIST").optional(),
+    flag("withhash", "WITHHASH").optional(),
+]);
+
+/// `GEOSEARCHSTORE`.
+pub static GEOSEARCHSTORE: CommandSpec = command(
+    "geosearchstore",
+    -8,
+    Group::Geo,
+    "6.2.0",
+    "O(N+log(M)) for N members of M near the area",
+    "Stores the members in a circle or a box.",
+)
+.flags(flags![WRITE DENYOOM])
+.acl(acl![GEO])
+.keys(&[key_at(1, access![OW UPDATE]), key_at(2, access![RO ACCESS])])
+.args(&[
+    key("destination", 0),
+    key("source", 1),
+    one_of(
+        "from",
+        &[
+            string("member").token("FROMMEMBER"),
+            block(
+                "fromlonlat",
+                &[arg("longitude", ArgumentType::Double), arg("latitude", ArgumentType::Double)],
+            )
+            .token("FROMLONLAT"),
+        ],
+    ),
+    one_of(
+        "by",
+        &[
+            block(
+                "circle",
+                &[
+                    arg("radius", ArgumentType::Double).token("BYRADIUS"),
+                    one_of("unit", &[flag("m", "m"), flag("km", "km"), flag("ft", "ft"), flag("mi", "mi")]),
+                ],
+            ),
+            block(
+                "box",
+                &[
+                    arg("width", ArgumentType::Double).token("BYBOX"),
+                    arg("height", ArgumentType::Double),
+                    one_of("unit", &[flag("m", "m"), flag("km", "km"), flag("ft", "ft"), flag("mi", "mi")]),
+                ],
+            ),
+        ],
+    ),
+    one_of("order", &[flag("asc", "ASC"), flag("desc", "DESC")]).optional(),
+    block("count-block", &[integer("count").token("COUNT"), flag("any", "ANY").optional()]).optional(),
+    flag("storedist", "STOREDIST").optional(),
+]);

@@ -1,0 +1,207 @@
+//! A read of a whole database in turns: KEYS, and SCAN with a COUNT that amounts to the same.
+//!
+//! Millions of keys take a second and more, for which nobody may hold the engine. So a walk is a value that
+//! remembers its place. Each [`Walk::turn`] goes on from there for a bounded number of keys, and whoever drives the
+//! walk lets others work in between:
+//!
+//! ```text
+//!   KEYS user:*        turn: positions 0 to a        (SET, GET, PING of others)
+//!                      turn: positions a to b        (the table grows by a bucket)
+//!                      turn: positions b to the end
+//!                      answer
+//! ```
+//!
+//! The place is a position in scan order, which depends on a key's hash alone. So a key that is there all the time
+//! is found exactly once, however the table grows and shrinks in between; one that comes or goes meanwhile may
+//! be found or not, as if the command had run a little earlier or later for it. A database that SWAPDB gives another
+//! number meanwhile is read to its end.
+
+use redoubt_keyspace::object::Object;
+use redoubt_wire::glob::glob_match;
+use redoubt_wire::resp::reply::{Protocol, Reply};
+
+use crate::Engine;
+
+/// Keys that one turn looks at: a few tenths of a millisecond, most of it waiting for memory.
+pub const KEYS_PER_TURN: usize = 2048;
+
+/// Which keys are wanted.
+#[derive(Clone, Debug, Default)]
+pub struct Filter {
+    /// A pattern of the name.
+    pub pattern: Option<Vec<u8>>,
+    /// The name of a type.
+    pub kind: Option<Vec<u8>>,
+}
+
+impl Filter {
+    /// Whether the name is one that is asked for.
+    pub fn names(&self, key: &[u8]) -> bool {
+        self.pattern.as_ref().is_none_or(|pattern| glob_match(pattern, key, false))
+    }
+
+    /// Whether the type is the one that is asked for.
+    pub fn types(&self, object: &Object) -> bool {
+        self.kind.as_ref().is_none_or(|kind| kind.eq_ignore_ascii_case(object.kind().name().as_bytes()))
+    }
+}
+
+/// A read under way.
+#[derive(Clone, Debug)]
+pub struct Walk {
+    db: usize,
+    /// What tells the database from others, from the first turn on.
+    identity: Option<usize>,
+    filter: Filter,
+    /// The scan position from which on keys are still to be visited.
+    from: u64,
+    /// Keys still to be visited; SCAN stops there, and KEYS has no limit.
+    left: usize,
+    done: bool,
+    /// SCAN, whose answer begins with the next cursor.
+    with_cursor: bool,
+    /// What each turn has found, encoded. One buffer that grows would be copied again and again.
+    found: Vec<Vec<u8>>,
+    count: usize,
+}
+
+impl Walk {
+    /// KEYS: all keys of `db` that `filter` lets through.
+    pub fn keys(db: usize, filter: Filter) -> Walk {
+        let (from, left, found) = (0, usize::MAX, Vec::new());
+        Walk { db, identity: None, filter, from, left, done: false, with_cursor: false, found, count: 0 }
+    }
+
+    /// SCAN: as KEYS, but from `cursor` on, and ends after `count` keys.
+    pub fn scan(db: usize, filter: Filter, cursor: u64, count: usize) -> Walk {
+        Walk { from: cursor.reverse_bits(), left: count, with_cursor: true, ..Walk::keys(db, filter) }
+    }
+
+    /// Goes on for about [`KEYS_PER_TURN`] keys. Returns whether there is more to do.
+    pub fn turn(&mut self, engine: &Engine) -> bool {
+        let identity = *self.identity.get_or_insert_with(|| engine.keyspace.identity(self.db));
+        let table = engine.keyspace.table_of(identity);
+        let mut reply = Reply::new(Protocol::Resp2);
+        let start = self.from;
+        let mut visited = 0;
+        while !self.done && visited < KEYS_PER_TURN.min(self.left) {
+            let (filter, count, mut seen) = (&self.filter, &mut self.count, 0);
+            // A bucket may have been joined with one that is visited already. Later ones of this turn are whole.
+            let joined = self.from == start && start != 0;
+            let next = table.scan(self.from.reverse_bits(), |object| {
+                if joined && table.position(table.hash(object.key())) < start {
+                    return;
+                }
+                seen += 1;
+                let alive = object.expiry_ms().is_none_or(|at| at >= engine.now_ms);
+                if alive && filter.names(object.key()) && filter.types(object) {
+                    reply.bulk(object.key());
+                    *count += 1;
+                }
+            });
+            // An empty bucket costs a visit as well.
+            visited += seen.max(1);
+            self.from = next.reverse_bits();
+            self.done = next == 0;
+        }
+        self.left = self.left.saturating_sub(visited);
+        self.done |= self.left == 0;
+        if !reply.buf.is_empty() {
+            self.found.push(reply.buf);
+        }
+        !self.done
+    }
+
+    /// Writes the reply.
+    pub fn answer(self, reply: &mut Reply) {
+        if self.with_cursor {
+            reply.array(2);
+            reply.bulk(self.from.reverse_bits().to_string().as_bytes());
+        }
+        reply.array(self.count);
+        reply.buf.reserve(self.found.iter().map(Vec::len).sum());
+        self.found.iter().for_each(|found| reply.buf.extend_from_slice(found));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Harness;
+
+    /// The names in a reply of KEYS or SCAN, in order.
+    fn names(walk: Walk) -> Vec<String> {
+        let mut reply = Reply::new(Protocol::Resp2);
+        walk.answer(&mut reply);
+        let text = String::from_utf8(reply.buf).unwrap();
+        let mut names: Vec<String> =
+            text.lines().filter(|line| line.starts_with("k:")).map(String::from).collect();
+        names.sort();
+        names
+    }
+
+    #[test]
+    fn a_walk_in_turns_finds_each_key_that_stays_once() {
+        const STAY: usize = 2 * KEYS_PER_TURN;
+        let mut h = Harness::new();
+        let mut expected: Vec<String> = (0..STAY).map(|i| format!("k:{i}")).collect();
+        expected.sort();
+        for grows_first in [true, false] {
+            h.run("FLUSHALL");
+            h.run(&format!("DEBUG POPULATE {STAY} k"));
+            let change = |h: &mut Harness, grow: bool| match grow {
+                true => h.run(&format!("DEBUG POPULATE {} other", 3 * STAY)),
+                false => {
+                    let others = (0..3 * STAY).map(|i| format!("other:{i}"));
+                    h.run(&format!("DEL {}", others.collect::<Vec<_>>().join(" ")))
+                }
+            };
+            change(&mut h, !grows_first);
+            let mut walk = Walk::keys(0, Filter { pattern: Some(b"k:*".to_vec()), kind: None });
+            let mut turns = 0;
+            while walk.turn(&h.engine) {
+                change(&mut h, (turns % 2 == 0) == grows_first);
+                turns += 1;
+            }
+            assert!(turns > 1, "the walk had no break");
+            assert_eq!(names(walk), expected);
+        }
+    }
+
+    #[test]
+    fn a_walk_stays_with_its_database_when_that_gets_another_number() {
+        let mut h = Harness::new();
+        h.run(&format!("DEBUG POPULATE {} k", 3 * KEYS_PER_TURN));
+        let mut walk = Walk::keys(0, Filter::default());
+        assert!(walk.turn(&h.engine));
+        h.run("SWAPDB 0 1");
+        h.run("SET other 1");
+        while walk.turn(&h.engine) {}
+        assert_eq!(names(walk).len(), 3 * KEYS_PER_TURN);
+    }
+
+    #[test]
+    fn one_turn_looks_at_a_bounded_number_of_keys() {
+        let mut h = Harness::new();
+        h.run(&format!("DEBUG POPULATE {} k", 10 * KEYS_PER_TURN));
+        let mut walk = Walk::keys(0, Filter::default());
+        assert!(walk.turn(&h.engine));
+        assert!(walk.count < KEYS_PER_TURN + 100, "{} keys in one turn", walk.count);
+    }
+
+    #[test]
+    fn scan_with_a_large_count_goes_on_where_it_ended() {
+        const KEYS: usize = 4 * KEYS_PER_TURN;
+        let mut h = Harness::new();
+        h.run(&format!("DEBUG POPULATE {KEYS} k"));
+        h.run("SADD s 1");
+        let strings = Filter { pattern: None, kind: Some(b"String".to_vec()) };
+        let mut first = Walk::scan(0, strings.clone(), 0, 2 * KEYS_PER_TURN);
+        while first.turn(&h.engine) {}
+        let mut second = Walk::scan(0, strings, first.from.reverse_bits(), usize::MAX);
+        while second.turn(&h.engine) {}
+        assert_eq!(second.from, 0, "the end is cursor 0");
+        assert!(first.count >= KEYS_PER_TURN && second.count >= KEYS_PER_TURN);
+        assert_eq!(first.count + second.count, KEYS);
+    }
+}

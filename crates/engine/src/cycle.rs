@@ -1,0 +1,93 @@
+//! What the driver's timer has the engine do: steps of bounded work, each answering whether
+//! there is more.
+
+use super::Engine;
+use super::load::Loading;
+use super::request::Output;
+use super::session::ClientId;
+
+impl Engine {
+    /// Rehashes some buckets of each table that is being resized; whether any still is.
+    pub fn rehash_step(&mut self, buckets: usize) -> bool {
+        // The room that was made for a load is not too much.
+        self.loading == Loading::No && self.keyspace.rehash_step(buckets)
+    }
+
+    /// One step of the active expiry cycle on database `db`: looks at the keys with an
+    /// expiry in some buckets that have any, and deletes those past it, and some expired fields. Returns how many it looked at and
+    /// how many it deleted. On a replica it looks at those alone that it expires itself.
+    pub fn expire_step(&mut self, db: usize, buckets: usize) -> (usize, usize) {
+        if !self.own_expiring.is_empty() && !self.writes_paused() {
+            return self.expire_own(buckets);
+        }
+        if !self.may_expire() {
+            return (0, 0);
+        }
+        let sample = self.keyspace.sample_expiring(db, buckets, self.now_ms);
+        for key in &sample.expired {
+            self.expire_now(db, key);
+            // One unit a key: a replica need not apply a whole cycle at once.
+            self.effects.end_unit();
+        }
+        if sample.sampled > 0 {
+            let now = sample.expired.len() as f64 / sample.sampled as f64;
+            self.stats.expired_stale_percent = now * 5.0 + self.stats.expired_stale_percent * 0.95;
+        }
+        let fields = self.expire_fields_step(db);
+        (sample.sampled + fields, sample.expired.len() + fields)
+    }
+
+    /// Has the driver close a client at once.
+    pub fn close_client(&mut self, client: ClientId) {
+        self.output(Output::Close { client, after_reply: false });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use redoubt_keyspace::Keyspace;
+    use redoubt_keyspace::database::Layout;
+    use redoubt_keyspace::object::Object;
+    use redoubt_values::steps::steps_of;
+
+    use crate::config::MaxmemoryPolicy;
+    use crate::testing::Harness;
+
+    /// 100 keys that expire in a second, among others that stay.
+    fn few_among(others: usize, layout: Layout) -> Harness {
+        let mut h = Harness::new();
+        h.engine.keyspace = Keyspace::with_layout(layout, 1, [1, 2, 3, 4]);
+        for n in 0..100 + others {
+            let expiry_ms = (n < 100).then_some(h.now_ms + 1000);
+            h.engine.keyspace.put(0, Object::new_int(format!("key:{n}").as_bytes(), 1, expiry_ms));
+        }
+        h
+    }
+
+    #[test]
+    fn few_keys_that_expire_are_found_in_few_steps_however_many_others_there_are() {
+        for layout in [Layout::Together, Layout::BySlot] {
+            let mut h = few_among(30_000, layout);
+            h.engine.now_ms = h.now_ms + 2000;
+            let steps = steps_of(|| while h.engine.expire_step(0, 64).1 > 0 {});
+            assert_eq!(h.engine.keyspace.len(), 30_000, "{layout:?}");
+            assert!(steps < 1000, "{layout:?}: {steps}");
+        }
+    }
+
+    #[test]
+    fn few_keys_that_may_be_evicted_are_found_in_few_steps_however_many_others_there_are() {
+        for layout in [Layout::Together, Layout::BySlot] {
+            let [small, large] = [3000, 30_000].map(|others| {
+                let mut h = few_among(others, layout);
+                (h.engine.config.maxmemory, h.engine.config.maxmemory_policy) =
+                    (1, MaxmemoryPolicy::VolatileLru);
+                h.engine.memory_used = || 1 << 30;
+                let steps = steps_of(|| _ = h.engine.evict());
+                assert_eq!(h.engine.keyspace.len(), others);
+                steps
+            });
+            assert!(large < 2 * small, "{layout:?}: {small} and {large} steps");
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! The stream of effects: what commands changed, as the commands that replay it.
+//!
+//! A handler appends its effect once, already rewritten where determinism asks for it. The
+//! effects of one command (or one EXEC) form a unit; a unit of more than one effect is wrapped
+//! in MULTI and EXEC, so that a replica applies it whole or not at all. SELECT stands in the
+//! stream wherever the database changes, inside the MULTI. The driver takes the bytes after
+//! each batch, before any reply of that batch goes out.
+//!
+//! Each unit also says whom it is for and in which database it begins, since replicas and the append-only file read the same
+//! bytes and each leaves out what is not for it (`stream/mod.rs`). On a replica, whose stream is its master's, what clients write is
+//! for the node's own file alone.
+
+use redoubt_replication::stream::{Audience, Part, Stretch, join};
+use redoubt_wire::resp::value::encode_command;
+
+/// Who gets the effects of a script's commands (`redis.set_repl`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Reach {
+    /// Replicas and the append-only file.
+    #[default]
+    All,
+    /// The append-only file alone.
+    File,
+    /// Replicas alone.
+    Replicas,
+    /// Neither.
+    Nobody,
+}
+
+/// The stream of effects since the driver last took it.
+#[derive(Debug, Default)]
+pub struct Effects {
+    /// Who gets what is appended.
+    pub reach: Reach,
+    bytes: Vec<u8>,
+    /// Where the open unit starts in `bytes`, and how many effects it holds.
+    unit_start: usize,
+    unit_effects: usize,
+    /// The database the stream's reader is in; `None` forces a SELECT.
+    selected: Option<usize>,
+    /// The database that was selected before the open unit.
+    unit_from: Option<usize>,
+    /// The open unit selects a database that its reader may be in already.
+    selects_again: bool,
+    /// Whom the finished units are for.
+    parts: Vec<Stretch>,
+    /// Units are for the append-only file alone.
+    own: bool,
+    /// Somebody reads the stream. Otherwise effects are counted and not encoded.
+    wanted: bool,
+    /// The replication offset after the last byte appended: what WAIT waits for. Without a
+    /// reader an effect moves it by one, so that it still tells that there was a write.
+    offset: u64,
+}
+
+impl Effects {
+    /// Whether somebody reads the stream (there is a backlog, or an append-only file).
+    pub fn set_wanted(&mut self, wanted: bool) {
+        self.wanted = wanted;
+    }
+
+    /// Whether what is written is for the append-only file alone, as on a replica.
+    pub fn set_own(&mut self, own: bool) {
+        self.own = own;
+    }
+
+    /// Whether somebody reads the stream.
+    pub fn wanted(&self) -> bool {
+        self.wanted
+    }
+
+    /// The replication offset after the last byte appended (`master_repl_offset`).
+    pub fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    /// The offset as a sync, a promotion or the master's stream sets it.
+    pub fn set_offset(&mut self, offset: u64) {
+        self.offset = offset;
+    }
+
+    /// The database that the stream's reader is in; `None` if the next effect selects one.
+    pub fn selected(&self) -> Option<usize> {
+        self.selected
+    }
+
+    /// The next effect starts with SELECT: a new reader knows no database.
+    pub fn forget_selected(&mut self) {
+        self.selected = None;
+    }
+
+    /// Appends one effect on database `db`.
+    #[inline]
+    pub fn append(&mut self, db: usize, args: &[&[u8]]) {
+        if self.reach == Reach::All { self.add(db, args) } else { self.add_for_some(db, args) }
+    }
+
+    /// A unit has one audience, so this effect is a unit of its own.
+    #[cold]
+    fn add_for_some(&mut self, db: usize, args: &[&[u8]]) {
+        let audience = match self.reach {
+            Reach::File => Audience::File,
+            Reach::Replicas if !self.own => Audience::Replicas,
+            _ => return,
+        };
+        self.end_unit();
+        let own = std::mem::replace(&mut self.own, audience == Audience::File);
+        self.add(db, args);
+        self.end_unit_for(audience);
+        self.own = own;
+        self.forget_selected();
+    }
+
+    #[inline]
+    fn add(&mut self, db: usize, args: &[&[u8]]) {
+        self.unit_effects += 1;
+        if self.wanted { self.write(db, args) } else { self.offset += u64::from(!self.own) }
+    }
+
+    fn write(&mut self, db: usize, args: &[&[u8]]) {
+        let start = self.bytes.len();
+        if self.unit_effects == 1 {
+            if self.own {
+                // What the master's stream has selected counts for nothing here: the file is told the database.
+                self.selected = Some(db);
+            }
+            self.unit_start = start;
+            self.unit_from = self.selected;
+            self.selects_again = self.selected.is_none();
+        }
+        if self.selected != Some(db) {
+            let mut digits = itoa::Buffer::new();
+            encode_command(&mut self.bytes, &[b"SELECT", digits.format(db).as_bytes()]);
+            self.selected = Some(db);
+        }
+        encode_command(&mut self.bytes, args);
+        self.count(start);
+    }
+
+    /// Moves the offset over what was appended at `start`.
+    fn count(&mut self, start: usize) {
+        if !self.own {
+            self.offset += (self.bytes.len() - start) as u64;
+        }
+    }
+
+    /// Appends what changes no data and needs no database (PUBLISH). Within a unit it goes where the unit goes, else to
+    /// replicas alone.
+    pub fn append_bare(&mut self, args: &[&[u8]]) {
+        if self.wanted && !self.own && matches!(self.reach, Reach::All | Reach::Replicas) {
+            let start = self.bytes.len();
+            encode_command(&mut self.bytes, args);
+            self.count(start);
+            if self.unit_effects == 0 {
+                let db = self.selected.map(|db| db as u32);
+                self.finish(Part::new(Audience::Replicas, db, db));
+            }
+        }
+    }
+
+    fn finish(&mut self, part: Part) {
+        join(&mut self.parts, part, self.bytes.len());
+    }
+
+    /// Ends the unit: wraps it if it holds more than one effect. Returns how many it held.
+    #[inline]
+    pub fn end_unit(&mut self) -> usize {
+        if self.unit_effects == 0 || !self.wanted {
+            return std::mem::take(&mut self.unit_effects);
+        }
+        self.end_unit_for(if self.own { Audience::File } else { Audience::All })
+    }
+
+    #[inline]
+    fn end_unit_for(&mut self, audience: Audience) -> usize {
+        const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
+        const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
+        let effects = std::mem::take(&mut self.unit_effects);
+        if effects == 0 || !self.wanted {
+            return effects;
+        }
+        if effects > 1 {
+            let start = self.bytes.len();
+            self.bytes.extend_from_slice(MULTI);
+            self.bytes[self.unit_start..].rotate_right(MULTI.len());
+            self.bytes.extend_from_slice(EXEC);
+            self.count(start);
+        }
+        let number = |db: Option<usize>| db.map(|db| db as u32);
+        let part = Part::new(audience, number(self.unit_from), number(self.selected));
+        self.finish(Part { selects_again: self.selects_again, ..part });
+        effects
+    }
+
+    /// The bytes that wait to be taken.
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// Whom they are for.
+    pub fn parts(&self) -> &[Stretch] {
+        &self.parts
+    }
+
+    /// They were taken; the capacity stays.
+    pub fn clear(&mut self) {
+        debug_assert_eq!(self.unit_effects, 0, "taken in the middle of a unit");
+        self.bytes.clear();
+        // One long value must not take its size from `maxmemory` for ever.
+        self.bytes.shrink_to(4 << 20);
+        self.parts.clear();
+    }
+
+    /// Nothing to take.
+    pub fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn text(effects: &mut Effects) -> String {
+        let out = effects.bytes().to_vec();
+        effects.clear();
+        assert_eq!(effects.offset(), out.len() as u64, "the offset counts every byte");
+        String::from_utf8(out).unwrap().replace("\r\n", " ")
+    }
+
+    #[test]
+    fn a_single_effect_is_not_wrapped_and_select_comes_once() {
+        let mut e = Effects::default();
+        e.set_wanted(true);
+        e.append(3, &[b"SET", b"k", b"v"]);
+        e.end_unit();
+        e.append(3, &[b"DEL", b"k"]);
+        e.end_unit();
+        assert_eq!(text(&mut e), "*2 $6 SELECT $1 3 *3 $3 SET $1 k $1 v *2 $3 DEL $1 k ");
+    }
+
+    #[test]
+    fn a_unit_of_two_is_wrapped_with_its_select_inside() {
+        let mut e = Effects::default();
+        e.set_wanted(true);
+        e.append(0, &[b"DEL", b"a"]);
+        e.append(0, &[b"DEL", b"b"]);
+        e.end_unit();
+        assert_eq!(text(&mut e), "*1 $5 MULTI *2 $6 SELECT $1 0 *2 $3 DEL $1 a *2 $3 DEL $1 b *1 $4 EXEC ");
+    }
+
+    fn parts(effects: &Effects) -> Vec<(Audience, Option<u32>, Option<u32>)> {
+        effects
+            .parts()
+            .iter()
+            .map(|stretch| (stretch.part.audience, stretch.part.from, stretch.part.to))
+            .collect()
+    }
+
+    #[test]
+    fn messages_are_for_replicas_alone_unless_a_unit_holds_them() {
+        let mut e = Effects::default();
+        e.set_wanted(true);
+        e.append_bare(&[b"PUBLISH", b"c", b"1"]);
+        e.append(2, &[b"SET", b"k", b"v"]);
+        e.append_bare(&[b"PUBLISH", b"c", b"2"]);
+        e.end_unit();
+        e.append(2, &[b"DEL", b"k"]);
+        e.end_unit();
+        e.append_bare(&[b"PUBLISH", b"c", b"3"]);
+        let db = Some(2);
+        assert_eq!(
+            parts(&e),
+            [
+                (Audience::Replicas, None, None),
+                (Audience::All, None, db),
+                (Audience::All, db, db),
+                (Audience::Replicas, db, db)
+            ]
+        );
+        assert_eq!(e.parts().last().map(|last| last.end), Some(e.bytes().len()));
+    }
+
+    #[test]
+    fn what_is_written_on_a_replica_moves_no_offset_and_names_its_database_apart() {
+        let mut e = Effects::default();
+        e.set_wanted(true);
+        e.set_own(true);
+        e.set_offset(70);
+        e.append(4, &[b"SET", b"k", b"v"]);
+        e.end_unit();
+        assert_eq!(e.bytes(), b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n");
+        assert_eq!((e.offset(), parts(&e)), (70, vec![(Audience::File, Some(4), Some(4))]));
+    }
+
+    #[test]
+    fn unread_effects_are_counted_only() {
+        let mut e = Effects::default();
+        e.append(0, &[b"DEL", b"a"]);
+        assert_eq!(e.end_unit(), 1);
+        assert_eq!(e.offset(), 1);
+        assert!(e.is_empty());
+    }
+}

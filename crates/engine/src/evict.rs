@@ -1,0 +1,454 @@
+//! `maxmemory`: before a command that may take memory runs, keys are evicted until there is
+//! room, by the policy that the directive names.
+//!
+//! The best of a small sample is evicted, again and again: an approximation of LRU, LFU and
+//! TTL order that costs no memory a key. The runners-up stay candidates for the next evictions.
+//! A command evicts for a bounded time, and the timer does the rest. Source of the policies: "Key eviction" in Redis's
+//! documentation. An eviction is a change like any other: event `evicted`, effect DEL.
+
+use std::collections::BTreeSet;
+
+use rand::RngCore;
+use rand::seq::IteratorRandom;
+use redoubt_keyspace::object::Object;
+
+use super::Engine;
+use super::load::Loading;
+use super::lru::lfu_decayed;
+use crate::config::{KeyspaceEvents, MaxmemoryPolicy};
+
+/// Buckets looked at for one sample of keys with an expiry.
+const SAMPLE_BUCKETS: usize = 16;
+/// Keys evicted between two looks at the clock, unless one of them has so many bytes.
+const EVICTIONS_PER_STEP: usize = 16;
+const BYTES_PER_STEP: usize = 256 * 1024;
+/// Chunks by which a victim's size is judged. They are many, since other keys would go for what a guess has missed.
+const WEIGHED_CHUNKS: usize = 2048;
+/// For so long no key is evicted while memory of a guessed size is being freed. It has an end, lest a flow of deletions lift the limit.
+const FREEING_PATIENCE_MS: u64 = 100;
+/// More samples choose no better key, and would make an eviction slow. Redis 7.4 has this limit too.
+const MOST_SAMPLES: usize = 64;
+/// Candidates that are remembered.
+const CANDIDATES: usize = 16;
+
+/// What one turn of eviction leaves to the next.
+#[derive(Debug, Default)]
+pub struct Eviction {
+    /// The fittest keys of earlier samples, the fittest last: fitness, database, key.
+    candidates: BTreeSet<(u64, usize, Vec<u8>)>,
+    /// The monotonic time of the first wait for memory that is being freed, since memory was last within the limit.
+    waits_since_ms: Option<u64>,
+}
+
+/// How a turn of eviction ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Room {
+    /// Memory is within `maxmemory`, or may not be freed now.
+    Enough,
+    /// The turn's time is over, and there is more to evict.
+    Unfinished,
+    /// Memory is being freed outside of the lock, and that may be enough.
+    Freeing,
+    /// The policy finds no key to evict.
+    Full,
+}
+
+/// How long a turn may take, by `maxmemory-eviction-tenacity`: half a millisecond at the default of 10, no limit at 100.
+fn turn_ns(tenacity: u32) -> u64 {
+    match tenacity {
+        0..=10 => 50_000 * u64::from(tenacity),
+        11..100 => (500_000.0 * 1.15f64.powi(tenacity as i32 - 10)) as u64,
+        _ => u64::MAX,
+    }
+}
+
+impl Engine {
+    /// Evicts before a command. Returns whether a command that takes more memory may run.
+    pub(super) fn make_room(&mut self) -> bool {
+        self.evict() != Room::Full
+    }
+
+    /// Evicts until memory is within `maxmemory`, for one turn at most.
+    pub fn evict(&mut self) -> Room {
+        let room = self.evict_excess();
+        if room == Room::Enough && self.stats.over_limit_since_ns.is_some() {
+            self.stats.over_limit_ns += self.over_limit_for_ns();
+            self.stats.over_limit_since_ns = None;
+        }
+        room
+    }
+
+    /// For how long memory has been above `maxmemory` without a break, in ns.
+    pub fn over_limit_for_ns(&self) -> u64 {
+        self.stats.over_limit_since_ns.map_or(0, |since| (self.ticks)().saturating_sub(since))
+    }
+
+    fn evict_excess(&mut self) -> Room {
+        let limit = self.config.maxmemory as usize;
+        let stands_still = self.applying || self.loading != Loading::No || self.writes_paused();
+        if limit == 0 || stands_still || !self.is_master() && self.config.replica_ignore_maxmemory {
+            return Room::Enough;
+        }
+        // First the pending bytes: they leave that count only after they have left the other.
+        let leaving = self.keyspace.freeing().pending_bytes();
+        let mut excess = (self.memory_used)().saturating_sub(leaving).saturating_sub(limit);
+        if excess == 0 {
+            self.eviction.waits_since_ms = None;
+            return Room::Enough;
+        }
+        // It is measured once: the events and effects of evictions take memory too, but only until they are sent.
+        excess = excess.saturating_sub(self.not_counted_for_evict());
+        let start = (self.ticks)();
+        if excess > 0 {
+            self.stats.over_limit_since_ns.get_or_insert(start);
+        }
+        loop {
+            for _ in 0..EVICTIONS_PER_STEP {
+                if excess == 0 {
+                    self.eviction.waits_since_ms = None;
+                    return Room::Enough;
+                }
+                if self.waits_for_freeing() {
+                    return Room::Freeing;
+                }
+                let Some(bytes) = self.evict_one() else { return Room::Full };
+                excess = excess.saturating_sub(bytes);
+                if bytes >= BYTES_PER_STEP && excess > 0 {
+                    break;
+                }
+            }
+            if (self.ticks)().saturating_sub(start) >= turn_ns(self.config.maxmemory_eviction_tenacity) {
+                return Room::Unfinished;
+            }
+        }
+    }
+
+    /// While it waits, no key is evicted and no write is refused. `noeviction` does not wait, as in Redis.
+    fn waits_for_freeing(&mut self) -> bool {
+        self.config.maxmemory_policy != MaxmemoryPolicy::NoEviction
+            && self.keyspace.freeing().is_guessed()
+            && {
+                let now_ms = self.monotonic_ms();
+                now_ms - *self.eviction.waits_since_ms.get_or_insert(now_ms) < FREEING_PATIENCE_MS
+            }
+    }
+
+    /// Bytes in use that `maxmemory` does not bound: what slow readers keep of the stream beyond the backlog's size,
+    /// and what a slow snapshot keeps of old values. An eviction adds to both, so evicting for them would empty the dataset.
+    /// Nor does it bound what clients hold beyond `maxmemory-clients`, which is about to be freed.
+    pub fn not_counted_for_evict(&self) -> usize {
+        self.replication.feed.stream().surplus_bytes()
+            + self.clients.leaving_bytes
+            + self.clients_limit().map_or(0, |limit| self.cached_bytes(limit).1)
+            + self.keyspace.held_by_cut()
+            + self.replication.ahead_bytes as usize
+    }
+
+    /// Evicts one key and tells its bytes; `None` if the policy finds no key.
+    fn evict_one(&mut self) -> Option<usize> {
+        let (db, key) = self.choose_victim()?;
+        let object = self.keyspace.remove(db, &key)?;
+        let bytes = object.memory_usage(WEIGHED_CHUNKS);
+        self.keyspace.discard_weighed(object, bytes);
+        self.stats.evicted_keys += 1;
+        self.replication.note_own_change();
+        self.commit(db, &key, KeyspaceEvents::EVICTED, "evicted");
+        let verb: &[u8] = if self.config.lazyfree_lazy_eviction { b"UNLINK" } else { b"DEL" };
+        self.effect(db, &[verb, &key]);
+        self.effects.end_unit();
+        Some(bytes)
+    }
+
+    /// The fittest key of a new sample and of the candidates, with its database.
+    fn choose_victim(&mut self) -> Option<(usize, Vec<u8>)> {
+        let policy = self.config.maxmemory_policy;
+        if policy == MaxmemoryPolicy::NoEviction {
+            return None;
+        }
+        let mut sampled = Vec::new();
+        for db in 0..self.keyspace.databases() {
+            if !self.keyspace.table(db).is_empty() {
+                sampled.extend(self.sample(db, policy).into_iter().map(|(fitness, key)| (fitness, db, key)));
+            }
+        }
+        if matches!(policy, MaxmemoryPolicy::AllkeysRandom | MaxmemoryPolicy::VolatileRandom) {
+            return sampled.into_iter().choose(&mut self.rng).map(|(_, db, key)| (db, key));
+        }
+        self.eviction.candidates.extend(sampled);
+        loop {
+            let (fitness, db, key) = self.eviction.candidates.pop_last()?;
+            // Since its sample a candidate may have been used, been deleted, or lost its expiry.
+            let object =
+                self.keyspace.find(db, &key).filter(|object| takes_any_key(policy) || object.expires());
+            if !self.keyspace.table(db).hides(&key)
+                && object.is_some_and(|object| self.fitness(object, policy) >= fitness)
+            {
+                while self.eviction.candidates.len() > CANDIDATES {
+                    self.eviction.candidates.pop_first();
+                }
+                return Some((db, key));
+            }
+        }
+    }
+
+    /// Some keys of `db` with how fit they are to be evicted; more is fitter.
+    fn sample(&mut self, db: usize, policy: MaxmemoryPolicy) -> Vec<(u64, Vec<u8>)> {
+        let wanted = (self.config.maxmemory_samples as usize).min(MOST_SAMPLES);
+        let mut rng = self.rng.clone();
+        let table = self.keyspace.table(db);
+        let mut found = Vec::with_capacity(wanted);
+        if takes_any_key(policy) {
+            for _ in 0..wanted {
+                let Some(object) = table.random(&mut rng) else { break };
+                found.push((self.fitness(object, policy), object.key().to_vec()));
+            }
+        } else if table.expiring() > 0 {
+            let mut cursor = rng.next_u64();
+            // A sparse table may need several looks, and a whole turn finds what there is.
+            let mut ends = 0;
+            while found.is_empty() && ends < 2 {
+                cursor = table.sample_expiring(cursor, SAMPLE_BUCKETS, |object| {
+                    if found.len() < wanted {
+                        found.push((self.fitness(object, policy), object.key().to_vec()));
+                    }
+                });
+                ends += u8::from(cursor == 0);
+            }
+        }
+        self.rng = rng;
+        found
+    }
+
+    fn fitness(&self, object: &Object, policy: MaxmemoryPolicy) -> u64 {
+        use MaxmemoryPolicy::{AllkeysLfu, AllkeysLru, VolatileLfu, VolatileLru, VolatileTtl};
+        match policy {
+            AllkeysLru | VolatileLru => self.idle_ms(object.lru()),
+            AllkeysLfu | VolatileLfu => {
+                255 - u64::from(lfu_decayed(object.lru(), self.now_ms, self.config.lfu_decay_time_mins))
+            }
+            VolatileTtl => u64::MAX - object.expiry_ms().unwrap_or(i64::MAX).max(0) as u64,
+            // A random policy prefers none.
+            _ => 0,
+        }
+    }
+}
+
+/// Whether keys without an expiry are evicted too.
+fn takes_any_key(policy: MaxmemoryPolicy) -> bool {
+    use MaxmemoryPolicy::{AllkeysLfu, AllkeysLru, AllkeysRandom};
+    matches!(policy, AllkeysLru | AllkeysLfu | AllkeysRandom)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicUsize;
+    use std::sync::atomic::Ordering::Relaxed;
+
+    use redoubt_wire::resp::reply::{Protocol, Reply};
+
+    use super::*;
+    use crate::config::Config;
+
+    /// What the engine under test believes to be allocated; each test runs in its own process
+    /// or holds `TURN`.
+    static USED: AtomicUsize = AtomicUsize::new(0);
+    static TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
+
+    fn engine(policy: MaxmemoryPolicy) -> (Engine, u64) {
+        let config = Config { maxmemory: 1000, maxmemory_policy: policy, ..Config::default() };
+        let mut engine = Engine::new(config, 1, || 0);
+        engine.memory_used = || USED.load(Relaxed);
+        let client = engine.connect("c", "s", -1, 0);
+        (engine, client)
+    }
+
+    fn run(engine: &mut Engine, client: u64, now_ms: i64, line: &str) -> String {
+        let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        let mut reply = Reply::new(Protocol::Resp2);
+        engine.begin(client, now_ms).unwrap().execute(&words, &mut reply);
+        String::from_utf8(reply.buf).unwrap()
+    }
+
+    #[test]
+    fn without_eviction_writes_are_refused_and_reads_are_not() {
+        let _turn = TURN.lock().unwrap();
+        USED.store(0, Relaxed);
+        let (mut e, c) = engine(MaxmemoryPolicy::NoEviction);
+        assert_eq!(run(&mut e, c, 0, "SET a 1"), "+OK\r\n");
+        USED.store(2000, Relaxed);
+        assert!(run(&mut e, c, 0, "SET b 1").starts_with("-OOM command not allowed"));
+        assert_eq!(run(&mut e, c, 0, "GET a"), "$1\r\n1\r\n");
+        assert_eq!(run(&mut e, c, 0, "DEL a"), ":1\r\n");
+    }
+
+    #[test]
+    fn nothing_is_evicted_for_what_a_slow_replica_keeps_of_the_stream() {
+        let _turn = TURN.lock().unwrap();
+        USED.store(0, Relaxed);
+        let (mut e, c) = engine(MaxmemoryPolicy::AllkeysLru);
+        let replica = e.connect("r", "s", -1, 0);
+        run(&mut e, replica, 0, "PSYNC ? -1");
+        let backlog = e.replication.feed.backlog().expect("there is a replica").clone();
+        backlog.set_size_limit(0);
+        let _lagging = backlog.reader(backlog.end());
+        run(&mut e, c, 0, "SET key 1");
+        assert_eq!(e.not_counted_for_evict(), 0);
+        let size = backlog.size_limit() as usize;
+        backlog.append(&vec![b'x'; 3 * size]);
+        assert!(e.not_counted_for_evict() >= 2 * size);
+        USED.store(2 * size, Relaxed);
+        assert_eq!(run(&mut e, c, 0, "SET other 1"), "+OK\r\n");
+        assert_eq!(e.stats.evicted_keys, 0);
+        USED.store(10 * size, Relaxed);
+        run(&mut e, c, 0, "SET third 1");
+        assert!(e.stats.evicted_keys > 0);
+        USED.store(0, Relaxed);
+    }
+
+    #[test]
+    fn a_large_value_is_freed_later_and_counts_as_gone() {
+        let _turn = TURN.lock().unwrap();
+        USED.store(0, Relaxed);
+        let (mut e, c) = engine(MaxmemoryPolicy::AllkeysLru);
+        e.config.maxmemory_samples = 64;
+        e.config.maxmemory = 3_000_000;
+        run(&mut e, c, 1_000, &format!("SET large {}", "x".repeat(2_000_000)));
+        run(&mut e, c, 900_000, "SET young 1");
+        e.keyspace.take_trash();
+        USED.store(4_000_000, Relaxed);
+        assert_eq!(run(&mut e, c, 900_000, "SET new 1"), "+OK\r\n");
+        let trash = e.keyspace.take_trash();
+        assert_eq!(run(&mut e, c, 900_000, "SET new 2"), "+OK\r\n");
+        USED.store(0, Relaxed);
+        assert_eq!((e.stats.evicted_keys, e.keyspace.freeing().pending_objects()), (1, 1));
+        drop(trash);
+        assert_eq!((e.keyspace.freeing().pending_bytes(), e.keyspace.freeing().freed_objects()), (0, 1));
+        assert_eq!(run(&mut e, c, 900_000, "EXISTS large young new"), ":2\r\n");
+    }
+
+    #[test]
+    fn lru_evicts_what_was_idle_longest() {
+        let _turn = TURN.lock().unwrap();
+        USED.store(0, Relaxed);
+        let (mut e, c) = engine(MaxmemoryPolicy::AllkeysLru);
+        e.config.maxmemory_samples = 64;
+        run(&mut e, c, 1_000, "SET old 1");
+        run(&mut e, c, 900_000, "SET young 1");
+        USED.store(2000, Relaxed);
+        assert!(e.evict_one().is_some());
+        USED.store(0, Relaxed);
+        assert_eq!(run(&mut e, c, 900_000, "EXISTS old"), ":0\r\n");
+        assert_eq!(run(&mut e, c, 900_000, "EXISTS young"), ":1\r\n");
+    }
+
+    #[test]
+    fn each_policy_takes_its_keys_from_every_database() {
+        use MaxmemoryPolicy::*;
+        for policy in
+            [AllkeysLru, AllkeysLfu, AllkeysRandom, VolatileLru, VolatileLfu, VolatileRandom, VolatileTtl]
+        {
+            let (mut e, c) = engine(policy);
+            e.memory_used = || 0;
+            for n in 0..400 {
+                run(&mut e, c, 0, &format!("SELECT {}", n % 2));
+                run(&mut e, c, 0, &format!("SET cold{n} 1 EX {}", 1000 + n));
+                run(&mut e, c, 0, &format!("SET hot{n} 1 EX 9000"));
+                run(&mut e, c, 50_000, &format!("GET hot{n}"));
+            }
+            (0..300).for_each(|_| assert!(e.evict_one().is_some()));
+            assert!((0..2).all(|db| e.keyspace.table(db).len() < 350), "{policy:?}");
+            let hot =
+                (0..400).filter(|n| e.keyspace.find(n % 2, format!("hot{n}").as_bytes()).is_some()).count();
+            let expected = if matches!(policy, AllkeysRandom | VolatileRandom) { 200..300 } else { 390..401 };
+            assert!(expected.contains(&hot), "{policy:?} left {hot} keys that are in use");
+        }
+    }
+
+    #[test]
+    fn a_replica_evicts_when_it_is_told_to_and_a_turn_has_an_end() {
+        let (mut e, c) = engine(MaxmemoryPolicy::AllkeysLru);
+        e.memory_used = || 0;
+        (0..20).for_each(|n| drop(run(&mut e, c, 0, &format!("SET {n} 1"))));
+        run(&mut e, c, 0, "REPLICAOF localhost 7000");
+        e.memory_used = || 1 << 20;
+        assert_eq!(e.evict(), Room::Enough);
+        (e.config.replica_ignore_maxmemory, e.config.maxmemory_eviction_tenacity) = (false, 0);
+        assert_eq!((e.evict(), e.evict(), e.keyspace.len()), (Room::Unfinished, Room::Full, 0));
+    }
+
+    #[test]
+    fn volatile_policies_leave_other_keys_alone() {
+        let _turn = TURN.lock().unwrap();
+        USED.store(0, Relaxed);
+        let (mut e, c) = engine(MaxmemoryPolicy::VolatileTtl);
+        run(&mut e, c, 0, "SET stays 1");
+        run(&mut e, c, 0, "SET soon 1 PX 10000");
+        USED.store(2000, Relaxed);
+        assert!(run(&mut e, c, 0, "SET b 1").starts_with("-OOM"));
+        assert_eq!(run(&mut e, c, 0, "EXISTS stays soon"), ":1\r\n");
+        assert_eq!(e.stats.evicted_keys, 1);
+    }
+
+    #[test]
+    fn a_victim_whose_size_is_uneven_takes_no_other_keys_along() {
+        let _turn = TURN.lock().unwrap();
+        USED.store(0, Relaxed);
+        let (mut e, c) = engine(MaxmemoryPolicy::AllkeysLru);
+        (e.config.maxmemory_samples, e.config.maxmemory) = (64, 3_000_000);
+        (0..2000).for_each(|_| drop(run(&mut e, c, 1_000, "XADD uneven * f v")));
+        run(&mut e, c, 1_000, &format!("XADD uneven * f {}", "x".repeat(2_000_000)));
+        run(&mut e, c, 900_000, "SET young 1");
+        USED.store(4_000_000, Relaxed);
+        let replies = ["SET new 1", "SET new 2"].map(|line| run(&mut e, c, 900_000, line));
+        USED.store(0, Relaxed);
+        assert_eq!((replies.concat().as_str(), e.stats.evicted_keys), ("+OK\r\n+OK\r\n", 1));
+    }
+
+    #[test]
+    fn nothing_is_evicted_for_a_deleted_value_of_uneven_size_unless_its_freeing_lasts() {
+        let _turn = TURN.lock().unwrap();
+        USED.store(0, Relaxed);
+        let (mut e, c) = engine(MaxmemoryPolicy::AllkeysLru);
+        e.config.maxmemory = 3_000_000;
+        (0..20_000).for_each(|_| drop(run(&mut e, c, 0, "XADD uneven * f some-small-value")));
+        run(&mut e, c, 0, &format!("XADD uneven * f {}", "x".repeat(3_000_000)));
+        run(&mut e, c, 0, "SET bystander 1");
+        run(&mut e, c, 0, "DEL uneven");
+        USED.store(5_000_000, Relaxed);
+        let at_once = (run(&mut e, c, 0, "SET new 1"), e.stats.evicted_keys);
+        e.ticks = || FREEING_PATIENCE_MS * 1_000_000;
+        let later = e.evict();
+        USED.store(0, Relaxed);
+        assert_eq!((at_once, later), (("+OK\r\n".into(), 0), Room::Full));
+    }
+
+    #[test]
+    fn a_flush_that_frees_little_lets_no_write_pass_the_limit() {
+        let mut h = crate::testing::Harness::new();
+        h.run("SET k v");
+        h.run("FLUSHDB");
+        h.engine.memory_used = || 2_000_000;
+        h.run("CONFIG SET maxmemory 1000000");
+        assert!(h.engine.keyspace.freeing().is_guessed());
+        assert!(h.run("SET k v").starts_with("-OOM"));
+    }
+
+    #[test]
+    fn info_tells_for_how_long_memory_was_above_the_limit() {
+        let mut h = crate::testing::Harness::new();
+        let times = |h: &mut crate::testing::Harness, total: u64, current: u64| {
+            let lines = format!(
+                "total_eviction_exceeded_time:{total}\r\ncurrent_eviction_exceeded_time:{current}\r\n"
+            );
+            assert!(h.run("INFO stats").contains(&lines), "{lines}");
+        };
+        (h.engine.config.maxmemory, h.engine.memory_used) = (1000, || 2000);
+        assert_eq!(h.engine.evict(), Room::Full);
+        h.engine.ticks = || 5_000_000;
+        times(&mut h, 5, 5);
+        h.engine.memory_used = || 0;
+        assert_eq!(h.engine.evict(), Room::Enough);
+        h.engine.ticks = || 9_000_000;
+        times(&mut h, 5, 0);
+    }
+}

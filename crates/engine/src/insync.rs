@@ -1,0 +1,147 @@
+//! Where the engine meets the in-sync set: which commands are about keys, and the orders of Sentinels.
+//!
+//! The rules are in the crate `redoubt-insync`. `server/insync/` holds the replies back.
+
+use redoubt_insync::{Member, Order, Refusal, Step, Terms};
+use redoubt_wire::log::Level;
+
+use super::Engine;
+use super::commands::Command;
+use super::commands::spec::Flags;
+use super::error::{self, CommandError, Handled};
+use super::facts::ShutdownPhase;
+use super::request::Output;
+use super::session::Session;
+
+/// Sentinels listen to this channel on every node that they watch.
+pub const HELLO_CHANNEL: &[u8] = b"__sentinel__:hello";
+/// A redoubt-sentinel publishes on this channel when it connects to a node.
+pub const WATCH_CHANNEL: &[u8] = b"__sentinel__:watch";
+/// For so long a master waits for a successor that it has asked for.
+pub const HANDOVER_MS: u64 = 5000;
+
+/// The error of a command that the in-sync set refuses.
+pub(super) fn refused(refusal: Refusal) -> CommandError {
+    CommandError(refusal.text().into())
+}
+
+/// Whether the reply may tell of keys. PING, INFO and PUBLISH do not, so a Sentinel never waits for a replica.
+pub(super) fn is_about_keys(session: &Session, command: &Command) -> bool {
+    let is = |command: &Command| {
+        command.has(Flags::WRITE)
+            || command.has(Flags::READONLY)
+            || command.runs_script()
+            || matches!(&*command.full_name, "function|list" | "function|dump")
+    };
+    is(command)
+        || (command.spec.name == "exec"
+            && (!session.tx.watched.is_empty() || session.tx.queue.iter().any(|queued| is(queued.command))))
+}
+
+impl Engine {
+    /// The node starts with its directives and the `terms` that it has stored. To be called before clients come.
+    pub fn start_insync(&mut self, terms: Terms) {
+        let copy = self.replication.feed.insync.copy();
+        self.replication.feed.insync =
+            Member::new((self.boot_ms)(), copy, self.is_master(), self.config.insync(), terms);
+    }
+
+    /// The last gate, on a master that has a set or waits for one.
+    #[inline(never)]
+    pub(super) fn insync_gate(&mut self, session: &Session, command: &Command) -> Handled {
+        if is_about_keys(session, command) {
+            let insync = &self.replication.feed.insync;
+            insync.may_serve().map_err(refused)?;
+            self.saw_keys |= insync.replies_wait();
+        }
+        Ok(())
+    }
+
+    /// Whether a successor has taken over under Sentinels, and this node is about to end. Its clients still take it for the master.
+    #[inline]
+    pub fn has_handed_over(&self) -> bool {
+        self.hands_over && !self.is_master() && self.cluster.is_none()
+    }
+
+    /// Closes the connection of a refused client that should ask for the master again. Returns whether the client is spared the
+    /// error: after a handover, to connect anew is all that it has to do.
+    pub(super) fn sends_away(&self, session: &mut Session, error: &CommandError) -> bool {
+        let is_spared = self.hands_over && *error == error::READ_ONLY;
+        session.close_asap |= is_spared || *error == refused(Refusal::Stalled);
+        is_spared
+    }
+
+    /// Looks whether this replica's data can have come to differ from its master's.
+    pub fn note_difference(&mut self) {
+        let config = &self.config;
+        let evicts = !config.replica_ignore_maxmemory && config.maxmemory > 0;
+        let now_ms = self.monotonic_ms();
+        self.replication.note_difference(now_ms, evicts || !config.replica_read_only);
+    }
+
+    /// Fails where only the Sentinels may make a master.
+    pub(super) fn not_in_sync_mode(&self) -> Handled {
+        let insync = &self.replication.feed.insync;
+        if insync.is_waiting() || (insync.is_on() && !self.is_master()) {
+            return Err(CommandError::new(
+                "ERR With an in-sync set only the Sentinels make a master: use SENTINEL FAILOVER. To go on without them, at the risk of losing writes, first say REPLICAOF INSYNC FORGET.",
+            ));
+        }
+        Ok(())
+    }
+
+    /// REPLICAOF INSYNC: a Sentinel's order, or FORGET. `client` describes the sender.
+    pub(super) fn obey_insync(&mut self, text: &[u8], client: &str) -> Handled {
+        if self.replication.is_starting() {
+            return Err(error::LOADING);
+        }
+        if self.facts.process.shutdown == Some(ShutdownPhase::Saves) {
+            return Err(CommandError::new("ERR In-sync order refused: this node is shutting down"));
+        }
+        self.settle_unit();
+        let feed = &mut self.replication.feed;
+        if text.eq_ignore_ascii_case(b"forget") {
+            let copy = feed.new_copy_id();
+            feed.insync.forget(copy);
+            feed.log(Level::Warning, format!("The in-sync set is forgotten (user request from '{client}')"));
+            return Ok(());
+        }
+        let order = std::str::from_utf8(text).ok().and_then(Order::parse).ok_or_else(|| {
+            CommandError::new("ERR REPLICAOF INSYNC takes FORGET, or an order of redoubt-sentinel")
+        })?;
+        let obeyed = feed.insync.obey((self.boot_ms)(), self.effects.offset(), &order);
+        obeyed.map_err(|why| CommandError::new(format!("ERR In-sync order refused: {why}")))?;
+        if let Step::Tell { .. } = order.step {
+            feed.confirm("it was told its in-sync set");
+        } else if self.promote() {
+            let text = format!("MASTER MODE enabled (user request from '{client}')");
+            self.replication.feed.log(Level::Notice, text);
+            self.output(Output::RoleChanged);
+        }
+        Ok(())
+    }
+
+    /// Why nobody can take over from this master, if that is plain.
+    pub fn lacks_successor(&self) -> Option<&'static str> {
+        if self.replication.feed.count_acks(0) == 0 {
+            Some("no replica is online")
+        } else if self.cluster.is_none() && self.pubsub.subscribers(HELLO_CHANNEL).is_empty() {
+            Some("no Sentinel watches this node")
+        } else {
+            None
+        }
+    }
+
+    /// Whether a message to `channel` stays out of the stream, and so need not wait in a pause. A handover may pause writes for
+    /// seconds, and a Sentinel whose hello waited would take the master for down.
+    pub(super) fn passes_hello(&self, channel: &[u8]) -> bool {
+        let hands_over = || self.hands_over || self.replication.feed.insync.status().hands_over;
+        channel == WATCH_CHANNEL || (channel == HELLO_CHANNEL && hands_over())
+    }
+
+    /// Asks the Sentinels for a coordinated failover, for so many ms or no longer.
+    pub fn ask_for_successor(&mut self, for_ms: Option<u64>) {
+        let until = for_ms.map(|for_ms| (self.boot_ms)().saturating_add(for_ms));
+        self.replication.feed.insync.hand_over(until);
+    }
+}

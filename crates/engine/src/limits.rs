@@ -1,0 +1,25 @@
+//! The directives that decide in which form values are held.
+
+use redoubt_values::{HashLimits, SortedSetLimits};
+
+use super::Engine;
+
+impl Engine {
+    /// The directives that shape hashes, with the seed of their hash.
+    pub fn hash_limits(&self) -> HashLimits {
+        HashLimits {
+            max_listpack_entries: self.config.hash_max_listpack_entries as usize,
+            max_listpack_value: self.config.hash_max_listpack_value as usize,
+            hash_seed: self.member_seed,
+        }
+    }
+
+    /// The directives that shape sorted sets, with the seed of their hash.
+    pub fn sorted_set_limits(&self) -> SortedSetLimits {
+        SortedSetLimits {
+            max_listpack_entries: self.config.zset_max_listpack_entries as usize,
+            max_listpack_value: self.config.zset_max_listpack_value as usize,
+            hash_seed: self.member_seed,
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Loads what the next commands will look up, so that they wait for memory together and not one after the other.
+//!
+//! Everything here is a guess, made from the first command of a pipeline. A wrong guess costs time and changes no result.
+
+use redoubt_keyspace::object::ValueRef;
+use redoubt_values::bytes::same;
+use redoubt_values::memory::Ahead;
+use redoubt_wire::acl::Categories;
+use redoubt_wire::resp::pipeline::Pipeline;
+
+use super::commands::Cx;
+use super::commands::args::float;
+use super::execute::{Batch, called};
+
+/// If so many commands have the key of the first, all are taken to have it.
+const SAMPLED_KEYS: usize = 4;
+
+impl Batch<'_> {
+    /// Starts loading what the commands of `pipeline` look up: their keys or, where all have one key, its members.
+    pub fn look_ahead(&mut self, pipeline: &Pipeline, pending: &[u8]) {
+        self.engine.keyspace.forget_ahead();
+        let Some(first) = pipeline.requests(pending).next().filter(|_| pipeline.len() > 1) else { return };
+        let session = self.session.as_ref().expect("a batch holds its session until it is dropped");
+        let Some(command) = first.arg(0).and_then(|name| called(session, name)) else { return };
+        let (name, db, keyspace) = (command.spec.name, session.db, &mut self.engine.keyspace);
+        let each_arg = |index| {
+            let mut args = Ahead::new();
+            args.extend(pipeline.requests(pending).filter_map(|request| request.arg(index)));
+            args
+        };
+        let key_at = if command.runs_script() { 3 } else { 1 };
+        let mut keys = pipeline.requests(pending).filter_map(|request| request.arg(key_at));
+        let Some(key) = keys.next() else { return };
+        if !keys.take(SAMPLED_KEYS).all(|other| same(other, key)) {
+            return keyspace.hash_ahead(db, &each_arg(key_at));
+        }
+        let with_members = Categories::SET.with(Categories::HASH).with(Categories::SORTEDSET);
+        if command.spec.own_categories.and(with_members).is_empty() {
+            return;
+        }
+        let scores = || each_arg(2).into_iter().filter_map(|score| float(score).ok());
+        match keyspace.find(db, key).map(|object| object.value()) {
+            Some(ValueRef::Set(set)) => set.prefetch(&each_arg(2)),
+            Some(ValueRef::Hash(hash)) => hash.prefetch(&each_arg(2)),
+            Some(ValueRef::SortedSet(set)) => match name {
+                "zadd" => set.prefetch(&each_arg(3), scores()),
+                "zincrby" => set.prefetch(&each_arg(3), std::iter::empty()),
+                "zscore" | "zrank" | "zrevrank" | "zrem" => set.prefetch(&each_arg(2), std::iter::empty()),
+                "zrangebyscore" | "zrevrangebyscore" | "zcount" => set.prefetch(&[], scores()),
+                _ => {}
+            },
+            _ => {}
+        }
+    }
+
+    /// Starts loading the objects at `keys`, which other clients will look up next.
+    pub fn prefetch<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) {
+        let db = self.session().db;
+        self.engine.keyspace.prefetch(db, keys);
+    }
+
+    /// How many keys the client's database has.
+    pub fn database_len(&mut self) -> usize {
+        let db = self.session().db;
+        self.engine.keyspace.table(db).visible_len()
+    }
+}
+
+impl Cx<'_> {
+    /// Starts loading the objects at `keys`, which this command will look up next.
+    pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        self.engine.keyspace.prefetch(self.session.db, keys);
+    }
+}

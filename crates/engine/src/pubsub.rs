@@ -1,0 +1,208 @@
+//! Publish and subscribe: which client listens to which channel or pattern.
+//!
+//! Channels are found by hash; a message is matched with the patterns one by one. Delivery goes
+//! through the engine's outbox, so that a publisher never touches another client's socket.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, HashMap, btree_set};
+use std::ops::Deref;
+use std::sync::Arc;
+
+use redoubt_values::steps::Counted;
+use redoubt_wire::slots::key_slot;
+
+use super::Engine;
+use super::clients::ClientSet;
+use super::session::ClientId;
+
+/// The bytes of a subscription in the session and on the channel's side, beside the name: an estimate.
+const SUBSCRIPTION_OVERHEAD: usize = 160;
+
+/// The channels, or the patterns, that one client listens to.
+#[derive(Debug, Default)]
+pub struct Subscriptions {
+    names: BTreeSet<Arc<[u8]>>,
+    memory: usize,
+}
+
+impl Subscriptions {
+    /// Adds a name; returns whether it is new.
+    pub fn insert(&mut self, name: Arc<[u8]>) -> bool {
+        let bytes = SUBSCRIPTION_OVERHEAD + name.len();
+        let is_new = self.names.insert(name);
+        self.memory += bytes * usize::from(is_new);
+        is_new
+    }
+
+    /// Takes a name out; returns whether it was there.
+    pub fn remove(&mut self, name: &[u8]) -> bool {
+        let was_there = self.names.remove(name);
+        self.memory -= (SUBSCRIPTION_OVERHEAD + name.len()) * usize::from(was_there);
+        was_there
+    }
+
+    /// The bytes that the subscriptions take.
+    #[inline]
+    pub fn memory(&self) -> usize {
+        self.memory
+    }
+}
+
+impl Deref for Subscriptions {
+    type Target = BTreeSet<Arc<[u8]>>;
+
+    #[inline]
+    fn deref(&self) -> &Self::Target {
+        &self.names
+    }
+}
+
+impl IntoIterator for Subscriptions {
+    type Item = Arc<[u8]>;
+    type IntoIter = btree_set::IntoIter<Arc<[u8]>>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.names.into_iter()
+    }
+}
+
+/// The subscriptions of all clients, from the channels' side.
+#[derive(Debug, Default)]
+pub struct PubSub {
+    channels: HashMap<Arc<[u8]>, ClientSet>,
+    patterns: BTreeMap<Counted<Arc<[u8]>>, ClientSet>,
+}
+
+impl PubSub {
+    /// `client` listens to `channel` from now on.
+    pub fn subscribe(&mut self, channel: Arc<[u8]>, client: ClientId) {
+        self.channels.entry(channel).or_default().insert(client);
+    }
+
+    /// `client` no longer listens to `channel`.
+    pub fn unsubscribe(&mut self, channel: &[u8], client: ClientId) {
+        if let Some(clients) = self.channels.get_mut(channel) {
+            clients.remove(client);
+            if clients.is_empty() {
+                self.channels.remove(channel);
+                // `maxmemory` counts the whole table, also what an evicted client has left empty.
+                if self.channels.capacity() > 4 * self.channels.len() + 1024 {
+                    self.channels.shrink_to(2 * self.channels.len());
+                }
+            }
+        }
+    }
+
+    /// `client` listens to every channel that matches `pattern`.
+    pub fn psubscribe(&mut self, pattern: Arc<[u8]>, client: ClientId) {
+        self.patterns.entry(Counted(pattern)).or_default().insert(client);
+    }
+
+    /// `client` no longer listens to `pattern`.
+    pub fn punsubscribe(&mut self, pattern: &Arc<[u8]>, client: ClientId) {
+        if let Entry::Occupied(mut clients) = self.patterns.entry(Counted(pattern.clone())) {
+            clients.get_mut().remove(client);
+            if clients.get().is_empty() {
+                clients.remove();
+            }
+        }
+    }
+
+    /// Nobody listens to anything.
+    pub fn is_empty(&self) -> bool {
+        self.channels.is_empty() && self.patterns.is_empty()
+    }
+
+    /// The clients that subscribe to exactly this channel.
+    pub fn subscribers(&self, channel: &[u8]) -> &ClientSet {
+        static NOBODY: ClientSet = ClientSet::new();
+        self.channels.get(channel).unwrap_or(&NOBODY)
+    }
+
+    /// The patterns in their order, and who listens to each.
+    pub fn patterns(&self) -> impl Iterator<Item = (&Arc<[u8]>, &ClientSet)> {
+        self.patterns.iter().map(|(pattern, clients)| (&pattern.0, clients))
+    }
+
+    /// The channels with at least one subscriber.
+    pub fn channels(&self) -> impl Iterator<Item = &Arc<[u8]>> {
+        self.channels.keys()
+    }
+
+    /// How many different patterns there are.
+    pub fn pattern_count(&self) -> usize {
+        self.patterns.len()
+    }
+
+    /// How many channels have subscribers.
+    pub fn channel_count(&self) -> usize {
+        self.channels.len()
+    }
+}
+
+impl Engine {
+    /// Delivers a message to all who listen to the shard channel `channel`; returns how many do.
+    pub fn publish_in_shard(&mut self, channel: &[u8], message: &[u8]) -> usize {
+        let clients: Vec<ClientId> = self.shard_pubsub.subscribers(channel).iter().copied().collect();
+        for &client in &clients {
+            self.push_to(client, |reply| {
+                reply.push(3);
+                [b"smessage", channel, message].into_iter().for_each(|word| reply.bulk(word));
+            });
+        }
+        clients.len()
+    }
+
+    /// Ends the subscriptions to the shard channels of slots that are `gone`, and tells their clients. To be called between batches.
+    pub(super) fn end_shard_channels(&mut self, gone: impl Fn(u16) -> bool) {
+        let ended = self.shard_pubsub.channels.extract_if(|channel, _| gone(key_slot(channel)));
+        for (channel, clients) in ended.collect::<BTreeMap<_, _>>() {
+            for &client in &clients {
+                let Some(session) = self.clients.get_mut(client) else { continue };
+                session.shard_channels.remove(&channel);
+                let left = session.shard_channels.len();
+                self.push_to(client, |reply| {
+                    reply.push(3);
+                    reply.bulk(b"sunsubscribe");
+                    reply.bulk(&channel);
+                    reply.integer(left as i64);
+                });
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use redoubt_values::steps::{assert_proportional, steps_of};
+
+    use super::*;
+    use crate::testing::Harness;
+
+    #[test]
+    fn the_last_subscriber_takes_the_channel_with_it() {
+        let mut p = PubSub::default();
+        p.subscribe(Arc::from(&b"c"[..]), 1);
+        p.subscribe(Arc::from(&b"c"[..]), 2);
+        p.psubscribe(Arc::from(&b"c*"[..]), 1);
+        assert!(p.subscribers(b"c").iter().eq(&[1, 2]));
+        p.unsubscribe(b"c", 1);
+        p.unsubscribe(b"c", 2);
+        assert_eq!(p.channel_count(), 0);
+        assert!(!p.is_empty());
+        p.punsubscribe(&Arc::from(&b"c*"[..]), 1);
+        assert!(p.is_empty());
+    }
+
+    #[test]
+    fn patterns_come_and_go_in_proportion_to_their_number() {
+        assert_proportional(1000, |count| {
+            let mut h = Harness::new();
+            steps_of(|| {
+                (0..count).for_each(|n| drop(h.run(&format!("PSUBSCRIBE {n}:*"))));
+                h.engine.disconnect(h.client);
+                assert!(h.engine.pubsub.is_empty());
+            })
+        });
+    }
+}

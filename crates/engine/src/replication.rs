@@ -1,0 +1,615 @@
+//! Where the engine meets replication: its effects become the stream, and its role follows the
+//! link.
+//!
+//! The replication state machine is part of the engine, since commands read and change it
+//! (REPLICAOF, PSYNC, WAIT, INFO) in the midst of batches and transactions. What the machine
+//! wants done outside, the driver takes from it after each batch.
+
+use redoubt_replication::backlog::OutputLimit;
+use redoubt_replication::failover::{FailoverRequest, FailoverStep};
+use redoubt_replication::feed::FeedConfig;
+use redoubt_replication::hold::Standing;
+use redoubt_replication::info::LinkState;
+use redoubt_replication::lineage::ReplId;
+use redoubt_replication::link::LinkConfig;
+use redoubt_replication::role::Directives;
+use redoubt_wire::log::Level;
+
+use super::load::Loading;
+use super::pause::{Pause, Reason};
+use super::request::Output;
+use super::{Engine, Role};
+use crate::config::{Config, DisklessLoad, MasterAddress, RdbChannel};
+
+/// A place in a history of writes, as an RDB file tells of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Restored {
+    /// The history's name.
+    pub replid: ReplId,
+    /// The offset in it.
+    pub offset: u64,
+    /// The database that the stream had selected.
+    pub db: u32,
+}
+
+impl Engine {
+    /// Monotonic time in ms: what replication counts in.
+    pub fn monotonic_ms(&self) -> u64 {
+        (self.ticks)() / 1_000_000
+    }
+
+    /// The stream takes what was written since the last call, and the effects learn what they
+    /// need to know of the stream. To be called between units.
+    pub fn settle_stream(&mut self) {
+        let now_ms = self.monotonic_ms();
+        let feed = &mut self.replication.feed;
+        if !self.effects.is_empty() {
+            feed.append_parts(now_ms, self.effects.bytes(), self.effects.parts());
+            self.effects.clear();
+        } else if self.role == Role::Master && !feed.is_read() {
+            feed.count_unread(self.effects.offset());
+        }
+        self.settle_role();
+        self.settle_pauses();
+        let paused = self.writes_paused();
+        let feed = &mut self.replication.feed;
+        feed.set_paused(paused);
+        if feed.take_select_needed() {
+            self.effects.forget_selected();
+        }
+        let offset = feed.lineage().offset();
+        let is_master = self.role == Role::Master;
+        let wanted = if is_master { feed.is_read() } else { feed.is_filed() };
+        self.effects.set_offset(offset);
+        self.effects.set_own(!is_master);
+        self.effects.set_wanted(wanted);
+    }
+
+    fn settle_role(&mut self) {
+        if self.replication.may_differ() {
+            self.note_difference();
+        }
+        if let (Some(link), Role::Replica { link_up, .. }) = (self.replication.link(), &mut self.role) {
+            *link_up = link.state() == LinkState::Connected;
+        }
+    }
+
+    /// Follows a master from now on.
+    pub fn follow(&mut self, host: String, port: u16) {
+        self.settle_unit();
+        let now_ms = self.monotonic_ms();
+        let config = self.link_config(&host, port);
+        self.replication.follow(now_ms, config);
+        self.config.replicaof = Some(MasterAddress { host: host.clone(), port });
+        self.role = Role::Replica { host, port, link_up: false };
+        self.settle_stream();
+    }
+
+    /// The role is about to change. What an EXEC has written so far belongs to the role that it was written in.
+    pub(super) fn settle_unit(&mut self) {
+        self.effects.end_unit();
+        self.settle_stream();
+    }
+
+    /// Connects to the master that the configuration names, if it names one. To be called once, when
+    /// the RDB file is loaded.
+    pub fn follow_from_start(&mut self) {
+        let now_ms = self.monotonic_ms();
+        // What the handshake says depends on directives, and on whether the file held anything.
+        self.configure_link();
+        self.replication.follow_from_start(now_ms);
+    }
+
+    /// Becomes a master, if it is none. Returns whether it was a replica.
+    pub fn promote(&mut self) -> bool {
+        self.settle_unit();
+        let now_ms = self.monotonic_ms();
+        let was_replica = self.replication.promote(now_ms);
+        if was_replica {
+            self.promoted();
+        }
+        was_replica
+    }
+
+    /// The replication state machine has made this node a master.
+    pub(super) fn promoted(&mut self) {
+        self.role = Role::Master;
+        self.config.replicaof = None;
+        self.settle_stream();
+    }
+
+    /// FAILOVER: writes are held back from now on, until a replica has taken over or will not.
+    ///
+    /// # Errors
+    /// The text of the error reply.
+    pub fn start_failover(&mut self, request: FailoverRequest) -> Result<(), &'static str> {
+        let now_ms = self.monotonic_ms();
+        self.replication.start_failover(now_ms, self.effects.offset(), request)?;
+        self.pause(Reason::Failover, Pause::WRITES);
+        Ok(())
+    }
+
+    /// FAILOVER ABORT. Returns whether there was anything to abort.
+    pub fn abort_failover(&mut self) -> bool {
+        let step = self.replication.abort_failover();
+        let aborted = step.is_some();
+        step.into_iter().for_each(|step| self.take_failover_step(step));
+        aborted
+    }
+
+    /// Takes the steps that are due in a FAILOVER under way. To be called after every batch, before
+    /// the outputs are taken.
+    pub fn settle_failover(&mut self) {
+        let now_ms = self.monotonic_ms();
+        while let Some(step) = self.replication.failover_step(now_ms, self.effects.offset()) {
+            self.take_failover_step(step);
+        }
+    }
+
+    fn take_failover_step(&mut self, step: FailoverStep) {
+        match step {
+            FailoverStep::Follow(host, port) => {
+                self.follow(host, port);
+                self.output(Output::RoleChanged);
+                return;
+            }
+            FailoverStep::Refused => {
+                self.promote();
+                self.output(Output::RoleChanged);
+            }
+            FailoverStep::Done | FailoverStep::GivenUp => {}
+        }
+        self.unpause(Reason::Failover);
+    }
+
+    /// The RDB file that is loaded at the start says where in which history it stands. To be called
+    /// before its keys are put in, the node follows its master, or takes writes.
+    pub fn restore_history(&mut self, restored: &Restored) {
+        let Restored { replid, offset, db } = *restored;
+        match self.config.replicaof {
+            Some(_) => self.replication.restore_replica(replid, offset, db),
+            None => {
+                self.replication.restore_master(replid, offset, db);
+                if self.config.master_rejoin_guard && !self.replication.was_told_at_start() {
+                    self.replication.feed.set_guard();
+                }
+            }
+        }
+        self.settle_stream();
+    }
+
+    /// A Sentinel that speaks for a majority says who is the master: `<run id>,<configuration
+    /// epoch>,<name of the master>,<id of the Sentinel>`. If it is this run of this node, and it waits to
+    /// hear so, it waits no longer.
+    pub fn confirm_master(&mut self, message: &[u8]) {
+        let mut fields = message.splitn(2, |byte| *byte == b',');
+        let (Some(run_id), Some(rest)) = (fields.next(), fields.next()) else { return };
+        if self.is_master() && run_id.eq_ignore_ascii_case(self.facts.process.run_id.as_bytes()) {
+            let who = String::from_utf8_lossy(rest);
+            self.replication.feed.confirm(&format!("confirmed by Sentinel ({who})"));
+        }
+    }
+
+    /// Changed directives that concern replication come into force.
+    pub fn configure_replication(&mut self) {
+        let now_ms = self.monotonic_ms();
+        self.replication.feed.set_config(now_ms, feeding(&self.config));
+        if !self.config.master_rejoin_guard {
+            self.replication.feed.lift_guard("the directive is off");
+        }
+        if self.config.repl_hold_timeout_secs == 0 {
+            self.replication.end_hold(now_ms, "repl-hold-timeout is 0");
+            self.replication.feed.expire_ahead(u64::MAX);
+        }
+        self.configure_link();
+    }
+
+    fn configure_link(&mut self) {
+        if let Some(link) = self.replication.link() {
+            let LinkConfig { host, port, .. } = link.config().clone();
+            let config = self.link_config(&host, port);
+            self.replication.configure_link(config);
+        }
+    }
+
+    /// Whether there are keys or functions.
+    pub fn has_data(&self) -> bool {
+        !self.keyspace.is_empty() || self.scripts.libraries.iter().len() > 0
+    }
+
+    /// Bytes of the master are about to be read: tells the link what it needs to decide whether to keep the data.
+    pub fn prepare_for_master(&mut self) {
+        if !self.replication.wants_standing() {
+            return;
+        }
+        let since_ms = self.replication.bus_answer_wanted_since(self.monotonic_ms());
+        let (may_be_promoted, master_answered) = match &self.cluster {
+            Some(member) => member.visit(|cluster, now| {
+                (cluster.can_replace_master(), cluster.master_answered_since(now, since_ms))
+            }),
+            None => (self.config.replica_priority > 0, false),
+        };
+        self.replication.set_standing(Standing {
+            has_data: self.has_data(),
+            may_be_promoted,
+            master_answered,
+        });
+    }
+
+    /// Whether a master's snapshot is parsed as it arrives rather than put into a file first.
+    pub fn loads_diskless(&self) -> bool {
+        match self.config.repl_diskless_load {
+            DisklessLoad::Disabled => false,
+            DisklessLoad::OnEmptyDb => self.keyspace.is_empty(),
+            DisklessLoad::SwapDb => true,
+        }
+    }
+
+    /// A master's snapshot is about to be parsed. The old data go now; with `swapdb`, if the snapshot
+    /// is parsed as it arrives, they stay until the new are complete, and are served meanwhile if they
+    /// are an earlier state of the `same_history`.
+    pub fn begin_loading(&mut self, direct: bool, same_history: bool) {
+        let beside = direct && self.config.repl_diskless_load == DisklessLoad::SwapDb;
+        let now_ms = self.monotonic_ms();
+        self.replication.load_starting(now_ms, !beside);
+        if beside {
+            self.begin_incoming();
+        } else {
+            self.flush_all();
+            self.facts.persistence.file.stale = true;
+        }
+        self.loading = if beside && same_history { Loading::Async } else { Loading::Exclusive };
+    }
+
+    /// The snapshot is loaded, or will not be; `db` is what its `repl-stream-db` says. What there is
+    /// of it takes the place of the dataset, or goes.
+    pub fn end_loading(&mut self, db: Option<u32>) {
+        let now_ms = self.monotonic_ms();
+        let beside = self.incoming.is_some();
+        let wanted = match db {
+            Some(db) => self.replication.load_succeeded(now_ms, db),
+            None => {
+                self.replication.load_failed(now_ms);
+                false
+            }
+        };
+        match (wanted, beside) {
+            (true, true) => {
+                let text = "MASTER <-> REPLICA sync: Swapping active DB with loaded DB";
+                self.replication.feed.log(Level::Notice, text.into());
+                self.adopt_incoming();
+                self.facts.persistence.file.stale = true;
+                let text = "MASTER <-> REPLICA sync: Discarding old DB in background";
+                self.replication.feed.log(Level::Notice, text.into());
+            }
+            (true, false) => {}
+            (false, true) => {
+                self.discard_incoming();
+                let text = "MASTER <-> REPLICA sync: Discarding temporary DB in background";
+                self.replication.feed.log(Level::Notice, text.into());
+            }
+            (false, false) => {
+                self.flush_all();
+                // What the RDB file holds is more than what is left, so that nothing asks for a save.
+                self.stats.dirty = 0;
+            }
+        }
+        if wanted {
+            // No file holds it yet, where none was written on the way.
+            self.stats.dirty += 1;
+        }
+        self.loading = Loading::No;
+    }
+
+    fn link_config(&self, host: &str, port: u16) -> LinkConfig {
+        link(&self.config, host, port, self.loads_diskless())
+    }
+}
+
+/// The directives of replication, as a node is started with them.
+pub(super) fn directives(config: &Config) -> Directives {
+    let master = config.replicaof.as_ref();
+    Directives {
+        feed: feeding(config),
+        link: master.map(|MasterAddress { host, port }| link(config, host, *port, false)),
+    }
+}
+
+/// The directives of the link to a master.
+fn link(config: &Config, host: &str, port: u16, diskless_load: bool) -> LinkConfig {
+    let announced = config.replica_announce_port;
+    LinkConfig {
+        host: host.to_owned(),
+        port,
+        user: config.masteruser.clone(),
+        password: config.masterauth.clone(),
+        listening_port: if announced == 0 { config.port } else { announced },
+        announce_ip: config.replica_announce_ip.clone(),
+        timeout_ms: u64::from(config.repl_timeout_secs) * 1000,
+        diskless_load,
+        two_channels: config.repl_rdb_channel != RdbChannel::No,
+        ahead_bytes: [
+            config.replica_full_sync_buffer_limit,
+            config.client_output_buffer_limit.replica.hard_bytes,
+        ]
+        .into_iter()
+        .find(|limit| *limit > 0)
+        .unwrap_or(u64::MAX),
+    }
+}
+
+/// The directives of the feeding side.
+fn feeding(config: &Config) -> FeedConfig {
+    let secs = |n: u32| u64::from(n) * 1000;
+    let limit = config.client_output_buffer_limit.replica;
+    FeedConfig {
+        backlog_size: config.repl_backlog_size,
+        backlog_ttl_ms: config.repl_backlog_ttl_secs.saturating_mul(1000),
+        diskless_sync: config.repl_diskless_sync,
+        diskless_sync_delay_ms: secs(config.repl_diskless_sync_delay_secs),
+        diskless_sync_max_replicas: config.repl_diskless_sync_max_replicas as usize,
+        ping_period_ms: secs(config.repl_ping_replica_period_secs),
+        timeout_ms: secs(config.repl_timeout_secs),
+        min_replicas_to_write: config.min_replicas_to_write as usize,
+        min_replicas_max_lag_ms: secs(config.min_replicas_max_lag_secs),
+        output_limit: OutputLimit {
+            hard_bytes: limit.hard_bytes,
+            soft_bytes: limit.soft_bytes,
+            soft_ms: limit.soft_secs * 1000,
+        },
+        save_points: !config.save.is_empty(),
+        two_channels: match config.repl_rdb_channel {
+            RdbChannel::Auto => limit.hard_bytes > 0 || limit.soft_bytes > 0,
+            choice => choice == RdbChannel::Yes,
+        },
+        hold_timeout_ms: secs(config.repl_hold_timeout_secs),
+        max_write_delay_ms: config.repl_max_write_delay_ms.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use redoubt_persist::rdb::RdbKey;
+
+    use super::*;
+    use crate::testing::Harness;
+
+    const SAVED: &str = "5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a";
+
+    /// With a password, PING does not tell a replica that its master still loads.
+    #[test]
+    fn a_master_introduces_itself_only_when_it_knows_what_it_holds() {
+        let mut h = Harness::new();
+        h.run("REPLCONF capa introduction");
+        h.engine.loading = Loading::Exclusive;
+        assert!(h.run("REPLCONF version 7.2.6").starts_with("-LOADING"));
+        h.engine.loading = Loading::No;
+        assert!(h.run("REPLCONF version 7.2.6").starts_with("+OK replid="));
+    }
+
+    #[test]
+    fn a_master_that_forgot_refuses_writes_until_somebody_decides() {
+        for decision in ["REPLICAOF NO ONE", "CONFIG SET repl-hold-timeout 0"] {
+            let mut h = Harness::new();
+            assert_eq!(h.run("REPLCONF ahead 60000"), "+OK\r\n");
+            assert!(h.run("SET key 1").contains("has lost data in its restart"));
+            assert!(h.run("INFO replication").contains("master_rejoin_guard:waiting\r\nmaster_forgot:1"));
+            h.run(decision);
+            assert_eq!(h.run("SET key 1"), "+OK\r\n", "{decision}");
+        }
+    }
+
+    /// A node that was started with an RDB file of a master at offset 99.
+    fn restarted(guard: bool) -> Harness {
+        let mut h = Harness::new();
+        h.engine.config.master_rejoin_guard = guard;
+        h.engine.facts.process.run_id = "c0ffee".into();
+        h.engine.now_ms = h.now_ms;
+        let replid = ReplId::parse(SAVED.as_bytes()).expect("forty characters");
+        h.engine.restore_history(&Restored { replid, offset: 99, db: 3 });
+        let key = |name: &str, expiry_ms| RdbKey {
+            db: 3,
+            key: name.into(),
+            expiry_ms,
+            idle_s: None,
+            freq: None,
+            value: redoubt_keyspace::object::Value::Bytes(b"v"[..].into()),
+        };
+        h.engine.load_key(key("stays", None), h.now_ms);
+        h.engine.load_key(key("expired", Some(h.now_ms - 1)), h.now_ms);
+        h.engine.settle_stream();
+        h
+    }
+
+    fn waits(h: &mut Harness) -> bool {
+        let waits = h
+            .run("INFO replication")
+            .contains("# Replication\r\nrole:master\r\nmaster_rejoin_guard:waiting\r\n");
+        assert_eq!(waits, h.run("SET k v").starts_with("-READONLY You can't write against a former master"));
+        waits
+    }
+
+    fn asked(h: &mut Harness) -> Vec<String> {
+        let mut sent = Vec::new();
+        while let Some(output) = h.engine.replication.poll_master_output(None) {
+            if let redoubt_replication::link::LinkOutput::Send(bytes) = output {
+                let text = String::from_utf8_lossy(&bytes).into_owned();
+                sent.push(
+                    text.split("\r\n")
+                        .filter(|word| !word.starts_with(['*', '$']))
+                        .collect::<Vec<_>>()
+                        .join(" "),
+                );
+            }
+        }
+        sent
+    }
+
+    /// Follows somebody and shakes hands up to PSYNC.
+    fn psync_of(h: &mut Harness) -> String {
+        h.run("REPLICAOF 10.0.0.1 6379");
+        shake_hands(h)
+    }
+
+    /// What the node asks its master for.
+    fn shake_hands(h: &mut Harness) -> String {
+        h.engine.replication.master_connected(0);
+        for line in ["+PONG\r\n", "+OK\r\n", "+OK\r\n", "+OK\r\n"] {
+            asked(h);
+            let _ = h.engine.replication.handle_master_bytes(0, &mut line.as_bytes());
+        }
+        asked(h).pop().expect("PSYNC was sent").trim_end().to_owned()
+    }
+
+    #[test]
+    fn a_node_that_is_configured_to_follow_is_a_replica_while_it_loads() {
+        let mut h = Harness::new();
+        let master = MasterAddress { host: "10.0.0.1".into(), port: 6379 };
+        h.engine = Engine::new(Config { replicaof: Some(master), ..Config::default() }, 1, || 0);
+        h.client = h.engine.connect("127.0.0.1:50001", "127.0.0.1:6379", -1, h.now_ms);
+        h.engine.loading = Loading::Exclusive;
+        let is_replica = |h: &mut Harness, link: &str| {
+            let info = h.run("INFO replication");
+            assert!(info.contains("role:slave\r\nmaster_host:10.0.0.1\r\nmaster_port:6379\r\n"), "{info}");
+            assert!(info.contains("master_link_status:down\r\n"), "{info}");
+            let role = h.run("ROLE");
+            assert!(role.starts_with("*5\r\n$5\r\nslave\r\n$8\r\n10.0.0.1\r\n:6379\r\n"), "{role}");
+            assert!(role.contains(link), "{role}");
+        };
+        is_replica(&mut h, "$7\r\nconnect\r\n");
+        let replid = ReplId::parse(SAVED.as_bytes()).expect("forty characters");
+        h.engine.restore_history(&Restored { replid, offset: 99, db: 3 });
+        is_replica(&mut h, "$7\r\nconnect\r\n");
+        let info = h.run("INFO replication");
+        assert!(info.contains("slave_repl_offset:1\r\n"), "it does not hold yet what the file does: {info}");
+        assert!(h.engine.replication.poll_master_output(None).is_none(), "it connects when it has loaded");
+        h.engine.loading = Loading::No;
+        h.engine.follow_from_start();
+        is_replica(&mut h, "$10\r\nconnecting\r\n");
+        assert_eq!(shake_hands(&mut h), format!("PSYNC {SAVED} 100"));
+    }
+
+    #[test]
+    fn a_node_that_loads_its_own_file_takes_the_role_that_it_is_told() {
+        let mut h = Harness::new();
+        let replid = ReplId::parse(SAVED.as_bytes()).expect("forty characters");
+        let restored = Restored { replid, offset: 99, db: 3 };
+        let start = |h: &mut Harness| {
+            h.engine.loading = Loading::Exclusive;
+            h.engine.replication.load_from_start();
+            h.engine.restore_history(&restored);
+        };
+        start(&mut h);
+        assert_eq!(h.run("REPLICAOF 10.0.0.1 6379"), "+OK\r\n");
+        assert!(h.run("INFO replication").contains("role:slave\r\nmaster_host:10.0.0.1\r\n"));
+        assert!(h.engine.replication.poll_master_output(None).is_none(), "it connects when it has loaded");
+        h.engine.loading = Loading::No;
+        h.engine.follow_from_start();
+        assert_eq!(shake_hands(&mut h), format!("PSYNC {SAVED} 100"));
+
+        // Loaded again, as a replica, it is promoted before it has read how far the file goes.
+        h.engine.loading = Loading::Exclusive;
+        h.engine.replication.load_from_start();
+        h.engine.config.master_rejoin_guard = true;
+        assert_eq!(h.run("SLAVEOF NO ONE"), "+OK\r\n");
+        h.engine.restore_history(&restored);
+        assert!(h.run("INFO replication").contains("role:master\r\n"));
+        assert!(h.run("SET k v").starts_with("-LOADING"));
+        h.engine.loading = Loading::No;
+        h.engine.follow_from_start();
+        assert_eq!(h.run("SET k v"), "+OK\r\n", "who was told to be the master needs no other word");
+
+        // A master's snapshot is another matter: who loads one is busy with its link.
+        h.engine.loading = Loading::Exclusive;
+        assert!(h.run("REPLICAOF 10.0.0.1 6379").starts_with("-LOADING"));
+    }
+
+    #[test]
+    fn a_snapshot_that_cannot_be_loaded_leaves_nothing_to_save() {
+        let mut h = Harness::new();
+        h.run("SET k v");
+        h.run("REPLICAOF 10.0.0.1 6379");
+        shake_hands(&mut h);
+        let mut bytes = &b"+FULLRESYNC 5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a 17\r\n$1\r\nx"[..];
+        while h.engine.replication.handle_master_bytes(0, &mut bytes).is_some() {}
+        h.engine.begin_loading(false, false);
+        h.engine.end_loading(None);
+        assert_eq!((h.engine.keyspace.len(), h.engine.stats.dirty), (0, 0));
+    }
+
+    #[test]
+    fn a_former_master_takes_no_writes_until_it_is_confirmed() {
+        let mut h = restarted(true);
+        assert!(waits(&mut h));
+        assert_eq!(h.run("SELECT 3"), "+OK\r\n");
+        assert_eq!(h.run("GET stays"), "$1\r\nv\r\n");
+        assert_eq!(h.run("PUBLISH __sentinel__:confirm another-run,7,mymaster,abc"), ":0\r\n");
+        assert_eq!(h.run("PUBLISH __sentinel__:confirm c0ffee"), ":0\r\n");
+        assert!(waits(&mut h));
+        assert_eq!(h.run("PUBLISH __sentinel__:confirm C0FFEE,7,mymaster,abc"), ":0\r\n");
+        assert!(!waits(&mut h));
+        assert!(!waits(&mut restarted(false)), "by default there is no guard");
+    }
+
+    #[test]
+    fn a_user_confirms_a_former_master_with_replicaof_no_one() {
+        let mut h = restarted(true);
+        assert_eq!(h.run("REPLICAOF NO ONE"), "+OK\r\n");
+        assert!(!waits(&mut h));
+        let mut h = restarted(true);
+        h.engine.config.master_rejoin_guard = false;
+        h.engine.configure_replication();
+        assert!(!waits(&mut h));
+    }
+
+    #[test]
+    fn a_replica_that_continues_confirms_a_former_master_and_no_other_is_fed_before() {
+        let mut h = restarted(true);
+        let other = h.connect();
+        let refusal = "-NOMASTERLINK Can't SYNC while this former master waits to be confirmed (master-rejoin-guard)\r\n";
+        for ahead in ["PSYNC ? -1".to_owned(), format!("PSYNC {SAVED} 101"), "SYNC".to_owned()] {
+            assert_eq!(h.run_as(other, &ahead), refusal, "{ahead}");
+        }
+        assert!(waits(&mut h));
+        assert_eq!(h.run_as(other, &format!("PSYNC {SAVED} 100")), "");
+        assert!(!waits(&mut h));
+    }
+
+    #[test]
+    fn a_snapshot_alone_is_given_at_any_time() {
+        let mut h = restarted(true);
+        let tool = h.connect();
+        h.run_as(tool, "REPLCONF rdb-only 1");
+        assert_eq!(h.run_as(tool, "SYNC"), "");
+        assert!(waits(&mut h));
+    }
+
+    #[test]
+    fn a_former_master_that_waits_continues_under_the_name_that_others_know() {
+        let mut h = restarted(true);
+        h.run("PUBLISH __sentinel__:hello something");
+        h.engine.settle_stream();
+        assert_eq!(
+            h.engine.keyspace.table(3).len(),
+            2,
+            "what has expired may be deleted by the master alone"
+        );
+        assert_eq!(psync_of(&mut h), format!("PSYNC {SAVED} 100"));
+        assert_eq!(h.engine.replication.stream_db(), 3, "the stream goes on where the file says");
+        assert!(h.run("SET k v").starts_with("-READONLY You can't write against a read only replica."));
+    }
+
+    #[test]
+    fn a_restarted_master_that_has_changed_its_data_cannot_go_back() {
+        let mut h = restarted(false);
+        assert_eq!(
+            h.engine.keyspace.table(3).len(),
+            1,
+            "the expired key is gone, and replicas will hear of it"
+        );
+        let own = h.engine.replication.feed.lineage().replid();
+        let psync = psync_of(&mut h);
+        assert!(psync.starts_with(&format!("PSYNC {own} ")), "{psync}");
+        assert!(h.run("INFO replication").contains("master_repl_offset:148\r\n"));
+    }
+}

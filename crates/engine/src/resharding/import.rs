@@ -1,0 +1,207 @@
+//! What the target of a migration stores: the source's commands, which arrive in pieces that may end anywhere.
+//!
+//! They are replayed as those of an append-only file are, and enter the target's own stream unchanged. Nothing expires on the way,
+//! since the source decides that until the handover.
+
+use std::collections::BTreeSet;
+
+use redoubt_cluster::migration::{Answer, Name, Progress};
+use redoubt_keyspace::object::Object;
+use redoubt_wire::resp::request::{Limits, Parsed, RequestParser};
+use redoubt_wire::slot_set::SlotSet;
+use redoubt_wire::slots::key_slot;
+
+use super::libraries::Purpose;
+use crate::Engine;
+use crate::commands::COMMANDS;
+use crate::commands::spec::Flags;
+use crate::load::{Loading, ReplayError, Replayer};
+use crate::session::ClientId;
+
+const FOREIGN: &str = "it is no write to the slots of the migration";
+
+/// A piece of what a source sends: `CLUSTER HANDOVER DATA <name> <keys done> <keys in all> <ms left> <bytes>`.
+#[derive(Clone, Debug)]
+pub struct Piece {
+    /// The migration.
+    pub name: Name,
+    /// How far the source has come.
+    pub progress: Progress,
+    /// The next bytes of its commands.
+    pub bytes: Vec<u8>,
+}
+
+/// What the target keeps between two pieces.
+#[derive(Debug)]
+pub(super) struct Import {
+    /// The source's connection.
+    pub client: ClientId,
+    /// The start of a command.
+    rest: Vec<u8>,
+    parser: RequestParser,
+    replayer: Replayer,
+    /// The memory that its commands have taken.
+    memory_bytes: usize,
+    /// The count of evicted keys at its start.
+    evicted_before: u64,
+    /// The names of the function libraries that it has loaded.
+    libraries: BTreeSet<String>,
+}
+
+impl Import {
+    pub(super) fn new(client: ClientId, engine: &Engine) -> Import {
+        Import {
+            client,
+            rest: Vec::new(),
+            parser: RequestParser::new(),
+            replayer: engine.replayer(),
+            memory_bytes: 0,
+            evicted_before: engine.stats.evicted_keys,
+            libraries: BTreeSet::new(),
+        }
+    }
+}
+
+impl Engine {
+    /// The keys of a job will come from `client`, and from nobody else.
+    pub fn begin_import(&mut self, name: Name, client: ClientId) {
+        let import = Import::new(client, self);
+        self.resharding.imports.insert(name, import);
+    }
+
+    /// Stores a piece. To be called between batches.
+    pub fn import_piece(&mut self, client: ClientId, piece: Piece) -> Answer {
+        let (Piece { name, progress, bytes }, now) = (piece, self.migration_time());
+        let job = match self.resharding.migrations.receiving(name) {
+            Ok(job) => job,
+            Err(refusal) => return refusal,
+        };
+        let is_source = self.resharding.imports.get(&name).is_some_and(|import| import.client == client);
+        let Some(mut import) = is_source.then(|| self.resharding.imports.remove(&name)).flatten() else {
+            return Answer::Refused("the migration was begun on another connection".into());
+        };
+        job.heard = now;
+        let before = job.progress;
+        job.progress = Progress { bytes_done: job.progress.bytes_done + bytes.len() as u64, ..progress };
+        let slots = job.slots.clone();
+        let stored = if !self.may_expire() {
+            Err("The target takes no writes: it is paused, or no longer a master".into())
+        } else if let Some(text) = self.facts.persistence.file.refusal() {
+            Err(text.to_string())
+        } else if self.crowds_out(&import, &before) || !self.make_room() {
+            Err("Ran out of memory (OOM) during slot import: raise maxmemory on the target, or move fewer slots".into())
+        } else {
+            self.store(&mut import, &slots, bytes)
+        };
+        if let Err(why) = stored {
+            self.fail_migration(name, &why);
+            return Answer::Refused(why);
+        }
+        self.resharding.imports.insert(name, import);
+        Answer::Ok
+    }
+
+    /// Whether keys are being evicted for imports that will take more than half of `maxmemory`. Hidden keys cannot be evicted, so an
+    /// import that does not fit would otherwise cost the target all its own keys before it fails.
+    fn crowds_out(&self, import: &Import, progress: &Progress) -> bool {
+        let whole =
+            import.memory_bytes as f64 * progress.keys_total as f64 / progress.keys_done.max(1) as f64;
+        let others: usize = self.resharding.imports.values().map(|other| other.memory_bytes).sum();
+        let evicts = self.config.maxmemory > 0 && self.stats.evicted_keys != import.evicted_before;
+        evicts && whole + others as f64 > self.config.maxmemory as f64 / 2.0
+    }
+
+    pub(super) fn store(
+        &mut self,
+        import: &mut Import,
+        slots: &SlotSet,
+        bytes: Vec<u8>,
+    ) -> Result<(), String> {
+        match import.rest.is_empty() {
+            true => import.rest = bytes,
+            false => import.rest.extend_from_slice(&bytes),
+        }
+        if import.rest.len() as u64 > self.config.client_query_buffer_limit {
+            return Err("A value is larger than the target's client-query-buffer-limit".into());
+        }
+        // The source has published the events of these writes.
+        let events = std::mem::take(&mut self.config.notify_keyspace_events);
+        self.loading = Loading::Async;
+        let before = (self.memory_used)();
+        let stored = self.store_commands(import, slots);
+        import.memory_bytes = (import.memory_bytes + (self.memory_used)()).saturating_sub(before);
+        (self.loading, self.config.notify_keyspace_events) = (Loading::No, events);
+        stored
+    }
+
+    fn store_commands(&mut self, import: &mut Import, slots: &SlotSet) -> Result<(), String> {
+        let Import { rest, parser, replayer, libraries, .. } = import;
+        let limits =
+            Limits { max_bulk_len: self.config.client_query_buffer_limit as usize, ..Limits::default() };
+        let mut at = 0;
+        loop {
+            at += match parser.parse(&rest[at..], &limits).map_err(|error| error.to_string())? {
+                Parsed::Incomplete { .. } => break,
+                Parsed::Empty { len } => len,
+                Parsed::Complete { len } => {
+                    let args = parser.args(&rest[at..]);
+                    match args[..] {
+                        [b"LIBRARY", b"CHECK", code] => {
+                            self.import_library(Purpose::Check, code, libraries)?
+                        }
+                        [b"LIBRARY", b"LOAD", code] => self.import_library(Purpose::Load, code, libraries)?,
+                        _ => {
+                            self.store_command(replayer, slots, &args).map_err(|why| {
+                                let command = String::from_utf8_lossy(args[0]);
+                                format!("The target cannot replay {command:.40}: {why}")
+                            })?;
+                            self.effects.append(0, &args);
+                            self.effects.end_unit();
+                        }
+                    }
+                    len
+                }
+            };
+        }
+        rest.drain(..at);
+        Ok(())
+    }
+
+    fn store_command(
+        &mut self,
+        replayer: &mut Replayer,
+        slots: &SlotSet,
+        args: &[&[u8]],
+    ) -> Result<(), String> {
+        // Most keys come this way.
+        if let [b"MSET", pairs @ ..] = args
+            && let (pairs @ [_, ..], []) = pairs.as_chunks()
+        {
+            let access = self.new_access(self.now_ms);
+            for [key, value] in pairs {
+                let mut object = Object::new_string(key, value, None);
+                object.set_lru(access);
+                self.keyspace.put_within(slots, object).then_some(()).ok_or(FOREIGN)?;
+            }
+            self.stats.dirty += pairs.len() as u64;
+            return Ok(());
+        }
+        let command = COMMANDS.resolve_of_master(args).map_err(|error| error.0)?;
+        let is_effect = match command.spec.name {
+            "migrate" => false,
+            // It stores the count that it has computed.
+            "pfcount" => true,
+            _ => command.has(Flags::WRITE),
+        };
+        let keys = (is_effect && command.spec.accepts(args.len()))
+            .then(|| command.spec.keys_of(args))
+            .flatten()
+            .unwrap_or_default();
+        if keys.is_empty() || keys.iter().any(|key| !slots.contains(key_slot(args[key.position]))) {
+            return Err(FOREIGN.into());
+        }
+        use ReplayError::{Database, Failed, Unknown};
+        self.replay(replayer, args, self.now_ms)
+            .map_err(|(Unknown(error) | Database(error) | Failed(error))| error.0.into())
+    }
+}

@@ -1,0 +1,66 @@
+//! Functions in an atomic migration. They belong to no slot, but clients call them where their keys are, so the target gets all
+//! libraries of the source.
+//!
+//! They travel among the keys, as `LIBRARY CHECK <code>` before the first key and `LIBRARY LOAD <code>` behind the last. So a conflict
+//! of names ends a migration before the copy, and a migration that ends during the copy leaves no library behind.
+
+use std::collections::BTreeSet;
+
+use redoubt_wire::resp::value::encode_command;
+
+use crate::Engine;
+use crate::scripts::functions::{Policy, library_name};
+
+/// What the target is to do with a library.
+#[derive(Clone, Copy, Debug)]
+pub enum Purpose {
+    /// Refuse the migration if it has other code under that name.
+    Check,
+    /// The same, and load the library if it is missing.
+    Load,
+}
+
+impl Engine {
+    /// The commands that carry all libraries to a target.
+    pub fn export_libraries(&self, purpose: Purpose) -> Vec<u8> {
+        let word: &[u8] = match purpose {
+            Purpose::Check => b"CHECK",
+            Purpose::Load => b"LOAD",
+        };
+        let mut commands = Vec::new();
+        self.scripts
+            .libraries
+            .sources()
+            .for_each(|code| encode_command(&mut commands, &[b"LIBRARY", word, code]));
+        commands
+    }
+
+    /// Carries one of those commands out. `brought` names the libraries that this migration has loaded: only those are replaced.
+    pub(super) fn import_library(
+        &mut self,
+        purpose: Purpose,
+        code: &[u8],
+        brought: &mut BTreeSet<String>,
+    ) -> Result<(), String> {
+        let (name, _) = library_name(code)?;
+        match self.scripts.libraries.iter().find(|library| library.name == name) {
+            Some(present) if *present.source == *code => return Ok(()),
+            Some(_) if !brought.contains(&name) => {
+                return Err(format!(
+                    "Source and target have different code in the function library '{name}': give both the same with FUNCTION LOAD REPLACE"
+                ));
+            }
+            _ => {}
+        }
+        if let Purpose::Load = purpose {
+            self.add_libraries(&[code], Policy::Replace).map_err(|error| {
+                format!("The target cannot load the source's function library '{name}' ({error}): give both the same libraries")
+            })?;
+            brought.insert(name);
+            self.stats.dirty += 1;
+            self.effects.append(0, &[b"FUNCTION", b"LOAD", b"REPLACE", code]);
+            self.effects.end_unit();
+        }
+        Ok(())
+    }
+}

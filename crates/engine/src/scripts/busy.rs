@@ -1,0 +1,161 @@
+//! A script that runs for longer than `busy-reply-threshold` lends the engine to other clients, again and again.
+//!
+//! They find [`Busy`] in it, so the gates let only those commands through that touch no data: AUTH, SCRIPT KILL, SHUTDOWN NOSAVE and a
+//! few more. What belongs to the script's batch is put aside meanwhile. How connections get at the engine is `server/lobby.rs`.
+
+use std::mem::{replace, take};
+
+use redoubt_wire::log::Level;
+
+use super::lua::Raise;
+use super::run::{Family, Run};
+use crate::Engine;
+use crate::effects::Effects;
+use crate::error::{CommandError, Handled};
+use crate::load::Loading;
+use crate::request::Output;
+
+/// The script runs so long between two turns of the others, in ns.
+const SLICE_NS: u64 = 2_000_000;
+
+/// What other clients can know and ask of the script that keeps them waiting.
+#[derive(Debug)]
+pub struct Busy {
+    pub family: Family,
+    pub name: Vec<u8>,
+    /// The call that began it.
+    pub command: Vec<Vec<u8>>,
+    pub duration_ms: u64,
+    /// SHUTDOWN NOSAVE was asked for.
+    pub ends_process: bool,
+    /// The error for SCRIPT KILL, if there is one.
+    unkillable: Option<&'static str>,
+    is_killed: bool,
+    /// The script stands in an append-only file that is being loaded.
+    is_loading: bool,
+}
+
+impl Busy {
+    fn kill_command(&self) -> &'static str {
+        match self.family {
+            Family::Scripts => "SCRIPT KILL",
+            Family::Functions => "FUNCTION KILL",
+        }
+    }
+
+    /// What commands are answered.
+    pub fn error(&self) -> CommandError {
+        if self.is_loading {
+            return crate::error::LOADING;
+        }
+        let kill = self.kill_command();
+        CommandError::new(format!(
+            "BUSY Redis is busy running a script. You can only call {kill} or SHUTDOWN NOSAVE."
+        ))
+    }
+
+    /// SCRIPT KILL or FUNCTION KILL.
+    pub fn kill(&mut self, family: Family) -> Handled {
+        match self.unkillable {
+            Some(why) => return Err(CommandError::new(why)),
+            None if family != self.family => return Err(self.error()),
+            None => self.is_killed = true,
+        }
+        Ok(())
+    }
+}
+
+impl Run<'_> {
+    /// Lets others in if that is due, by the engine's last look at its counter. Fails if the script was killed.
+    #[inline]
+    pub(super) fn check(&mut self) -> Result<(), Raise> {
+        if self.engine.last_tick >= self.lend_at_ns {
+            self.lend();
+        }
+        if self.is_killed {
+            Err(Raise::Reply("ERR Script killed by user with SCRIPT KILL..."))
+        } else {
+            Ok(())
+        }
+    }
+
+    #[cold]
+    pub(super) fn lend(&mut self) {
+        let duration_ms = self.engine.last_tick.saturating_sub(self.start_ns) / 1_000_000;
+        // TIME goes on from here, so that a loop which waits for it ends. Keys still expire by the script's one instant.
+        let told_ms = self.busy.as_ref().map_or(0, |busy| busy.duration_ms);
+        self.engine.us_of_ms += duration_ms.saturating_sub(told_ms) as i64 * 1000;
+        let mut busy = self.busy.take().unwrap_or_else(|| self.become_busy(duration_ms));
+        busy.duration_ms = duration_ms;
+        busy.unkillable = match (self.engine.applying, self.has_written) {
+            (true, _) => Some(
+                "UNKILLABLE The busy script was sent by a master instance in the context of replication and cannot be killed.",
+            ),
+            (_, true) => Some(
+                "UNKILLABLE Sorry the script already executed write commands against the dataset. You can either wait the script termination or kill the server in a hard way using the SHUTDOWN NOSAVE command.",
+            ),
+            _ => None,
+        };
+        self.engine.scripts.busy = Some(busy);
+        self.engine.lend();
+        self.busy = self.engine.scripts.busy.take();
+        if self.busy.as_ref().is_some_and(|busy| busy.is_killed) && !replace(&mut self.is_killed, true) {
+            self.engine.scripts.log(Level::Warning, "Lua script killed by user with SCRIPT KILL.");
+        }
+        self.engine.last_tick = (self.engine.ticks)();
+        self.lend_at_ns = self.engine.last_tick + SLICE_NS;
+    }
+
+    fn become_busy(&mut self, duration_ms: u64) -> Box<Busy> {
+        let busy = Busy {
+            family: self.code.family,
+            name: self.name.to_vec(),
+            command: self.args.iter().map(|arg| arg.to_vec()).collect(),
+            duration_ms,
+            ends_process: false,
+            unkillable: None,
+            is_killed: false,
+            is_loading: self.engine.loading == Loading::Exclusive,
+        };
+        let (kill, name) = (busy.kill_command(), self.name.escape_ascii());
+        let line = format!(
+            "Slow script detected: still in execution after {duration_ms} milliseconds. You can try killing the script using the {kill} command. Script name is: {name}."
+        );
+        self.engine.scripts.log(Level::Warning, &line);
+        // Outputs leave when the script's batch is over.
+        self.engine.outputs.insert(0, Output::NoLongerBusy);
+        Box::new(busy)
+    }
+}
+
+impl Engine {
+    /// Whether SHUTDOWN NOSAVE has come while a script keeps the engine busy.
+    pub fn must_end_amid_script(&self) -> bool {
+        self.scripts.busy.as_ref().is_some_and(|busy| busy.ends_process)
+    }
+
+    /// Lets other batches run in the midst of this one.
+    fn lend(&mut self) {
+        let Some(outside) = self.scripts.outside.clone() else {
+            return;
+        };
+        let mut no_effects = Effects::default();
+        no_effects.set_offset(self.effects.offset());
+        let effects = replace(&mut self.effects, no_effects);
+        let time = (self.now_ms, self.us_of_ms);
+        let client = (self.current.take(), self.applying, self.no_touch, self.tracker.take());
+        let replies = (take(&mut self.holes), take(&mut self.own_pushes), take(&mut self.early_pushes));
+        let to_tell = (take(&mut self.dirty_watchers), self.has_key_observers);
+        self.scripts.is_calling = false;
+        let slot = self.replace_routed_slot(None);
+        outside.lend(self);
+        self.replace_routed_slot(slot);
+        self.scripts.is_calling = true;
+        debug_assert_eq!(self.effects.offset(), effects.offset(), "nothing is written amid a script");
+        self.effects = effects;
+        (self.now_ms, self.us_of_ms) = time;
+        (self.current, self.applying, self.no_touch, self.tracker) = client;
+        (self.holes, self.own_pushes, self.early_pushes) = replies;
+        (self.dirty_watchers, self.has_key_observers) = to_tell;
+    }
+}

@@ -1,0 +1,139 @@
+//! The compiled scripts of EVAL, found by their text or by its SHA-1.
+//!
+//! EVAL looks the text itself up, which costs a fraction of its SHA-1. An application that writes values into its scripts would fill
+//! the cache without end, so scripts that came by EVAL alone are dropped when there are too many.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use sha1::{Digest, Sha1};
+use slab::Slab;
+
+use super::flags::ScriptFlags;
+use super::vm::{Code, Family, Vm};
+use crate::Engine;
+use crate::commands::digest;
+use crate::error::CommandError;
+
+/// So many scripts are kept that SCRIPT LOAD has not asked for.
+const MOST_UNPINNED: usize = 10_000;
+/// So many of them go at a time: those that have not run for longest.
+const DROPPED_AT_ONCE: usize = 500;
+
+/// A SHA-1 in small hexadecimal digits.
+pub type Sha = [u8; 40];
+
+/// The name of a script with this text.
+pub(super) fn sha_of(text: &[u8]) -> Sha {
+    digest::hex(&Sha1::digest(text).into())
+        .as_bytes()
+        .try_into()
+        .expect("two digits for each of twenty bytes")
+}
+
+#[derive(Debug)]
+struct Script {
+    sha: Sha,
+    body: Arc<[u8]>,
+    code: Code,
+    /// The count of calls at its last one.
+    last_call: u64,
+    is_pinned: bool,
+}
+
+/// The scripts and their interpreter.
+#[derive(Debug, Default)]
+pub struct Cache {
+    pub(super) vm: Option<Box<Vm>>,
+    scripts: Slab<Script>,
+    by_body: HashMap<Arc<[u8]>, usize, ahash::RandomState>,
+    by_sha: HashMap<Sha, usize, ahash::RandomState>,
+    calls: u64,
+    pinned: usize,
+    body_bytes: usize,
+}
+
+impl Cache {
+    /// How many scripts there are.
+    pub fn count(&self) -> usize {
+        self.scripts.len()
+    }
+
+    /// Bytes of the texts and their index.
+    pub fn memory(&self) -> usize {
+        self.body_bytes + self.count() * 2 * size_of::<Script>()
+    }
+
+    /// Bytes of the interpreter.
+    pub fn vm_memory(&self) -> usize {
+        self.vm.as_ref().map_or(0, |vm| vm.memory())
+    }
+
+    /// The flags of the script with this SHA-1, if there is one.
+    pub fn flags_of(&self, sha: &[u8]) -> Option<ScriptFlags> {
+        Some(self.scripts[self.find(sha)?].code.flags)
+    }
+
+    /// The script with this SHA-1, to be run.
+    pub fn call_by_sha(&mut self, sha: &[u8]) -> Option<(Sha, Code)> {
+        Some(self.call(self.find(sha)?, false))
+    }
+
+    fn find(&self, sha: &[u8]) -> Option<usize> {
+        let mut sha = Sha::try_from(sha).ok()?;
+        sha.make_ascii_lowercase();
+        self.by_sha.get(&sha).copied()
+    }
+
+    fn call(&mut self, index: usize, pin: bool) -> (Sha, Code) {
+        let script = &mut self.scripts[index];
+        self.calls += 1;
+        script.last_call = self.calls;
+        self.pinned += usize::from(pin && !script.is_pinned);
+        script.is_pinned |= pin;
+        (script.sha, script.code)
+    }
+
+    fn add(&mut self, body: &[u8], seed: u64, limit: usize) -> Result<usize, CommandError> {
+        let (flags, source) = ScriptFlags::of_script(body)?;
+        if self.count() - self.pinned >= MOST_UNPINNED {
+            self.drop_oldest();
+        }
+        let vm = self.vm.get_or_insert_with(|| Vm::new(Family::Scripts, seed));
+        let code = vm.compile(source, flags, limit)?;
+        let (sha, body) = (sha_of(body), Arc::<[u8]>::from(body));
+        self.body_bytes += body.len();
+        let index =
+            self.scripts.insert(Script { sha, body: body.clone(), code, last_call: 0, is_pinned: false });
+        self.by_sha.entry(sha).or_insert(index);
+        self.by_body.insert(body, index);
+        Ok(index)
+    }
+
+    fn drop_oldest(&mut self) {
+        let Some(vm) = &mut self.vm else { return };
+        let unpinned = self.scripts.iter().filter(|(_, script)| !script.is_pinned);
+        let mut ages: Vec<_> = unpinned.map(|(index, script)| (script.last_call, index)).collect();
+        for (_, index) in ages.select_nth_unstable(DROPPED_AT_ONCE).0 {
+            let script = self.scripts.remove(*index);
+            self.by_sha.remove(&script.sha);
+            self.by_body.remove(&script.body);
+            self.body_bytes -= script.body.len();
+            vm.release(script.code);
+        }
+    }
+}
+
+impl Engine {
+    /// The script with this text, which is compiled if it is new. With `pin` it stays until SCRIPT FLUSH.
+    pub(crate) fn script_of(&mut self, body: &[u8], pin: bool) -> Result<(Sha, Code), CommandError> {
+        let index = match self.scripts.cache.by_body.get(body) {
+            Some(index) => *index,
+            None => {
+                let (seed, limit) = (rand::RngCore::next_u64(&mut self.rng), self.lua_limit());
+                self.scripts.cache.add(body, seed, limit)?
+            }
+        };
+        Ok(self.scripts.cache.call(index, pin))
+    }
+}

@@ -1,0 +1,78 @@
+//! What the functions that Lua code calls can reach: the interpreter's own settings, and the job that it does.
+
+use std::collections::BTreeMap;
+
+use redoubt_wire::resp::reply::Reply;
+
+use super::functions::Function;
+use super::library::json;
+use super::library::random::Rand48;
+use super::lua::Raise;
+use super::run::Run;
+use super::sandbox::Sandbox;
+use crate::Engine;
+
+/// What lives as long as its interpreter.
+#[derive(Debug)]
+pub struct Fixtures {
+    pub sandbox: Sandbox,
+    pub json: json::Settings,
+    pub random: Rand48,
+    /// The reply of the last command, in the protocol that the script has chosen.
+    pub reply: Reply,
+    /// Source and line of the error that ends the script.
+    pub failed_at: Option<String>,
+}
+
+/// Lent to the interpreter for one call.
+pub struct Host<'h> {
+    pub fixtures: &'h mut Fixtures,
+    pub job: Job<'h>,
+}
+
+pub enum Job<'h> {
+    /// A script or a function runs.
+    Run(Run<'h>),
+    /// A library registers its functions.
+    Load(Load<'h>),
+}
+
+pub struct Load<'h> {
+    pub engine: &'h Engine,
+    /// On the engine's monotonic counter.
+    pub deadline_ns: u64,
+    /// By their names.
+    pub functions: &'h mut BTreeMap<Vec<u8>, Function>,
+}
+
+impl<'h> Job<'h> {
+    pub fn run(&mut self) -> Result<&mut Run<'h>, Raise> {
+        match self {
+            Job::Run(run) => Ok(run),
+            Job::Load(_) => Err(Raise::Reply("ERR This can only be called inside a script invocation")),
+        }
+    }
+
+    pub fn engine(&self) -> &Engine {
+        match self {
+            Job::Run(run) => run.engine,
+            Job::Load(load) => load.engine,
+        }
+    }
+}
+
+impl Host<'_> {
+    /// Called again and again while Lua code runs; an error ends the code.
+    pub fn check(&mut self) -> Result<(), Raise> {
+        match &mut self.job {
+            Job::Run(run) => {
+                run.engine.last_tick = (run.engine.ticks)();
+                run.check()
+            }
+            Job::Load(load) if (load.engine.ticks)() > load.deadline_ns => {
+                Err(Raise::Reply("ERR FUNCTION LOAD timeout"))
+            }
+            Job::Load(_) => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! One run of a script: whether it may begin, and the gates of the commands that it calls.
+//!
+//! A script that has written goes on writing, whatever becomes of memory, disk and replicas meanwhile: nobody must see half of it.
+
+use redoubt_wire::acl::Context;
+use redoubt_wire::resp::reply::Reply;
+
+use super::Scripts;
+use super::flags::ScriptFlags;
+use super::vm::Vm;
+pub use super::vm::{Code, Family};
+use crate::commands::spec::{Flags, Group};
+use crate::commands::{COMMANDS, Command, Cx};
+use crate::effects::Reach;
+use crate::error::{CommandError, Handled};
+use crate::execute::Caller;
+use crate::request::Task;
+use crate::session::Session;
+use crate::{Engine, error};
+
+pub(super) const WRONG_ARITY: &str = "ERR Wrong number of args calling Redis command from script";
+const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+
+/// A script under way.
+pub struct Run<'r> {
+    pub(super) engine: &'r mut Engine,
+    pub(super) session: &'r mut Session,
+    pub(super) code: Code,
+    /// Its SHA-1, or the function's name.
+    pub(super) name: &'r [u8],
+    /// The EVAL or FCALL that began it.
+    pub(super) args: &'r [&'r [u8]],
+    is_read_only: bool,
+    pub(super) has_written: bool,
+    pub(super) is_killed: bool,
+    /// On the engine's monotonic counter, as the next.
+    pub(super) start_ns: u64,
+    /// When others get their next turn.
+    pub(super) lend_at_ns: u64,
+    /// What others are told, once the script has taken too long.
+    pub(super) busy: Option<Box<super::Busy>>,
+}
+
+impl Cx<'_> {
+    /// Runs `code` for a call of EVAL or FCALL that names so many keys.
+    pub(crate) fn run_script(
+        &mut self,
+        name: &[u8],
+        code: Code,
+        args: &[&[u8]],
+        keys: usize,
+        reply: &mut Reply,
+    ) -> Handled {
+        let (engine, session) = (&mut *self.engine, &mut *self.session);
+        let asks_read_only = self.command.has(Flags::READONLY);
+        if !engine.applying {
+            engine.admit_script(code.flags, asks_read_only)?;
+        }
+        let (db, start_ns, offset) = (session.db, engine.last_tick, engine.effects.offset());
+        let lend_at_ns = match engine.config.busy_reply_threshold_ms {
+            0 => u64::MAX,
+            ms => start_ns.saturating_add(ms.saturating_mul(1_000_000)),
+        };
+        let mut vm = engine
+            .scripts
+            .vm(code.family)
+            .take()
+            .expect("it has compiled the code, and no script runs another");
+        engine.scripts.is_calling = true;
+        let run = Run {
+            engine,
+            session,
+            code,
+            name,
+            args,
+            is_read_only: asks_read_only || code.flags.has(ScriptFlags::NO_WRITES),
+            has_written: false,
+            is_killed: false,
+            start_ns,
+            lend_at_ns,
+            busy: None,
+        };
+        let (keys, values) = args[3..].split_at(keys);
+        let handled = vm.run(run, keys, values, reply);
+        *engine.scripts.vm(code.family) = Some(vm);
+        engine.scripts.is_calling = false;
+        engine.effects.reach = Reach::All;
+        // The time of its commands is the script's as well.
+        engine.last_tick = start_ns;
+        session.db = db;
+        if engine.effects.offset() != offset {
+            // `redis.set_repl` may have ended the unit already.
+            session.write_offset = engine.effects.offset();
+        }
+        handled
+    }
+}
+
+impl Scripts {
+    fn vm(&mut self, family: Family) -> &mut Option<Box<Vm>> {
+        match family {
+            Family::Scripts => &mut self.cache.vm,
+            Family::Functions => &mut self.libraries.vm,
+        }
+    }
+}
+
+impl Engine {
+    /// Whether a script may begin. The gates have judged its flags, unless the same transaction has loaded it.
+    fn admit_script(&self, flags: ScriptFlags, asks_read_only: bool) -> Handled {
+        if flags.has(ScriptFlags::NO_CLUSTER) {
+            self.not_in_cluster("ERR Can not run script on cluster, 'no-cluster' flag is set.")?;
+        }
+        if self.refuses_stale_data() && !flags.has(ScriptFlags::ALLOW_STALE) {
+            return Err(error::MASTER_DOWN);
+        }
+        if flags.has(ScriptFlags::UNDECLARED) || flags.has(ScriptFlags::NO_WRITES) {
+            return Ok(());
+        }
+        if asks_read_only {
+            return Err(CommandError::new(
+                "ERR Can not execute a script with write flag using *_ro command.",
+            ));
+        }
+        self.script_may_write(!flags.has(ScriptFlags::ALLOW_OOM))
+    }
+
+    fn script_may_write(&self, needs_memory: bool) -> Handled {
+        self.may_write()?;
+        let is_full = self.config.maxmemory > 0 && self.scripts.out_of_memory;
+        if needs_memory && is_full { Err(error::OUT_OF_MEMORY) } else { Ok(()) }
+    }
+}
+
+impl Run<'_> {
+    /// Carries out a command of the script's. `reply` holds its reply alone afterwards.
+    pub(super) fn command(&mut self, args: &[&[u8]], reply: &mut Reply) {
+        reply.buf.clear();
+        let resolved =
+            if self.engine.applying { COMMANDS.resolve_of_master(args) } else { COMMANDS.resolve(args) };
+        let Ok(command) = resolved else {
+            let unknown = CommandError::new("ERR Unknown Redis command called from script");
+            return self.engine.refuse(self.session, None, unknown, reply);
+        };
+        if let Err(error) = self.gates(command, args) {
+            self.engine.stats.by_command[command.index].rejected += 1;
+            return self.engine.refuse(self.session, None, error, reply);
+        }
+        self.has_written |= command.has(Flags::WRITE);
+        let holes = self.engine.holes.len();
+        self.engine.call(self.session, command, args, reply, Caller::Script);
+        if self.engine.holes.len() > holes {
+            self.fill_holes(holes, reply);
+        }
+    }
+
+    fn gates(&mut self, command: &Command, args: &[&[u8]]) -> Handled {
+        let engine = &mut *self.engine;
+        if !command.spec.accepts(args.len()) {
+            return Err(CommandError::new(WRONG_ARITY));
+        }
+        let nests = || matches!(command.spec.docs.group, Group::Scripting | Group::Transactions);
+        if command.has(Flags::NOSCRIPT) && (!engine.scripts.may_call_all || nests()) {
+            return Err(CommandError::new(NOT_ALLOWED));
+        }
+        if engine.applying {
+            return Ok(());
+        }
+        if engine.refuses_stale_data() && !command.has(Flags::STALE) {
+            return Err(CommandError::new("ERR Can not execute the command on a stale replica"));
+        }
+        if let Err(denied) = engine.permit(self.session, command, args, Context::Lua) {
+            let why = denied.text(self.session.user(), &command.full_name);
+            return Err(CommandError::new(format!("ERR ACL failure in script: {why}")));
+        }
+        if self.is_read_only && (command.has(Flags::WRITE) || command.has(Flags::MAY_REPLICATE)) {
+            return Err(CommandError::new("ERR Write commands are not allowed from read-only scripts."));
+        }
+        if command.has(Flags::WRITE) && !self.has_written {
+            engine.script_may_write(
+                command.has(Flags::DENYOOM) && !self.code.flags.has(ScriptFlags::ALLOW_OOM),
+            )?;
+        }
+        if engine.cluster.is_some() {
+            let any_slots =
+                self.code.flags.and(ScriptFlags::UNDECLARED.with(ScriptFlags::ALLOW_CROSS_SLOT_KEYS));
+            engine.route_in_script(self.session, command, args, any_slots.is_empty())?;
+        }
+        Ok(())
+    }
+
+    /// A command has asked for the outside, as only CLUSTER does and those that DEBUG has allowed.
+    #[cold]
+    fn fill_holes(&mut self, from: usize, reply: &mut Reply) {
+        self.session.blocked = false;
+        for hole in self.engine.holes.split_off(from) {
+            match (hole.task, &self.engine.scripts.outside) {
+                (Task::Freeze { us }, Some(outside)) => {
+                    outside.sleep(us);
+                    reply.ok();
+                }
+                // The change is made; a script does not wait for the disk.
+                (Task::SaveCluster { answer }, _) => reply.simple(&answer),
+                _ => reply.error(NOT_ALLOWED),
+            }
+        }
+    }
+}

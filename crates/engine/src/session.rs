@@ -1,0 +1,258 @@
+//! A session: what the engine remembers of one client between its commands.
+//!
+//! Sessions live in the engine, not with their sockets, since other clients' commands reach
+//! them too: CLIENT LIST and KILL, PUBLISH, a write to a watched key. While a client's batch
+//! runs, its session is taken out of the registry, so that a handler can hold it beside the
+//! rest of the engine.
+
+use std::sync::Arc;
+
+use redoubt_replication::feed::ReplicaId;
+use redoubt_replication::options::ReplicaOptions;
+use redoubt_wire::acl::User;
+use redoubt_wire::resp::reply::Protocol;
+use redoubt_wire::session::tracking::Tracking;
+
+use super::blocking::KeyWait;
+use super::commands::Command;
+use super::pubsub::Subscriptions;
+use super::transaction::Transaction;
+use crate::config::{OutputLimit, OutputLimits};
+
+/// A client's number: unique as long as the process lives, as in CLIENT ID.
+pub type ClientId = u64;
+
+/// What a prefix of CLIENT TRACKING takes in the session and in the table of all prefixes, beside its bytes in both.
+const PREFIX_OVERHEAD: usize = 200;
+
+/// What a connection is, which decides what it may do and how it is listed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub enum Class {
+    /// An ordinary client (or one in pub/sub mode).
+    #[default]
+    Normal,
+    /// A replica of this node, after SYNC or PSYNC.
+    Replica,
+    /// The link to this node's master, whose stream is applied.
+    Master,
+}
+
+/// How CLIENT REPLY has set the replies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub enum ReplyMode {
+    /// Every command is answered.
+    #[default]
+    On,
+    /// No command is answered.
+    Off,
+    /// The next command is not answered.
+    SkipNext,
+    /// The command that runs is not answered; then as `On`.
+    Skip,
+}
+
+/// One client's state.
+#[derive(Debug)]
+pub struct Session {
+    /// Its number.
+    pub id: ClientId,
+    /// Ordinary client, replica or master.
+    pub class: Class,
+    /// The database that SELECT chose.
+    pub db: usize,
+    /// The version HELLO chose.
+    pub protocol: Protocol,
+    /// May run commands: AUTH succeeded or none was needed.
+    pub authenticated: bool,
+    /// The user it is logged in as.
+    user: Arc<User>,
+    /// Nothing that the client does needs to be held against its user's rules.
+    unrestricted: bool,
+    /// CLIENT SETNAME.
+    pub name: Arc<[u8]>,
+    /// CLIENT SETINFO, which most clients never send.
+    pub library: Option<Box<Library>>,
+    /// The peer's address, `ip:port` or the socket's path.
+    pub addr: Arc<str>,
+    /// Our own address on this connection.
+    pub laddr: Arc<str>,
+    /// The connection's file descriptor, for CLIENT LIST alone; -1 if there is none.
+    pub fd: i32,
+    /// Unix time of the connection, in ms.
+    pub created_ms: i64,
+    /// Unix time of the last command, in ms.
+    pub active_ms: i64,
+    /// The last command looked up, for CLIENT LIST and to save a lookup in pipelines.
+    pub last_command: Option<&'static Command>,
+    /// CLIENT REPLY.
+    pub reply_mode: ReplyMode,
+    /// CLIENT NO-EVICT.
+    pub no_evict: bool,
+    /// CLIENT NO-TOUCH.
+    pub no_touch: bool,
+    /// ASKING: the next command may use a slot that is being imported.
+    pub asking: bool,
+    /// READONLY: a replica of a cluster answers its reads.
+    pub reads_replicas: bool,
+    /// Close when the reply is out (QUIT, CLIENT KILL of itself, a replica's lost place).
+    pub close_asap: bool,
+    /// MULTI, its queue, and the watched keys.
+    pub tx: Transaction,
+    /// Channels subscribed to.
+    pub channels: Subscriptions,
+    /// Shard channels subscribed to.
+    pub shard_channels: Subscriptions,
+    /// Patterns subscribed to.
+    pub patterns: Subscriptions,
+    /// Waits for something other than its own input: a pause, replicas, a shutdown.
+    pub blocked: bool,
+    /// It is in WAIT, which CLIENT UNBLOCK can end.
+    pub in_wait: bool,
+    /// It waits for keys.
+    pub wait: Option<Box<KeyWait>>,
+    /// CLIENT TRACKING, if it is on. While the client's batch runs, `Engine::tracker` is newer.
+    pub tracking: Option<Arc<Tracking>>,
+    /// SCRIPT DEBUG SYNC.
+    pub(super) debugger: Option<Box<super::scripts::debugger::Inbox>>,
+    /// MONITOR.
+    pub monitor: bool,
+    /// What it has said with REPLCONF.
+    pub replica_options: ReplicaOptions,
+    /// Since SYNC or PSYNC: which replica it is.
+    pub replica: Option<ReplicaId>,
+    /// The replication offset after its last write: what WAIT waits for.
+    pub write_offset: u64,
+    /// Bytes of requests not understood yet, and of replies not sent yet, as the driver last said.
+    pub buffers: Buffers,
+}
+
+/// The client library that a client says it uses.
+#[derive(Clone, Debug, Default)]
+pub struct Library {
+    /// LIB-NAME.
+    pub name: Vec<u8>,
+    /// LIB-VER.
+    pub version: Vec<u8>,
+}
+
+/// Sizes of a connection's buffers in bytes, for CLIENT LIST.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Buffers {
+    /// Unparsed input.
+    pub input: usize,
+    /// Capacity left in the input buffer.
+    pub input_free: usize,
+    /// Replies not written yet.
+    pub output: usize,
+    /// Those among them that the socket did not take, which count against the client's limit.
+    pub unsent: usize,
+    /// The size of the buffer that holds them; 0 while there are none.
+    pub unsent_capacity: usize,
+}
+
+impl Session {
+    /// A fresh session of the default user `user`.
+    pub fn new(id: ClientId, addr: &str, laddr: Arc<str>, fd: i32, user: Arc<User>, now_ms: i64) -> Self {
+        Session {
+            id,
+            class: Class::Normal,
+            db: 0,
+            protocol: Protocol::Resp2,
+            authenticated: user.is_open(),
+            unrestricted: user.is_unrestricted(),
+            user,
+            name: Arc::default(),
+            library: None,
+            addr: Arc::from(addr),
+            laddr,
+            fd,
+            created_ms: now_ms,
+            active_ms: now_ms,
+            last_command: None,
+            reply_mode: ReplyMode::On,
+            no_evict: false,
+            no_touch: false,
+            asking: false,
+            reads_replicas: false,
+            close_asap: false,
+            tx: Transaction::default(),
+            channels: Subscriptions::default(),
+            shard_channels: Subscriptions::default(),
+            patterns: Subscriptions::default(),
+            blocked: false,
+            in_wait: false,
+            wait: None,
+            tracking: None,
+            debugger: None,
+            monitor: false,
+            replica_options: ReplicaOptions::default(),
+            replica: None,
+            write_offset: 0,
+            buffers: Buffers::default(),
+        }
+    }
+
+    /// The user it is logged in as, with the rules in force.
+    pub fn user(&self) -> &Arc<User> {
+        &self.user
+    }
+
+    /// Another user, or another state of the same.
+    pub(super) fn become_user(&mut self, user: Arc<User>) {
+        self.unrestricted = self.class == Class::Master || user.is_unrestricted();
+        self.user = user;
+    }
+
+    /// The connection is the link to our master: what comes by it is obeyed.
+    pub fn become_master(&mut self) {
+        self.class = Class::Master;
+        self.authenticated = true;
+        self.unrestricted = true;
+    }
+
+    /// Whether nothing that the client does needs to be held against its user's rules.
+    #[inline]
+    pub(super) fn is_unrestricted(&self) -> bool {
+        self.unrestricted
+    }
+
+    /// Subscribed to anything: in RESP2 such a client may only use pub/sub commands.
+    pub fn in_pubsub(&self) -> bool {
+        !self.channels.is_empty() || !self.patterns.is_empty() || !self.shard_channels.is_empty()
+    }
+
+    /// The limit for what waits to be sent to it. Redis counts monitors among the normal clients.
+    pub fn output_limit<'a>(&self, limits: &'a OutputLimits) -> &'a OutputLimit {
+        if self.in_pubsub() { &limits.pubsub } else { &limits.normal }
+    }
+
+    /// The bytes that the engine holds for it, as an estimate: queued commands, subscriptions, tracked prefixes, and the keys
+    /// that it watches or waits for.
+    #[inline]
+    pub fn held_bytes(&self) -> usize {
+        let of_prefixes =
+            |tracking: &Tracking| tracking.prefixes().len() * PREFIX_OVERHEAD + 2 * tracking.prefix_bytes();
+        self.tx.memory()
+            + self.tx.watched_memory()
+            + self.channels.memory()
+            + self.shard_channels.memory()
+            + self.patterns.memory()
+            + self.tracking.as_deref().map_or(0, of_prefixes)
+            + self.wait.as_ref().map_or(0, |wait| wait.memory)
+    }
+
+    /// All of its memory in bytes, with its buffers.
+    #[inline]
+    pub fn memory(&self) -> usize {
+        size_of::<Session>()
+            + self.buffers.input
+            + self.buffers.input_free
+            + self.buffers.output
+            + self.held_bytes()
+    }
+
+    /// How many channels and patterns it is subscribed to, as (P)SUBSCRIBE answers.
+    pub fn subscriptions(&self) -> usize {
+        self.channels.len() + self.patterns.len()
+    }
+}

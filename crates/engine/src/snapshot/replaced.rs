@@ -1,0 +1,60 @@
+//! A dataset that the node has given up, on its way into an RDB. Nothing changes it any more, so it needs no cut and no lock.
+
+use redoubt_keyspace::Keyspace;
+use redoubt_persist::rdb::{Preamble, RdbWriter, VERSION_OF_EXPIRING_FIELDS, WriteOptions};
+
+use super::{CHUNK_BYTES, flush, head};
+use crate::lru::AccessNotes;
+
+/// The keys and functions that a node held until they were replaced.
+#[derive(Debug)]
+pub struct Replaced {
+    /// All databases.
+    pub keyspace: Keyspace,
+    /// The source of each library of functions.
+    pub libraries: Vec<Vec<u8>>,
+    /// What the RDB tells of accesses to the keys.
+    pub notes: AccessNotes,
+}
+
+impl Replaced {
+    /// Encodes the dataset as an RDB and passes it on in chunks.
+    ///
+    /// # Errors
+    /// The first error of `write`.
+    pub fn encode<E>(
+        &self,
+        options: &WriteOptions,
+        preamble: &Preamble<'_>,
+        write: &mut impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let version =
+            if self.keyspace.has_expiring_fields() { VERSION_OF_EXPIRING_FIELDS } else { options.version };
+        let mut writer = RdbWriter::new(&WriteOptions { version, ..options.clone() });
+        writer.preamble(preamble);
+        self.libraries.iter().for_each(|source| writer.function(source));
+        for db in 0..self.keyspace.databases() {
+            let table = self.keyspace.table(db);
+            if table.is_empty() {
+                continue;
+            }
+            writer.select_db(db as u32, table.len() as u64, table.expiring() as u64);
+            let (mut cursor, mut written) = (0, Ok(()));
+            loop {
+                // A scan repeats objects only if the table changes meanwhile.
+                cursor = table.scan(cursor, |object| {
+                    if written.is_ok() {
+                        written = writer
+                            .key_in_pieces(head(object, self.notes), object.value(), CHUNK_BYTES, write)
+                            .and_then(|()| flush(&mut writer, CHUNK_BYTES, write));
+                    }
+                });
+                if cursor == 0 || written.is_err() {
+                    break;
+                }
+            }
+            written?;
+        }
+        write(&writer.finish())
+    }
+}

@@ -1,0 +1,262 @@
+//! A pipeline with streaks against the same commands one by one.
+
+use proptest::prelude::*;
+use redoubt_wire::resp::reply::Protocol;
+use redoubt_wire::resp::request::Limits;
+
+use super::*;
+use crate::commands::COMMANDS;
+use crate::execute::Executed;
+use crate::testing::Harness;
+
+/// Commands that streaks are made of, and some that fail.
+const PLAIN: &[&str] = &[
+    "SET k v",
+    "set k 1 PX 100",
+    "GET k",
+    "GET other",
+    "INCR k",
+    "LPUSH l a",
+    "RPOP l",
+    "LPUSH k a",
+    "SADD s a",
+    "DEL k l s",
+    "GET",
+    "MSET k 1 other 2",
+    "TTL k",
+];
+
+/// Commands that make series where they follow each other, and some that cannot. An element comes for the `#`.
+const REPEATED: &[&str] = &[
+    "LPUSH l #",
+    "lpush l #",
+    "RPUSH l #",
+    "RPUSH other #",
+    "RPUSH # a",
+    "LPOP l",
+    "RPOP l",
+    "RPOP l #",
+    "LPOP s",
+    "SADD s #",
+    "SADD s x #",
+    "SADD l #",
+    "LPUSH k #",
+    "LPUSHX l #",
+];
+/// What bears on a series besides.
+const AROUND_SERIES: &[&str] = &[
+    "OBJECT FREQ l",
+    "PEXPIRE l 5",
+    "CONFIG SET set-max-intset-entries 0",
+    "CONFIG SET set-max-listpack-entries 3",
+    "CONFIG SET list-max-listpack-size 2",
+    "CONFIG SET list-max-listpack-size 5 list-compress-depth 1",
+    "CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0",
+    "CONFIG SET notify-keyspace-events KEA",
+];
+
+/// Commands that change what a streak relies on, and those that change it back.
+const OTHERS: &[&str] = &[
+    "MULTI",
+    "EXEC",
+    "WATCH k",
+    "SELECT 1",
+    "SELECT 0",
+    "HELLO 3",
+    "RESET",
+    "NONSENSE",
+    "CLIENT REPLY OFF",
+    "CLIENT REPLY SKIP",
+    "CLIENT REPLY ON",
+    "CLIENT TRACKING on",
+    "CLIENT NO-TOUCH on",
+    "CLIENT PAUSE 1000 WRITE",
+    "SUBSCRIBE __keyspace@0__:k",
+    "CONFIG SET notify-keyspace-events KA",
+    "MONITOR",
+    "CONFIG SET slowlog-log-slower-than 0",
+    "SLOWLOG LEN",
+    "CONFIG SET min-replicas-to-write 1",
+    "CONFIG SET min-replicas-to-write 0",
+    "ACL SETUSER default resetkeys ~k",
+    "ACL SETUSER default -incr",
+    "ACL SETUSER default allkeys +@all",
+    "ACL LOG",
+    "BLPOP l 0",
+];
+
+fn encoded(lines: &[&str]) -> Vec<u8> {
+    let mut requests = Reply::new(Protocol::Resp2);
+    for line in lines {
+        requests.array(line.split(' ').count());
+        line.split(' ').for_each(|word| requests.bulk(word.as_bytes()));
+    }
+    requests.buf
+}
+
+/// Executes the lines in one batch, until one has to wait. Returns the replies, and the lengths of the streaks.
+fn run(h: &mut Harness, lines: &[&str], room: Option<usize>) -> (String, Vec<usize>) {
+    let (bytes, mut pipeline) = (encoded(lines), Pipeline::new());
+    pipeline.fill(&bytes, &Limits::default(), lines.len()).unwrap();
+    let (mut pending, mut reply, mut streaks) = (&bytes[..], Reply::new(Protocol::Resp2), Vec::new());
+    let mut batch = h.engine.begin(h.client, h.now_ms).unwrap();
+    while !pipeline.is_empty() {
+        let streak = room.and_then(|room| batch.execute_streak(&pipeline, pending, &mut reply, room));
+        streaks.extend(streak.map(|streak| streak.commands));
+        if streak.is_none() && batch.execute(&pipeline.args(pending), &mut reply) != Executed::Done {
+            break;
+        }
+        batch.engine.take_holes();
+        pending = &pending[pipeline.pop(streak.map_or(1, |streak| streak.commands))..];
+    }
+    (String::from_utf8_lossy(&reply.buf).into_owned(), streaks)
+}
+
+/// All that the lines show to anybody, and the data that they leave. They come twice, and what has a short life expires between.
+fn outcome(lines: &[&str], others: &str, room: Option<usize>) -> [String; 6] {
+    let mut h = Harness::new();
+    h.engine.effects.set_wanted(true);
+    let other = h.connect();
+    h.run_as(other, others);
+    let mut replies = run(&mut h, lines, room).0;
+    h.now_ms += 10;
+    if h.session().wait.is_none() {
+        replies += &run(&mut h, lines, room).0;
+    }
+    let reader = h.connect();
+    let data = ["DEBUG DIGEST", "OBJECT ENCODING l", "OBJECT ENCODING s"]
+        .map(|line| h.run_as(reader, line))
+        .concat();
+    let session = h.session();
+    [
+        replies,
+        data,
+        format!(
+            "{:?} {} {} {:?}",
+            session.last_command, session.write_offset, session.tx.dirty, session.reply_mode
+        ),
+        String::from_utf8_lossy(h.engine.effects.bytes()).into_owned(),
+        format!("{:?}", h.engine.take_outputs()),
+        format!("{:?}", h.engine.stats),
+    ]
+}
+
+proptest! {
+    #[test]
+    fn nobody_can_tell_a_streak_from_single_commands(
+        lines in prop::collection::vec(prop_oneof![4 => prop::sample::select(PLAIN), 1 => prop::sample::select(OTHERS)], 1..40),
+        others in prop::sample::select(&["PING", "PING", "MONITOR", "BLPOP l 0", "WATCH k", "PSUBSCRIBE *", "CLIENT TRACKING on BCAST"][..]),
+        room in prop::sample::select(&[0, 20, usize::MAX][..]),
+    ) {
+        prop_assert_eq!(outcome(&lines, others, Some(room)), outcome(&lines, others, None));
+    }
+
+    #[test]
+    fn nor_a_series(
+        parts in prop::collection::vec((
+            prop::sample::select(REPEATED),
+            prop::collection::vec("[0-9]|[a-c]", 1..20),
+            prop_oneof![prop::sample::select(PLAIN), prop::sample::select(OTHERS), prop::sample::select(AROUND_SERIES)],
+        ), 1..12),
+        others in prop::sample::select(&["PING", "PING", "MONITOR", "BLPOP l 0", "PSUBSCRIBE *"][..]),
+        room in prop::sample::select(&[20, usize::MAX][..]),
+    ) {
+        let lines: Vec<String> = parts
+            .iter()
+            .flat_map(|(line, elements, then)| {
+                elements.iter().map(move |element| line.replace('#', element)).chain([then.to_string()])
+            })
+            .collect();
+        let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
+        prop_assert_eq!(outcome(&lines, others, Some(room)), outcome(&lines, others, None));
+    }
+}
+
+/// The slow log and INFO after three times `line` on a list of five, while each look at the clock takes 30 ms.
+fn slow_log(line: &str, prepare: impl FnOnce(&mut Harness)) -> String {
+    thread_local!(static NS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) });
+    let mut h = Harness::new();
+    h.run("LPUSH l a a a a a");
+    prepare(&mut h);
+    h.engine.ticks = || NS.replace(NS.get() + 30_000_000);
+    run(&mut h, &[line; 3], Some(usize::MAX));
+    h.engine.ticks = || 0;
+    (h.run("SLOWLOG GET") + &h.run("INFO commandstats")).replace("\r\n", " ")
+}
+
+#[test]
+fn a_slow_series_is_one_entry_of_the_slow_log_and_its_commands_share_the_time() {
+    for (line, as_one) in
+        [("RPUSH l b", "*5 $5 RPUSH $1 l $1 b $1 b $1 b $"), ("RPOP l", "*3 $4 RPOP $1 l $1 3 $")]
+    {
+        let shown = slow_log(line, |_| ());
+        assert!(shown.starts_with("*1 ") && shown.contains(as_one), "{shown}");
+        assert!(shown.contains("calls=3,usec=30000,usec_per_call=10000.00"), "{shown}");
+    }
+}
+
+#[test]
+fn there_is_no_series_where_somebody_needs_each_command() {
+    for setting in ["slowlog-log-slower-than 999", "maxmemory 100gb", "cluster-slot-stats-enabled yes"] {
+        let shown =
+            slow_log("RPUSH l b", |h| drop([h.run(&format!("CONFIG SET {setting}")), h.run("LLEN l")]));
+        assert!(shown.starts_with("*3 "), "{setting}: {shown}");
+    }
+    // A pause may hold back the command behind ASKING, which then begins a streak.
+    let shown = slow_log("RPUSH l b", |h| h.engine.clients.get_mut(h.client).unwrap().asking = true);
+    assert!(shown.starts_with("*3 "), "{shown}");
+}
+
+#[test]
+fn a_series_ends_with_the_room_for_replies() {
+    let mut h = Harness::new();
+    h.run("RPUSH l a b c d e f");
+    assert_eq!(run(&mut h, &["LPOP l"; 5], Some(2 * "$1\r\na\r\n".len())).1, [2, 2, 1]);
+}
+
+#[test]
+fn a_streak_ends_before_another_kind_of_command_and_behind_a_refusal_or_its_room() {
+    let mut h = Harness::new();
+    let lines = ["GET k", "GET k", "SET k v", "LPUSH k a", "PING", "GET k", "GET k"];
+    assert_eq!(run(&mut h, &lines, Some(usize::MAX)).1, [3, 1]);
+    assert_eq!(run(&mut h, &["GET k"; 5], Some(2 * "$1\r\nv\r\n".len())).1, [2, 2, 1]);
+    h.run("CONFIG SET min-replicas-to-write 1");
+    let (replies, streaks) = run(&mut h, &["GET k", "GET k", "DEL k", "GET k"], Some(usize::MAX));
+    assert!(replies.contains("-NOREPLICAS") && replies.ends_with("v\r\n"), "{replies}");
+    assert_eq!(streaks, [2, 1]);
+}
+
+#[test]
+fn what_a_monitor_sees_of_its_own_streak_goes_to_nobody_else() {
+    let mut h = Harness::new();
+    let (replies, streaks) = run(&mut h, &["MONITOR", "GET k", "SET secret v"], Some(usize::MAX));
+    assert!(streaks == [1] && replies.ends_with("\"SET\" \"secret\" \"v\"\r\n"), "{replies}");
+    let other = h.connect();
+    assert_eq!(h.run_as(other, "PING"), "+PONG\r\n");
+}
+
+#[test]
+fn a_watch_of_the_same_batch_sees_the_writes_behind_it() {
+    let mut h = Harness::new();
+    run(&mut h, &["WATCH k", "GET k", "SET k v"], Some(usize::MAX));
+    assert!(h.session().tx.dirty);
+}
+
+#[test]
+fn what_waits_or_runs_scripts_is_not_plain() {
+    let is_plain = |name: &str| COMMANDS.find(name.as_bytes()).unwrap().is_plain;
+    assert!(["get", "mset", "lpush", "zadd", "xadd", "del"].into_iter().all(is_plain));
+    let others = [
+        "blpop",
+        "xread",
+        "eval_ro",
+        "watch",
+        "migrate",
+        "restore-asking",
+        "flushall",
+        "swapdb",
+        "object|freq",
+        "spublish",
+    ];
+    assert!(!others.into_iter().any(is_plain));
+}

@@ -1,0 +1,74 @@
+//! The in-sync set: what nodes and Sentinels say about it, and a node's part in it as a state machine.
+//!
+//! The deployment answers like one server that forgets nothing, as long as one node of the in-sync set keeps its memory. The nodes
+//! copy the data; the Sentinels remember who has everything. The idea is PacificA's (MSR-TR-2008-25).
+//!
+//! A *copy* is what a node holds in memory, under a random id. A master's *record*, which the Sentinels keep, names an epoch, the
+//! master's copy, the copies in the set, the Sentinels that count, the settings, and *T*: half of down-after, at most a second.
+//!
+//! # The rules
+//!
+//! 1. A node takes a new copy id before it drops or replaces its data, and at each start, unless its disk has all that it ever
+//!    acknowledged. In the other case it ends the disk's claim to the old id before it writes any file.
+//! 2. Only an elected Sentinel changes the record, once in its epoch. A vote carries the voter's record, and the voter then refuses
+//!    records of older epochs.
+//! 3. A leader needs a majority of the Sentinels that the newest record among its votes names. It starts from that record.
+//! 4. It makes a copy of that set the master, with all or a part of the set. Or it gives the present master the set that this master
+//!    wishes for, if the master was told this very record.
+//! 5. A new master is asked first, by copy id, and acknowledges nobody once it has agreed. Next, a majority writes the record. Then
+//!    the master is told. Until then it answers nothing about keys and feeds no replica.
+//! 6. A reply about keys leaves when every copy that *counts* has acknowledged what the command saw: the copies of the set that the
+//!    master was told last, and all that it has wished for since.
+//! 7. A replica that joins counts at once. The master wishes for it when it has all that the stream held at that moment.
+//! 8. The master wishes for a set without a replica that leaves something unacknowledged for T, or whose copy is gone. The replica
+//!    counts until the master is told.
+//! 9. A reply also needs a proof: every copy that counts has acknowledged something that entered the stream less than 1.8 T before
+//!    the command ran, or later. A new master answers nothing until 2 T after the old one fed it last.
+//! 10. Nothing else makes a master. Nodes refuse a plain `REPLICAOF NO ONE`, and masters that know an older epoch than they do.
+//!     A former master takes data only from a later epoch than its own.
+//!
+//! A person can give the promise up: by `ACCEPT-LOSS`, or by restoring a backup on the record's master. The next record then has one
+//! copy, which need not be of the set before.
+//!
+//! # Why no write is lost
+//!
+//! Let M acknowledge a write, and let N be told later that it is the master. Every record that names M has only copies that count at
+//! M (rules 4, 6, 7). What M was told is on a majority's disks, so N's leader started from that record or a newer one (2, 3, 5).
+//! So N counted at M and acknowledged the write. N has dropped nothing since, or its id would have changed (1).
+//!
+//! # One failover
+//!
+//! ```text
+//! record of epoch 6: master a, set a,b           a dies; a Sentinel wins epoch 7
+//! leader → b   SLAVEOF INSYNC "7 b ask b"        b leaves its master, and waits
+//! leader → Sentinels: the record of epoch 7      a majority has it on disk
+//! leader → b   SLAVEOF INSYNC "7 b tell b …"     b serves, alone
+//! c follows b and catches up                     b's INFO: insync_wanted:b,c; b wakes the Sentinels
+//! a Sentinel wins epoch 8, writes, tells         b,c
+//! ```
+
+mod master_state;
+mod member;
+mod order;
+mod status;
+#[cfg(test)]
+mod tests;
+mod timeline;
+mod words;
+
+pub use member::{Facts, Link, Member, Mistake, Output, Refusal};
+pub use order::{Order, Step};
+pub use status::{State, Status, Wish};
+pub use words::{CopyId, Receipt, Set, Settings, Terms};
+
+/// Milliseconds of a monotonic clock that goes on while the machine is suspended.
+pub type Ms = u64;
+
+/// A master publishes this word on the Sentinels' hello channel to have them read its [`Status`].
+pub const WAKE: &str = "insync";
+/// The longest T.
+pub const LONGEST_PATIENCE_MS: Ms = 1000;
+/// The most replicas in a set.
+pub const MOST_REPLICAS: u32 = 15;
+/// The highest `max-unacknowledged-ms`.
+pub const LONGEST_UNACKNOWLEDGED_MS: u32 = 60_000;

@@ -1,0 +1,536 @@
+//! A node's part in the in-sync set: its copy, the orders that it takes, and what it asks of the Sentinels.
+//!
+//! The machine does no I/O and reads no clock. Its driver:
+//!
+//! - asks [`Member::may_serve`] before a command about keys, and [`Member::may_write`] too before a write;
+//! - if [`Member::replies_wait`], asks [`Member::place_of_reply`] after the command. The reply leaves with an [`Output::Kept`] of
+//!   that place or a later one, be it an earlier output. An [`Output::Void`] before that makes it an error;
+//! - calls [`Member::update`] after everything that happens, and each [`Member::tick_ms`]; then it carries out the outputs;
+//! - on a replica, shows [`Member::greeted`] the master's terms before it asks for data, shows [`Member::heard`] each beat, and sends
+//!   [`Member::receipt`] whenever that changes.
+
+use std::collections::VecDeque;
+
+use crate::master_state::MasterState;
+use crate::{CopyId, Ms, Order, Receipt, Settings, State, Status, Step, Terms, Wish};
+
+/// The first pause between two calls for the Sentinels, and the longest.
+const WAKE_MS: (Ms, Ms) = (50, 2000);
+
+/// A replica's connection, from its first acknowledgement on, or while it gets a snapshot.
+#[derive(Clone, Copy, Debug)]
+pub struct Link<'a> {
+    /// Where the replica listens.
+    pub address: &'a str,
+    /// What came with its last acknowledgement. A replica that cannot be in the set sends none.
+    pub receipt: Option<Receipt>,
+}
+
+/// What the node looks like now.
+#[derive(Clone, Copy, Debug)]
+pub struct Facts<'a> {
+    /// The replication offset.
+    pub end: u64,
+    /// Writes are paused.
+    pub paused: bool,
+    /// Its replicas.
+    pub links: &'a [Link<'a>],
+}
+
+/// What the driver has to do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Output {
+    /// Replies up to this place may leave.
+    Kept(u64),
+    /// Replies that still wait have an unknown outcome. Places count anew.
+    Void,
+    /// Put `REPLCONF GETACK <terms>` into the stream, and update again.
+    Beat(Terms),
+    /// Publish [`WAKE`](crate::WAKE) to this node's own subscribers.
+    Wake,
+    /// The directives have these values from now on.
+    Adopt(Settings),
+    /// Log this.
+    Notice(String),
+    /// Log this as a warning.
+    Warning(String),
+}
+
+/// Why a command is not executed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// See [`State::Waiting`].
+    Waiting,
+    /// See [`State::Stalled`].
+    Stalled,
+    /// `min-sync-replicas`.
+    TooFewReplicas,
+    /// `max-unacknowledged-ms`.
+    TooFarAhead,
+}
+
+impl Refusal {
+    /// The error reply.
+    pub fn text(self) -> &'static str {
+        match self {
+            Refusal::Waiting => {
+                "MASTERDOWN This master waits for the Sentinels to tell it its in-sync set (target-sync-replicas). If that lasts, ask a Sentinel why: SENTINEL INSYNC <name>."
+            }
+            Refusal::Stalled => {
+                "MASTERDOWN This master reaches neither its in-sync set nor a majority of the Sentinels, and may have been replaced. Ask the Sentinels for the master."
+            }
+            Refusal::TooFewReplicas => {
+                "NOREPLICAS The in-sync set has fewer replicas than min-sync-replicas. Start a replica, or lower that directive."
+            }
+            Refusal::TooFarAhead => {
+                "NOREPLICAS The in-sync set is behind by more than max-unacknowledged-ms. Try again."
+            }
+        }
+    }
+}
+
+/// A broken rule, which a simulator plants to show that it would notice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mistake {
+    /// Rule 1: dropping the data leaves the id as it is.
+    KeepsItsId,
+    /// Rule 1: the disk's claim to the old id stays until the start is over.
+    EndsClaimLate,
+    /// Rule 5: an order for another copy is obeyed.
+    ObeysForAnother,
+    /// Rule 6: a newcomer counts only when the master is told.
+    NewcomerCountsLate,
+    /// Rule 7: the master wishes for a newcomer that lacks something.
+    WishesTooEarly,
+    /// Rule 8: a silent replica ceases to count before the master is told.
+    LeavesUntold,
+    /// Rule 9: replies need no proof.
+    ReadsWithoutProof,
+    /// Rule 9: a new master answers at once.
+    AnswersAtOnce,
+    /// Rule 10: a master that was started serves without being told.
+    ServesUntold,
+}
+
+#[derive(Clone, Debug)]
+enum Role {
+    Replica,
+    /// A master without a set.
+    Plain,
+    Waiting,
+    Reigning(Box<MasterState>),
+}
+
+/// The state machine.
+#[derive(Clone, Debug)]
+pub struct Member {
+    copy: CopyId,
+    role: Role,
+    /// The newest terms that the node knows.
+    terms: Terms,
+    /// The directives.
+    settings: Settings,
+    /// The node was started with the directives on, and nobody has said since whether there is a record.
+    is_unsure: bool,
+    /// This master was started from a backup, and has not been told a record since.
+    awaits_restore: bool,
+    /// The highest epoch of an order.
+    promised: u64,
+    /// The epoch in which the node has agreed to be the master, if it has been one ever since.
+    agreed: Option<u64>,
+    /// The epoch of the last record that this node was told as the master.
+    reigned: u64,
+    /// The offset as a replica, and when it last moved: no master has a younger proof from this copy.
+    fed: (u64, Ms),
+    paused: bool,
+    hands_over_until: Option<Ms>,
+    /// What the Sentinels were called for, when they are called again, and the pause after that.
+    call: Option<(Need, Ms, Ms)>,
+    outputs: VecDeque<Output>,
+    mistake: Option<Mistake>,
+}
+
+/// The epoch told, the wish, and whether the master wants to hand over.
+type Need = (u64, Option<Wish>, bool);
+
+impl Member {
+    /// A node that starts. `terms` are those that it has stored, or the default.
+    pub fn new(now: Ms, copy: CopyId, is_master: bool, settings: Settings, terms: Terms) -> Member {
+        let mut member = Member {
+            copy,
+            role: Role::Replica,
+            terms,
+            settings,
+            is_unsure: settings.is_on(),
+            awaits_restore: false,
+            promised: 0,
+            agreed: None,
+            reigned: 0,
+            fed: (0, now),
+            paused: false,
+            hands_over_until: None,
+            call: None,
+            outputs: VecDeque::new(),
+            mistake: None,
+        };
+        if is_master {
+            member.promoted();
+        }
+        member
+    }
+
+    /// Breaks a rule, right after the start.
+    pub fn plant(&mut self, mistake: Mistake) {
+        self.mistake = Some(mistake);
+        if mistake == Mistake::ServesUntold && self.is_waiting() {
+            self.role = Role::Plain;
+        }
+    }
+
+    /// A person has chosen this master's data. If the record names its address, the Sentinels begin the set anew with its copy.
+    pub fn declare_restore(&mut self) {
+        self.awaits_restore = !matches!(self.role, Role::Replica);
+    }
+
+    /// The id of what the node holds.
+    pub fn copy(&self) -> CopyId {
+        self.copy
+    }
+
+    /// The newest terms that the node knows.
+    pub fn terms(&self) -> Terms {
+        self.terms
+    }
+
+    /// Whether the node knows of a set in force. Then only an [`Order`] may make it a master.
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        self.terms.settings.is_on()
+    }
+
+    /// Whether this master has yet to be told its set. Its data stand still, and it feeds nobody.
+    #[inline]
+    pub fn is_waiting(&self) -> bool {
+        matches!(self.role, Role::Waiting)
+    }
+
+    /// Whether commands about keys need a look at all.
+    #[inline]
+    pub fn guards_keys(&self) -> bool {
+        matches!(self.role, Role::Waiting | Role::Reigning(_))
+    }
+
+    /// Whether [`Member::update`] would do nothing, and there is no output.
+    #[inline]
+    pub fn is_idle(&self) -> bool {
+        self.terms.epoch == 0
+            && !self.settings.is_on()
+            && !self.guards_keys()
+            && self.hands_over_until.is_none()
+            && self.call.is_none()
+            && self.outputs.is_empty()
+    }
+
+    fn master_state(&self) -> Option<&MasterState> {
+        if let Role::Reigning(master_state) = &self.role { Some(master_state) } else { None }
+    }
+
+    fn take_role(&mut self, role: Role) {
+        self.agreed = None;
+        if let Role::Reigning(_) = std::mem::replace(&mut self.role, role) {
+            self.outputs.push_back(Output::Void);
+        }
+    }
+
+    /// The node has become a replica.
+    pub fn demoted(&mut self) {
+        (self.hands_over_until, self.awaits_restore) = (None, false);
+        self.take_role(Role::Replica);
+    }
+
+    /// The node has become a master, by an order or otherwise.
+    pub fn promoted(&mut self) {
+        if let Role::Replica = self.role {
+            self.take_role(if self.is_on() || self.is_unsure { Role::Waiting } else { Role::Plain });
+        }
+    }
+
+    /// A master that serves a set stops doing so, until it is asked and told again.
+    pub fn stand_down(&mut self) {
+        if self.guards_keys() {
+            self.take_role(Role::Waiting);
+        }
+    }
+
+    /// The node is about to hold other data, under this id.
+    pub fn replace_copy(&mut self, copy: CopyId) {
+        if self.mistake != Some(Mistake::KeepsItsId) {
+            self.copy = copy;
+        }
+        self.stand_down();
+    }
+
+    /// An operator takes the node out of the mode without the Sentinels. It goes on under a new id.
+    pub fn forget(&mut self, copy: CopyId) {
+        self.replace_copy(copy);
+        (self.terms, self.promised, self.reigned) = (Terms::default(), 0, 0);
+        self.awaits_restore = false;
+        self.adopt(Settings::default());
+        self.configure(Settings::default());
+    }
+
+    /// The directives have changed. A master asks the Sentinels for a record that has them.
+    pub fn configure(&mut self, settings: Settings) {
+        self.settings = settings;
+        self.is_unsure &= settings.is_on();
+        if self.is_waiting() && !self.is_unsure && !self.is_on() && self.agreed.is_none() {
+            self.take_role(Role::Plain);
+        }
+    }
+
+    fn adopt(&mut self, settings: Settings) {
+        if std::mem::replace(&mut self.settings, settings) != settings {
+            self.outputs.push_back(Output::Adopt(settings));
+        }
+    }
+
+    /// A master that this replica has connected to knows these terms. Returns whether the replica may take its data.
+    #[must_use]
+    pub fn greeted(&mut self, terms: Terms) -> bool {
+        // Whoever knows no later record than the one that made us the master has its data from us, and may lack some.
+        if self.is_on() && (terms.epoch < self.terms.epoch || terms.epoch == self.reigned) {
+            return false;
+        }
+        // A replica that missed the end of the mode would start it again as a master.
+        let was_on = self.is_on();
+        (self.terms, self.is_unsure) = (terms, false);
+        if was_on || terms.settings.is_on() {
+            self.adopt(terms.settings);
+        }
+        true
+    }
+
+    /// The master's stream has brought a beat, perhaps an old one.
+    pub fn heard(&mut self, terms: Terms) {
+        if matches!(self.role, Role::Replica) && terms.epoch > self.terms.epoch {
+            (self.terms, self.is_unsure) = (terms, false);
+            self.adopt(terms.settings);
+        }
+    }
+
+    /// What a replica that holds the stream up to `offset` adds to its acknowledgements.
+    pub fn receipt(&self, offset: u64) -> Option<Receipt> {
+        (self.is_on() && matches!(self.role, Role::Replica)).then_some(Receipt { copy: self.copy, offset })
+    }
+
+    /// Takes an order, at replication offset `end`. After an `Ask` the driver makes the node a master at once.
+    ///
+    /// # Errors
+    /// Why the node refuses.
+    pub fn obey(&mut self, now: Ms, end: u64, order: &Order) -> Result<(), String> {
+        let Order { epoch, copy, ref step } = *order;
+        if copy != self.copy && self.mistake != Some(Mistake::ObeysForAnother) {
+            return Err(format!("this node holds copy {}, not {copy}", self.copy));
+        }
+        self.copy = copy;
+        let newest = self.promised.max(self.terms.epoch);
+        if epoch < newest {
+            return Err(format!("this node has heard of epoch {newest}, which is newer than {epoch}"));
+        }
+        self.note_feeding(now, end);
+        let is_repeated = epoch == self.terms.epoch;
+        match (step, &mut self.role) {
+            (Step::Tell { .. }, Role::Reigning(_) | Role::Plain) if is_repeated => {}
+            _ if is_repeated => return Err(format!("the record of epoch {epoch} was told already")),
+            // A successor that does not wait must not cut our own wait short.
+            (Step::Yield, Role::Reigning(master_state)) if now >= master_state.hush_until => {
+                master_state.has_yielded = true
+            }
+            (Step::Yield, _) => return Err("this node does not serve an in-sync set yet".into()),
+            // Sentinels that have not met may both win this epoch. Only one of them gets to write a first record.
+            (Step::Ask(_), _) if epoch == self.promised => {
+                return Err(format!("this node was asked in epoch {epoch} already"));
+            }
+            (Step::Ask(set), Role::Reigning(master_state)) => master_state.name(set),
+            (Step::Ask(set), Role::Plain) if set.replicas() == 0 => self.agreed = Some(epoch),
+            (Step::Ask(_), _) => (self.role, self.agreed) = (Role::Waiting, Some(epoch)),
+            (&Step::Tell { ref set, settings, patience_ms, hush_ms }, role) => {
+                if !matches!(role, Role::Reigning(_)) {
+                    if self.agreed != Some(epoch) {
+                        return Err(format!("this node has not agreed to be the master in epoch {epoch}"));
+                    }
+                    self.begin_reign(now, end, hush_ms, settings);
+                }
+                self.take_record(Terms { epoch, patience_ms, settings }, set);
+            }
+        }
+        self.promised = epoch;
+        Ok(())
+    }
+
+    fn begin_reign(&mut self, now: Ms, end: u64, hush_ms: Ms, settings: Settings) {
+        let hush_until = match hush_ms > 0 && self.mistake != Some(Mistake::AnswersAtOnce) {
+            // The old master may go by an older record than the leader has seen.
+            true => self.fed.1 + hush_ms.max(2 * self.terms.patience_ms),
+            false => 0,
+        };
+        // A master that was restored into an empty folder may know nothing of the set, and would wish for its end.
+        let knows_nothing = std::mem::take(&mut self.awaits_restore) && !self.settings.is_on();
+        if self.is_waiting() || knows_nothing {
+            self.adopt(settings);
+        }
+        self.take_role(Role::Reigning(Box::new(MasterState::new(
+            self.copy,
+            now,
+            end,
+            hush_until,
+            self.mistake,
+        ))));
+    }
+
+    fn take_record(&mut self, terms: Terms, set: &crate::Set) {
+        let Role::Reigning(master_state) = &mut self.role else { return };
+        (self.terms, self.is_unsure) = (terms, false);
+        self.reigned = terms.epoch;
+        master_state.told(terms, set, &mut self.outputs);
+        let (epoch, replicas) = (terms.epoch, master_state.replica_names().join(", "));
+        let line = if !terms.settings.is_on() {
+            self.outputs.extend([Output::Kept(u64::MAX - 1), Output::Beat(terms)]);
+            self.take_role(Role::Plain);
+            Output::Notice(format!(
+                "The in-sync set has ended with epoch {epoch}: replication is asynchronous"
+            ))
+        } else if replicas.is_empty() {
+            Output::Warning(format!(
+                "This master is alone in the in-sync set of epoch {epoch}: no node can take over until a replica has joined"
+            ))
+        } else {
+            Output::Notice(format!("The in-sync set of epoch {epoch} has this master and {replicas}"))
+        };
+        self.outputs.push_back(line);
+    }
+
+    /// This master asks the Sentinels for a coordinated failover until then, or no longer.
+    pub fn hand_over(&mut self, until: Option<Ms>) {
+        self.hands_over_until = until;
+    }
+
+    /// Whether reads have to wait in a pause of writes.
+    pub fn has_yielded(&self) -> bool {
+        self.master_state().is_some_and(|master_state| master_state.has_yielded)
+    }
+
+    /// Whether a command about keys may run.
+    pub fn may_serve(&self) -> Result<(), Refusal> {
+        match self.state() {
+            State::Waiting => Err(Refusal::Waiting),
+            State::Stalled => Err(Refusal::Stalled),
+            State::Off | State::Following | State::Serving => Ok(()),
+        }
+    }
+
+    /// Whether it may write as well. The clock is read only where the loss is bounded by time.
+    #[inline]
+    pub fn may_write(&self, now: impl FnOnce() -> Ms) -> Result<(), Refusal> {
+        self.master_state().map_or(Ok(()), |master_state| master_state.may_write(now))
+    }
+
+    /// Whether the reply to a command about keys that runs now has to wait for its place.
+    pub fn replies_wait(&self) -> bool {
+        self.master_state().is_some() && self.terms.settings.replies_wait()
+    }
+
+    /// The place of a reply that has seen the stream up to `end`. The clock has to be read after the command ran.
+    pub fn place_of_reply(&mut self, now: Ms, end: u64) -> u64 {
+        match &mut self.role {
+            Role::Reigning(master_state) => master_state.place_of_reply(now, end),
+            _ => u64::MAX,
+        }
+    }
+
+    fn note_feeding(&mut self, now: Ms, end: u64) {
+        if matches!(self.role, Role::Replica) && end != self.fed.0 {
+            self.fed = (end, now);
+        }
+    }
+
+    /// Takes in the present.
+    pub fn update(&mut self, now: Ms, facts: &Facts<'_>) {
+        self.paused = facts.paused;
+        self.note_feeding(now, facts.end);
+        let target = self.target();
+        if let Role::Reigning(master_state) = &mut self.role {
+            master_state.update(now, facts, target, &mut self.outputs);
+        }
+        if self.hands_over_until.take_if(|until| now >= *until).is_some() {
+            self.outputs.push_back(Output::Warning("No Sentinel has moved the mastership in time".into()));
+        }
+        let need = (self.terms.epoch, self.wish(), self.hands_over_until.is_some());
+        let pause_ms = match &self.call {
+            _ if need.1.is_none() && !need.2 && !self.is_waiting() => return self.call = None,
+            Some((known, at, _)) if *known == need && now < *at => return,
+            Some((known, _, pause_ms)) if *known == need => *pause_ms,
+            _ => WAKE_MS.0,
+        };
+        self.call = Some((need, now + pause_ms, (2 * pause_ms).min(WAKE_MS.1)));
+        self.outputs.push_back(Output::Wake);
+    }
+
+    /// How soon after the last update the next one is due, if time alone can change anything.
+    pub fn tick_ms(&self, now: Ms) -> Option<Ms> {
+        let call = self.call.as_ref().map(|(_, at, _)| *at);
+        let hush =
+            self.master_state().map(|master_state| master_state.hush_until).filter(|until| *until > now);
+        let look = self.master_state().map(|_| now + self.terms.patience_ms.div_ceil(8));
+        let due = [call, hush, look, self.hands_over_until].into_iter().flatten().min();
+        due.map(|at| at.saturating_sub(now).max(1))
+    }
+
+    /// The next thing to do.
+    pub fn poll_output(&mut self) -> Option<Output> {
+        self.outputs.pop_front()
+    }
+
+    /// How many replicas the set should have. A master that leaves takes a spare in, if its successor would else have too few.
+    fn target(&self) -> u32 {
+        let floor =
+            if self.hands_over_until.is_some() && self.settings.min > 0 { self.settings.min + 1 } else { 0 };
+        self.settings.replicas().max(floor).min(crate::MOST_REPLICAS)
+    }
+
+    fn wish(&self) -> Option<Wish> {
+        match &self.role {
+            Role::Reigning(master_state) => master_state.wish(self.settings, self.target(), self.paused),
+            Role::Plain | Role::Waiting if self.settings.is_on() && !self.is_on() => {
+                Some(Wish { set: [self.copy].into_iter().collect(), settings: self.settings })
+            }
+            _ => None,
+        }
+    }
+
+    fn state(&self) -> State {
+        match &self.role {
+            Role::Replica if self.is_on() => State::Following,
+            Role::Replica | Role::Plain => State::Off,
+            Role::Waiting => State::Waiting,
+            Role::Reigning(master_state) if master_state.is_stalled => State::Stalled,
+            Role::Reigning(_) => State::Serving,
+        }
+    }
+
+    /// The fields of INFO.
+    pub fn status(&self) -> Status {
+        Status {
+            state: self.state(),
+            copy: self.copy,
+            epoch: self.terms.epoch,
+            promised: self.promised.max(self.terms.epoch),
+            set: self.master_state().map(|master_state| master_state.set.clone()),
+            unacknowledged_bytes: self.master_state().map_or(0, MasterState::unacknowledged_bytes),
+            wish: self.wish(),
+            hands_over: self.hands_over_until.is_some()
+                && !self.master_state().is_some_and(MasterState::is_joining),
+            awaits_restore: self.awaits_restore,
+        }
+    }
+}

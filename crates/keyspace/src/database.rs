@@ -1,0 +1,635 @@
+//! One numbered database: its keys lie in one table, or in a cluster in one table for each hash slot.
+//!
+//! Callers ask the database and never see how many tables there are. That keeps loops over 16,384 tables out of every path that
+//! a command, the expiry cycle, an eviction or a step of a cut takes, and makes what concerns one slot (its keys, their number,
+//! emptying it) as cheap as it is for a table.
+//!
+//! # Hashes and scan order
+//!
+//! Where there are slots, the top bits of a key's hash are its slot, so that a hash alone finds a key's table. A table
+//! reads the bits below. Positions in scan order (see [`super::table`]) have the slot in front as well:
+//!
+//! ```text
+//!   hash      | slot, 14 bits | 50 bits that choose bucket and tag       |
+//!   position  | slot, 14 bits | the same 50 bits backwards               |
+//! ```
+//!
+//! So one number says how far a SCAN or a cut has come, whichever kind of database it goes through, and a slot is one
+//! contiguous range of positions.
+//!
+//! # Hidden slots
+//!
+//! During a migration a node holds keys of slots that it does not own. Those slots are counted apart, so that scans and samples pass
+//! over them: clients do not see the keys, and neither expiry nor eviction takes them. Lookups and the walk of a cut find them.
+
+use ahash::RandomState;
+use rand::{Rng, RngCore};
+use redoubt_values::bytes::hash_of;
+use redoubt_wire::slot_set::SlotSet;
+use redoubt_wire::slots::{SLOT_COUNT, key_slot};
+
+use super::bit_tree::BitTree;
+use super::expiring_hashes::ExpiringHashes;
+use super::object::Object;
+use super::slot_counts::SlotCounts;
+use super::slot_tables::SlotTables;
+use super::table::{Hint, ObjectMut, Opened, Stats, Table};
+
+/// Bits of a hash below those of the slot.
+const SLOT_SHIFT: u32 = 64 - 14;
+const _: () = assert!(SLOT_COUNT == 1 << 14);
+
+/// Whether keys are kept apart by slot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Layout {
+    /// One table a database.
+    #[default]
+    Together,
+    /// One table a slot, as a member of a cluster needs it.
+    BySlot,
+}
+
+impl Layout {
+    /// A key's place in scan order, from its hash.
+    #[inline]
+    pub fn position(self, hash: u64) -> u64 {
+        match self {
+            Layout::Together => Table::position(hash),
+            Layout::BySlot => hash >> SLOT_SHIFT << SLOT_SHIFT | Table::position(hash) >> 14,
+        }
+    }
+}
+
+/// The keys of one database.
+#[derive(Debug)]
+pub struct Database {
+    tables: Tables,
+    pub(super) expiring_hashes: ExpiringHashes,
+    hasher: RandomState,
+}
+
+#[derive(Debug)]
+enum Tables {
+    One(Table),
+    BySlot(Slots),
+}
+
+/// The keys by slot.
+#[derive(Debug)]
+struct Slots {
+    tables: SlotTables,
+    counts: SlotCounts,
+    hidden: Option<Box<Hidden>>,
+    expiring: ExpiringSlots,
+}
+
+/// The keys with an expiry in all slots, hidden ones included.
+#[derive(Debug, Default)]
+pub(super) struct ExpiringSlots {
+    keys: usize,
+    /// The slots that have any.
+    slots: BitTree,
+}
+
+impl ExpiringSlots {
+    /// The `table` of `slot` has just got one key with an expiry more, or one less.
+    pub(super) fn count(&mut self, slot: usize, table: &Table, is_more: bool) {
+        self.keys = if is_more { self.keys + 1 } else { self.keys - 1 };
+        match (table.expiring(), is_more) {
+            (0, _) => self.slots.remove(slot),
+            (1, true) => self.slots.insert(slot),
+            _ => {}
+        }
+    }
+}
+
+/// The hidden slots, and their keys, which `Slots::counts` leaves out.
+#[derive(Debug)]
+struct Hidden {
+    slots: SlotSet,
+    counts: SlotCounts,
+}
+
+impl Database {
+    /// An empty database. `hasher` decides where keys go; to resist flooding, its seeds must be secret.
+    pub fn new(layout: Layout, hasher: RandomState) -> Self {
+        let tables = match layout {
+            Layout::Together => Tables::One(Table::new(hasher.clone())),
+            Layout::BySlot => Tables::BySlot(Slots {
+                tables: SlotTables::new(),
+                counts: SlotCounts::new(),
+                hidden: None,
+                expiring: ExpiringSlots::default(),
+            }),
+        };
+        Database { tables, expiring_hashes: ExpiringHashes::new(&hasher), hasher }
+    }
+
+    /// How its keys are kept.
+    #[inline]
+    pub fn layout(&self) -> Layout {
+        match self.tables {
+            Tables::One(_) => Layout::Together,
+            Tables::BySlot(_) => Layout::BySlot,
+        }
+    }
+
+    /// The hash of a key, equal in all databases with the same layout and the same seeds.
+    #[inline(always)]
+    pub fn hash(&self, key: &[u8]) -> u64 {
+        let hash = hash_of(&self.hasher, key);
+        match self.tables {
+            Tables::One(_) => hash,
+            Tables::BySlot(_) => u64::from(key_slot(key)) << SLOT_SHIFT | hash << 14 >> 14,
+        }
+    }
+
+    /// A key's place in scan order, from its hash.
+    #[inline]
+    pub fn position(&self, hash: u64) -> u64 {
+        self.layout().position(hash)
+    }
+
+    /// Keys in the database.
+    #[inline]
+    pub fn len(&self) -> usize {
+        self.visible_len() + self.hidden().map_or(0, |hidden| hidden.counts.total())
+    }
+
+    /// Keys that are not hidden.
+    #[inline]
+    pub fn visible_len(&self) -> usize {
+        match &self.tables {
+            Tables::One(table) => table.len(),
+            Tables::BySlot(slots) => slots.counts.total(),
+        }
+    }
+
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Keys in one slot; 0 if it is hidden, and where keys are not kept by slot.
+    pub fn slot_len(&self, slot: u16) -> usize {
+        if self.hidden().is_some_and(|hidden| hidden.slots.contains(slot)) {
+            0
+        } else {
+            self.stored_len(slot)
+        }
+    }
+
+    /// Keys in one slot, hidden or not.
+    pub fn stored_len(&self, slot: u16) -> usize {
+        self.slot_table(slot).map_or(0, Table::len)
+    }
+
+    /// Up to `limit` keys of one slot that is not hidden, expired ones included.
+    pub fn slot_keys(&self, slot: u16, limit: usize) -> Vec<Box<[u8]>> {
+        self.stored_keys(slot, limit.min(self.slot_len(slot)), 0)
+    }
+
+    /// Up to `limit` keys of any slot, from `cursor` on and around. With a random cursor a caller that empties a large slot in
+    /// turns does not search its emptied start each time.
+    pub fn stored_keys(&self, slot: u16, limit: usize, mut cursor: u64) -> Vec<Box<[u8]>> {
+        let mut keys = Vec::new();
+        let Some(table) = self.slot_table(slot) else { return keys };
+        while keys.len() < limit.min(table.len()) {
+            cursor = table.scan(cursor, |object| keys.push(Box::from(object.key())));
+        }
+        keys.truncate(limit);
+        keys
+    }
+
+    /// Whether the slot of `key` is hidden.
+    pub fn hides(&self, key: &[u8]) -> bool {
+        self.hidden().is_some_and(|hidden| hidden.slots.contains(key_slot(key)))
+    }
+
+    /// Hides these slots, and no others.
+    pub(super) fn hide(&mut self, slots: SlotSet) {
+        let Tables::BySlot(Slots { counts, hidden, .. }) = &mut self.tables else { return };
+        if hidden.as_ref().map_or(!slots.is_empty(), |hidden| hidden.slots != slots) {
+            hidden.take().inspect(|hidden| counts.add(&hidden.counts));
+            *hidden = (!slots.is_empty())
+                .then(|| Box::new(Hidden { counts: counts.split_off(slots.iter()), slots }));
+        }
+    }
+
+    #[inline]
+    fn hidden(&self) -> Option<&Hidden> {
+        if let Tables::BySlot(slots) = &self.tables { slots.hidden.as_deref() } else { None }
+    }
+
+    fn slot_table(&self, slot: u16) -> Option<&Table> {
+        match &self.tables {
+            Tables::One(_) => None,
+            Tables::BySlot(slots) => slots.tables.get(usize::from(slot)),
+        }
+    }
+
+    /// Keys that have an expiry.
+    #[inline]
+    pub fn expiring(&self) -> usize {
+        match &self.tables {
+            Tables::One(table) => table.expiring(),
+            Tables::BySlot(slots) => slots.expiring.keys,
+        }
+    }
+
+    /// The object at `key`, whose hash is `hash`.
+    #[inline]
+    pub fn find(&self, hash: u64, key: &[u8]) -> Option<&Object> {
+        match &self.tables {
+            Tables::One(table) => table.find(hash, key),
+            Tables::BySlot(slots) => slots.of(hash)?.find(hash, key),
+        }
+    }
+
+    /// The object at `key`, to be changed. Its key must stay the same.
+    #[inline]
+    pub fn find_mut(&mut self, hash: u64, key: &[u8]) -> Option<ObjectMut<'_>> {
+        match &mut self.tables {
+            Tables::One(table) => table.find_mut(hash, key),
+            Tables::BySlot(Slots { tables, expiring, .. }) => {
+                let object = tables.get_mut(slot_of(hash))?.find_mut(hash, key)?;
+                Some(object.counted_in(expiring, slot_of(hash)))
+            }
+        }
+    }
+
+    /// The object at `key`, for a change of its value.
+    #[inline(always)]
+    pub fn open(&mut self, hash: u64, key: &[u8]) -> Option<Opened<'_>> {
+        let table = match &mut self.tables {
+            Tables::One(table) => table,
+            Tables::BySlot(slots) => slots.tables.get_mut(slot_of(hash))?,
+        };
+        table.open(hash, key)
+    }
+
+    /// The same for a key whose hash is not known, and which may be the `last` one again.
+    #[inline(always)]
+    pub fn open_again(&mut self, last: &mut Hint, key: &[u8]) -> Option<Opened<'_>> {
+        match self.tables {
+            Tables::One(ref mut table) => table.open_again(last, key),
+            Tables::BySlot(_) => self.open(self.hash(key), key),
+        }
+    }
+
+    /// The object at `key`, with its access field set.
+    #[inline]
+    pub fn touch(&mut self, hash: u64, key: &[u8], lru: u32) -> Option<&Object> {
+        match &mut self.tables {
+            Tables::One(table) => table.touch(hash, key, lru),
+            Tables::BySlot(slots) => slots.tables.get_mut(slot_of(hash))?.touch(hash, key, lru),
+        }
+    }
+
+    /// Adds an object whose key is not in the database.
+    #[inline]
+    pub fn insert(&mut self, hash: u64, object: Object) {
+        self.expiring_hashes.add(&object);
+        match &mut self.tables {
+            Tables::One(table) => table.insert(hash, object),
+            Tables::BySlot(slots) => {
+                let slot = slot_of(hash);
+                slots.counts_of(slot).increment(slot);
+                let (table, expires) = (slots.tables.get_or_make(slot, &self.hasher), object.expires());
+                table.insert(hash, object);
+                if expires {
+                    slots.expiring.count(slot, table, true);
+                }
+            }
+        }
+    }
+
+    /// Takes the object at `key` out.
+    #[inline]
+    pub fn remove(&mut self, hash: u64, key: &[u8]) -> Option<Object> {
+        let object = match &mut self.tables {
+            Tables::One(table) => table.remove(hash, key)?,
+            Tables::BySlot(slots) => {
+                let slot = slot_of(hash);
+                let table = slots.tables.get_mut(slot)?;
+                let object = table.remove(hash, key)?;
+                if object.expires() {
+                    slots.expiring.count(slot, table, false);
+                }
+                slots.counts_of(slot).decrement(slot);
+                object
+            }
+        };
+        self.expiring_hashes.remove(&object);
+        Some(object)
+    }
+
+    /// Starts loading the objects of these hashes, for lookups that will follow.
+    pub fn prefetch_objects(&self, hashes: &[u64]) {
+        match &self.tables {
+            Tables::One(table) => Table::prefetch_objects(hashes.iter().map(|hash| (table, *hash))),
+            Tables::BySlot(slots) => {
+                let wanted = hashes.iter().filter_map(|hash| Some((slots.of(*hash)?, *hash)));
+                wanted.clone().for_each(|(table, _)| redoubt_values::memory::prefetch(table));
+                Table::prefetch_objects(wanted);
+            }
+        }
+    }
+
+    /// Hands some neighbouring objects to `f`, and gives the cursor for the next call; 0 starts, and 0 is the end.
+    ///
+    /// Whatever is in the database from the first call to the last is handed out, some of it perhaps more than
+    /// once, as SCAN promises. Any number is a valid cursor.
+    pub fn scan(&self, cursor: u64, f: impl FnMut(&Object)) -> u64 {
+        let slots = match &self.tables {
+            Tables::One(table) => return table.scan(cursor, f),
+            Tables::BySlot(slots) => slots,
+        };
+        let Some((slot, table, from)) = slots.at(cursor.reverse_bits()) else { return 0 };
+        let next = table.scan(from.reverse_bits(), f);
+        slots.next(slot, (next != 0).then(|| next.reverse_bits())).map_or(0, u64::reverse_bits)
+    }
+
+    /// One step of a walk in scan order: hands exactly the objects whose position is `from` or above, and below the
+    /// position returned, to `f`; `None` at the end. Start at 0.
+    ///
+    /// However the database changes between the steps, their ranges neither overlap nor leave anything out. `f` must not
+    /// change keys and expiries.
+    pub fn walk(&mut self, from: u64, f: impl FnMut(&mut Object)) -> Option<u64> {
+        if let Tables::One(table) = &mut self.tables {
+            return table.walk(from, f);
+        }
+        self.walk_slot(from, f).or_else(|| {
+            let Tables::BySlot(Slots { counts, hidden, .. }) = &self.tables else { return None };
+            let both = hidden.iter().map(|hidden| &hidden.counts).chain([counts]);
+            both.filter_map(|counts| counts.next_occupied(slot_of(from) + 1))
+                .min()
+                .map(|slot| start_of(slot as u16))
+        })
+    }
+
+    /// As [`Database::walk`], to the end of the slot that `from` lies in.
+    pub(super) fn walk_slot(&mut self, from: u64, f: impl FnMut(&mut Object)) -> Option<u64> {
+        let Tables::BySlot(slots) = &mut self.tables else { return None };
+        let next = slots.tables.get_mut(slot_of(from))?.walk(from << 14, f)?;
+        Some(start_of(slot_at(from)) | next >> 14)
+    }
+
+    /// Hands the objects with an expiry in the next `steps` buckets that have any to `f`, and gives the next cursor; 0 starts, and 0
+    /// is the end. From a random cursor, it is a random sample. The cursor is the slot, and below it the cursor of the slot's table.
+    pub fn sample_expiring(&self, cursor: u64, steps: usize, mut f: impl FnMut(&Object)) -> u64 {
+        let slots = match &self.tables {
+            Tables::One(table) => return table.sample_expiring(cursor, steps, f),
+            Tables::BySlot(slots) => slots,
+        };
+        let mut cursor = cursor;
+        for _ in 0..steps {
+            let Some((slot, table)) = slots.next_expiring(slot_of(cursor)) else { return 0 };
+            let from = if slot == slot_of(cursor) { cursor << 14 >> 14 } else { 0 };
+            cursor = match table.sample_expiring(from, 1, &mut f) {
+                // Behind the last slot this is 0.
+                0 => (slot as u64 + 1) << SLOT_SHIFT,
+                next => start_of(slot as u16) | next,
+            };
+            if cursor == 0 {
+                break;
+            }
+        }
+        cursor
+    }
+
+    /// An object at random; `None` if there is none.
+    pub fn random(&self, rng: &mut impl RngCore) -> Option<&Object> {
+        match &self.tables {
+            Tables::One(table) => table.random(rng),
+            Tables::BySlot(slots) => {
+                let keys = slots.counts.total();
+                let slot = (keys > 0).then(|| slots.counts.slot_at(rng.random_range(0..keys))).flatten()?;
+                slots.tables.get(slot)?.random(rng)
+            }
+        }
+    }
+
+    /// Makes room for `keys` keys in all, unless they are spread over the tables of slots.
+    pub fn reserve(&mut self, keys: usize) {
+        if let Tables::One(table) = &mut self.tables {
+            table.reserve(keys);
+        }
+    }
+
+    /// Splits or joins up to `buckets` buckets where the number of keys asks for it; true if more are due. Tables of slots
+    /// do this by themselves with each write, since nobody reserves room in them.
+    pub fn rehash_step(&mut self, buckets: usize) -> bool {
+        match &mut self.tables {
+            Tables::One(table) => table.rehashing() && table.rehash_step(buckets),
+            Tables::BySlot(_) => false,
+        }
+    }
+
+    /// The bytes that the tables take beside their objects. Looks at every table, for reports.
+    pub fn memory_overhead(&self) -> usize {
+        self.each_table().map(Table::memory_overhead).sum()
+    }
+
+    /// Figures of the tables' shape. Visits every bucket, for DEBUG HTSTATS.
+    pub fn stats(&self) -> Stats {
+        let mut all = Stats::default();
+        self.each_table().for_each(|table| all.add(&table.stats()));
+        all
+    }
+
+    fn each_table(&self) -> impl Iterator<Item = &Table> {
+        let (one, slots) = match &self.tables {
+            Tables::One(table) => (Some(table), None),
+            Tables::BySlot(slots) => (None, Some(slots.tables.iter())),
+        };
+        one.into_iter().chain(slots.into_iter().flatten())
+    }
+}
+
+#[inline]
+pub(super) fn slot_of(hash: u64) -> usize {
+    (hash >> SLOT_SHIFT) as usize
+}
+
+/// The slot that a position lies in.
+#[inline]
+pub fn slot_at(position: u64) -> u16 {
+    slot_of(position) as u16
+}
+
+/// The first position of a slot.
+pub fn start_of(slot: u16) -> u64 {
+    u64::from(slot) << SLOT_SHIFT
+}
+
+impl Slots {
+    #[inline]
+    fn counts_of(&mut self, slot: usize) -> &mut SlotCounts {
+        match &mut self.hidden {
+            Some(hidden) if hidden.slots.contains(slot as u16) => &mut hidden.counts,
+            _ => &mut self.counts,
+        }
+    }
+
+    fn of(&self, hash: u64) -> Option<&Table> {
+        self.tables.get(slot_of(hash))
+    }
+
+    /// The first slot from `from` on that is not hidden and has keys with an expiry, and its table.
+    fn next_expiring(&self, mut from: usize) -> Option<(usize, &Table)> {
+        loop {
+            let slot = self.expiring.slots.next(from)?;
+            if !self.hidden.as_ref().is_some_and(|hidden| hidden.slots.contains(slot as u16)) {
+                return Some((slot, self.tables.get(slot)?));
+            }
+            from = self.counts.next_occupied(slot)?;
+        }
+    }
+
+    /// The slot in which a walk goes on that has come to `position`, its table, and the position within that table.
+    fn at(&self, position: u64) -> Option<(usize, &Table, u64)> {
+        let slot = slot_of(position);
+        let next = self.counts.next_occupied(slot)?;
+        let from = if next == slot { position << 14 } else { 0 };
+        Some((next, self.tables.get(next)?, from))
+    }
+
+    /// Where a walk goes on that has come to `within` in the table of `slot`, or to its end.
+    fn next(&self, slot: usize, within: Option<u64>) -> Option<u64> {
+        match within {
+            Some(position) => Some((slot as u64) << SLOT_SHIFT | position >> 14),
+            None => self.counts.next_occupied(slot + 1).map(|next| (next as u64) << SLOT_SHIFT),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use proptest::prelude::*;
+    use rand::SeedableRng;
+    use rand_xoshiro::Xoshiro256PlusPlus;
+
+    use super::*;
+
+    fn database(layout: Layout) -> Database {
+        Database::new(layout, RandomState::with_seeds(1, 2, 3, 4))
+    }
+
+    /// Many keys share a slot by their tags, and some are alone in theirs.
+    fn key(n: u32) -> Vec<u8> {
+        format!("{{{}}}:{n}", n % 7 * (n % 3)).into_bytes()
+    }
+
+    fn put(db: &mut Database, n: u32, expiry_ms: Option<i64>) {
+        let key = key(n);
+        db.insert(db.hash(&key), Object::new_int(&key, n.into(), expiry_ms));
+    }
+
+    fn scanned(db: &Database) -> Vec<Vec<u8>> {
+        let (mut cursor, mut seen) = (0, Vec::new());
+        loop {
+            cursor = db.scan(cursor, |object| seen.push(object.key().to_vec()));
+            if cursor == 0 {
+                return seen;
+            }
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn both_layouts_hold_the_same_keys(ops in prop::collection::vec((0..400u32, 0..4u8), 0..600)) {
+            for layout in [Layout::Together, Layout::BySlot] {
+                let (mut db, mut model) = (database(layout), BTreeMap::new());
+                for &(n, op) in &ops {
+                    let key = key(n);
+                    let hash = db.hash(&key);
+                    match (op, model.contains_key(&key)) {
+                        (0 | 1, false) => {
+                            let expiry = (op == 1).then_some(5);
+                            put(&mut db, n, expiry);
+                            model.insert(key, expiry.is_some());
+                        }
+                        (2, _) => prop_assert_eq!(db.remove(hash, &key).is_some(), model.remove(&key).is_some()),
+                        _ => {
+                            let Some(mut object) = db.find_mut(hash, &key) else { continue };
+                            let expires = object.expires();
+                            object.set_expiry((!expires).then_some(7));
+                            model.insert(key, !expires);
+                        }
+                    }
+                }
+                prop_assert_eq!(db.len(), model.len());
+                prop_assert_eq!(db.expiring(), model.values().filter(|expires| **expires).count());
+                let mut sampled = 0;
+                db.sample_expiring(0, usize::MAX, |_| sampled += 1);
+                prop_assert_eq!(sampled, db.expiring());
+                prop_assert_eq!(db.stats().len, model.len());
+                prop_assert!(model.keys().all(|key| db.find(db.hash(key), key).is_some()));
+                let seen: BTreeSet<_> = scanned(&db).into_iter().collect();
+                prop_assert!(seen.iter().eq(model.keys()));
+            }
+        }
+
+        #[test]
+        fn a_walk_meets_what_stays_once_while_others_come_and_go(
+            changes in prop::collection::vec((1000..3000u32, 0..40u32, any::<bool>()), 0..200),
+        ) {
+            let mut db = database(Layout::BySlot);
+            (0..500).for_each(|n| put(&mut db, n, None));
+            let (mut from, mut met) = (Some(0), BTreeMap::<Vec<u8>, u32>::new());
+            let mut changes = changes.into_iter();
+            while let Some(position) = from {
+                let mut walked = Vec::new();
+                from = db.walk(position, |object| walked.push(object.key().to_vec()));
+                for key in walked {
+                    let at = db.position(db.hash(&key));
+                    prop_assert!(at >= position && from.is_none_or(|next| at < next));
+                    *met.entry(key).or_default() += 1;
+                }
+                let Some((first, many, come)) = changes.next() else { continue };
+                for n in first..first + many {
+                    let key = key(n);
+                    let hash = db.hash(&key);
+                    match (come, db.find(hash, &key).is_some()) {
+                        (true, false) => put(&mut db, n, None),
+                        (false, true) => drop(db.remove(hash, &key)),
+                        _ => {}
+                    }
+                }
+            }
+            prop_assert!((0..500).all(|n| met.get(&key(n)) == Some(&1)));
+        }
+    }
+
+    #[test]
+    fn random_keys_come_from_all_slots_by_their_number_of_keys() {
+        let mut db = database(Layout::BySlot);
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
+        assert!(db.random(&mut rng).is_none());
+        // Nine keys in one slot, and one alone.
+        for key in (0..9).map(|n| format!("{{a}}{n}")).chain(["b".into()]) {
+            db.insert(db.hash(key.as_bytes()), Object::new_int(key.as_bytes(), 1, None));
+        }
+        let alone = (0..10_000).filter(|_| db.random(&mut rng).is_some_and(|o| o.key() == b"b")).count();
+        assert!((800..1200).contains(&alone), "{alone} of 10,000");
+    }
+
+    #[test]
+    fn a_sample_of_expiring_keys_finds_each_in_a_bounded_number_of_steps() {
+        let mut db = database(Layout::BySlot);
+        (0..2000).for_each(|n| put(&mut db, n, (n % 100 == 0).then_some(1)));
+        let (mut cursor, mut found) = (0, BTreeSet::new());
+        loop {
+            cursor = db.sample_expiring(cursor, 3, |object| {
+                found.insert(object.key().to_vec());
+            });
+            if cursor == 0 {
+                break;
+            }
+        }
+        assert_eq!(found.len(), 20);
+    }
+}

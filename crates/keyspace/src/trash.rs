@@ -1,0 +1,151 @@
+//! Large values and whole databases on their way to the thread that frees them.
+//!
+//! Their memory is still allocated meanwhile. `maxmemory` must not count it, or the commands that come during that time would
+//! evict keys for nothing. So a receipt follows each of them, and takes it off the count when it is dropped in its turn.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::Keyspace;
+use super::database::Database;
+use super::object::{Kind, Object};
+
+/// Parts of a value by which its size is judged.
+pub const SIZE_SAMPLES: usize = 5;
+/// Steps of a scan by which the size of a database's keys is judged.
+const SCAN_SAMPLES: usize = 16;
+
+/// What is freed outside of the engine's lock, since freeing it takes long. A list of it is dropped in its order.
+#[derive(Debug)]
+pub enum Trash {
+    /// A large value.
+    Object(Object),
+    /// A whole database.
+    Database(Box<Database>),
+    /// Something that is not of the keyspace, and how many objects it counts as.
+    Other(usize, Box<dyn std::any::Any + Send>),
+    /// Stands behind each of the others.
+    Receipt(Receipt),
+}
+
+/// How far the freeing has come.
+#[derive(Debug, Default)]
+pub struct Freeing {
+    pending_objects: AtomicUsize,
+    pending_bytes: AtomicUsize,
+    pending_guesses: AtomicUsize,
+    freed_objects: AtomicUsize,
+}
+
+impl Freeing {
+    /// Objects that wait to be freed.
+    pub fn pending_objects(&self) -> usize {
+        self.pending_objects.load(Relaxed)
+    }
+
+    /// An estimate of their bytes.
+    pub fn pending_bytes(&self) -> usize {
+        self.pending_bytes.load(Relaxed)
+    }
+
+    /// Whether that estimate rests on samples, which a value of uneven size makes wrong by any amount.
+    pub fn is_guessed(&self) -> bool {
+        self.pending_guesses.load(Relaxed) > 0
+    }
+
+    /// Objects that were freed this way since the start or the last reset.
+    pub fn freed_objects(&self) -> usize {
+        self.freed_objects.load(Relaxed)
+    }
+
+    /// CONFIG RESETSTAT.
+    pub fn reset(&self) {
+        self.freed_objects.store(0, Relaxed);
+    }
+}
+
+/// Counts objects as freed when it is dropped.
+#[derive(Debug)]
+pub struct Receipt {
+    objects: usize,
+    bytes: usize,
+    is_guess: bool,
+    freeing: Arc<Freeing>,
+}
+
+impl Drop for Receipt {
+    fn drop(&mut self) {
+        // This thread may sleep next, with its last frees not counted yet.
+        redoubt_values::memory::flush();
+        self.freeing.freed_objects.fetch_add(self.objects, Relaxed);
+        self.freeing.pending_objects.fetch_sub(self.objects, Relaxed);
+        self.freeing.pending_bytes.fetch_sub(self.bytes, Relaxed);
+        self.freeing.pending_guesses.fetch_sub(self.is_guess.into(), Relaxed);
+    }
+}
+
+/// The trash that the driver has not taken yet.
+#[derive(Debug, Default)]
+pub(super) struct Bin {
+    items: Vec<Trash>,
+    freeing: Arc<Freeing>,
+}
+
+impl Bin {
+    pub(super) fn push(&mut self, trash: Trash) {
+        let (objects, bytes) = match &trash {
+            Trash::Object(object) => (1, object.memory_usage(SIZE_SAMPLES)),
+            Trash::Database(keys) => (keys.len(), estimate_bytes(keys)),
+            Trash::Other(objects, _) => (*objects, 0),
+            // It is another bin's, whose items get new receipts here.
+            Trash::Receipt(_) => return,
+        };
+        self.push_counted(trash, objects, bytes);
+    }
+
+    pub(super) fn push_counted(&mut self, trash: Trash, objects: usize, bytes: usize) {
+        self.freeing.pending_objects.fetch_add(objects, Relaxed);
+        self.freeing.pending_bytes.fetch_add(bytes, Relaxed);
+        let is_guess = !matches!(&trash, Trash::Object(object) if object.kind() == Kind::String);
+        self.freeing.pending_guesses.fetch_add(is_guess.into(), Relaxed);
+        let receipt = Receipt { objects, bytes, is_guess, freeing: self.freeing.clone() };
+        self.items.extend([trash, Trash::Receipt(receipt)]);
+    }
+
+    /// Takes over what another bin holds.
+    pub(super) fn append(&mut self, other: Bin) {
+        other.items.into_iter().for_each(|trash| self.push(trash));
+    }
+}
+
+fn estimate_bytes(keys: &Database) -> usize {
+    let (mut cursor, mut objects, mut bytes) = (0, 0, 0);
+    for _ in 0..SCAN_SAMPLES {
+        cursor = keys.scan(cursor, |object| {
+            objects += 1;
+            bytes += object.memory_usage(SIZE_SAMPLES);
+        });
+        if cursor == 0 {
+            break;
+        }
+    }
+    bytes / objects.max(1) * keys.len()
+}
+
+impl Keyspace {
+    /// Has something freed outside of the lock that counts as so many `objects`.
+    pub fn free_later(&mut self, objects: usize, what: impl Send + 'static) {
+        self.trash.push(Trash::Other(objects, Box::new(what)));
+    }
+
+    /// What waits to be freed outside of the lock.
+    pub fn take_trash(&mut self) -> Vec<Trash> {
+        std::mem::take(&mut self.trash.items)
+    }
+
+    /// How much of the trash is still to be freed.
+    pub fn freeing(&self) -> &Freeing {
+        &self.trash.freeing
+    }
+}

@@ -1,0 +1,95 @@
+//! The payloads of DUMP, RESTORE and MIGRATE: a single value, the RDB version (two bytes), a checksum (eight).
+//! FUNCTION DUMP has libraries in the place of the value.
+
+use redoubt_keyspace::object::{Value, ValueRef};
+
+use super::encode::{EncodeOptions, Encoder, Head};
+use super::error::RdbError;
+use super::read::ReadOptions;
+use super::scan::{Scanner, Stop};
+use super::values::ValueParser;
+use super::{crc64, is_known_version, opcode};
+
+const VERSION_BYTES: usize = 2;
+const SUM_BYTES: usize = 8;
+
+/// Why a payload was refused. The texts are those of Redis's replies.
+#[derive(Debug, thiserror::Error)]
+pub enum PayloadError {
+    /// Too short, too new, or not what was written.
+    #[error("DUMP payload version or checksum are wrong")]
+    Footer,
+    /// FUNCTION RESTORE was given a value.
+    #[error("given type is not a function")]
+    NoFunction,
+    /// The value itself is unsound, or of a type not held here.
+    #[error("Bad data format")]
+    Value(#[source] Option<RdbError>),
+}
+
+/// The payload of `value`. To write many, keep an [`Encoder`].
+pub fn dump_payload(value: ValueRef<'_>, options: &EncodeOptions) -> Vec<u8> {
+    let mut encoder = Encoder::new(options);
+    encoder.value(Head::Payload, value);
+    encoder.take_payload()
+}
+
+/// The value in a payload. `options.checksum` says whether its checksum counts.
+///
+/// # Errors
+///
+/// [`PayloadError`]; an empty value, which no server holds, is also [`PayloadError::Value`].
+pub fn parse_payload(payload: &[u8], options: &ReadOptions) -> Result<Value, PayloadError> {
+    let (value, version) = without_footer(payload, options)?;
+    let (&kind, body) = value.split_first().ok_or(PayloadError::Value(None))?;
+    let mut parser = ValueParser::new(kind, version, options.limits).ok_or(PayloadError::Value(None))?;
+    let mut scanner = Scanner::new(false, options.max_string);
+    scanner.feed(body.to_vec());
+    match parser.parse(&mut scanner) {
+        Ok(Some(value)) if scanner.rest().is_empty() => Ok(value),
+        Ok(_) | Err(Stop::More) => Err(PayloadError::Value(None)),
+        Err(Stop::Bad(error)) => Err(PayloadError::Value(Some(error))),
+    }
+}
+
+/// The payload of FUNCTION DUMP.
+pub fn dump_libraries<'s>(sources: impl Iterator<Item = &'s [u8]>, options: &EncodeOptions) -> Vec<u8> {
+    let mut encoder = Encoder::new(options);
+    for source in sources {
+        encoder.out.push(opcode::FUNCTION);
+        encoder.text(source);
+    }
+    encoder.take_payload()
+}
+
+/// The sources in a payload of FUNCTION DUMP.
+///
+/// # Errors
+///
+/// [`PayloadError`].
+pub fn parse_libraries(payload: &[u8], options: &ReadOptions) -> Result<Vec<Vec<u8>>, PayloadError> {
+    let mut scanner = Scanner::new(false, options.max_string);
+    scanner.feed(without_footer(payload, options)?.0.to_vec());
+    let mut sources = Vec::new();
+    while !scanner.rest().is_empty() {
+        if !matches!(scanner.bytes(), Ok([opcode::FUNCTION])) {
+            return Err(PayloadError::NoFunction);
+        }
+        sources.push(scanner.string().map_err(|_| PayloadError::Value(None))?.into_vec());
+    }
+    Ok(sources)
+}
+
+/// What a payload holds, and its version.
+fn without_footer<'p>(payload: &'p [u8], options: &ReadOptions) -> Result<(&'p [u8], u32), PayloadError> {
+    let (summed, sum) = payload.split_last_chunk::<SUM_BYTES>().ok_or(PayloadError::Footer)?;
+    let (value, version) = summed.split_last_chunk::<VERSION_BYTES>().ok_or(PayloadError::Footer)?;
+    let version = u16::from_le_bytes(*version).into();
+    if !is_known_version(version) {
+        return Err(PayloadError::Footer);
+    }
+    if options.checksum && crc64(summed) != u64::from_le_bytes(*sum) {
+        return Err(PayloadError::Footer);
+    }
+    Ok((value, version))
+}

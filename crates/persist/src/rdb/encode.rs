@@ -1,0 +1,289 @@
+//! Values in their serialised form: what RDB files and DUMP payloads have in common.
+//!
+//! This file writes numbers and texts; [`values`] has how each type of value is made of them.
+//!
+//! An older version is written for older servers, so that each value takes a type that they know. Redis 5 to 6.2 load
+//! versions up to 9, and types up to 15.
+
+use std::convert::Infallible;
+
+use redoubt_keyspace::object::ValueRef;
+use redoubt_values::Entry;
+use redoubt_values::entry::canonical_int;
+use redoubt_values::lzf::Compressor;
+
+use super::{
+    DEFAULT_VERSION, MAX_VERSION, MIN_WRITE_VERSION, VERSION_OF_EXPIRING_FIELDS, crc64, encoding, kind,
+    opcode, values,
+};
+
+/// Strings up to this length are not worth compressing (the limit Redis uses).
+const SHORTEST_COMPRESSED: usize = 21;
+
+/// Stands before a length of eight bytes.
+const LENGTH_64: u8 = 0x81;
+
+/// How to write values.
+#[derive(Debug, Clone)]
+pub struct EncodeOptions {
+    /// The RDB version whose types may be used, 9 to 12 (others count as the nearest).
+    pub version: u32,
+    /// Whether to compress strings (`rdbcompression`).
+    pub compression: bool,
+}
+
+impl Default for EncodeOptions {
+    fn default() -> Self {
+        EncodeOptions { version: DEFAULT_VERSION, compression: true }
+    }
+}
+
+/// What stands before a value.
+#[derive(Debug, Clone, Copy)]
+pub enum Head<'a> {
+    /// In a file: the key it belongs to.
+    Key {
+        /// Its name.
+        key: &'a [u8],
+        /// What else is known of it.
+        meta: KeyMeta,
+    },
+    /// In a DUMP payload: nothing.
+    Payload,
+}
+
+impl<'a> Head<'a> {
+    /// The head of a key of which nothing else is known.
+    pub fn key(key: &'a [u8]) -> Self {
+        Head::Key { key, meta: KeyMeta::default() }
+    }
+}
+
+/// What an RDB says of a key beside its value.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub struct KeyMeta {
+    /// When it expires, in milliseconds since 1970.
+    pub expiry_ms: Option<i64>,
+    /// For how many seconds it has not been used; written only with an LRU policy.
+    pub idle_s: Option<u64>,
+    /// How often it was used, logarithmic; written only with an LFU policy.
+    pub freq: Option<u8>,
+}
+
+/// Writes values to a buffer. Meant to be kept: the compressor's table is reused.
+pub struct Encoder {
+    pub(super) out: Vec<u8>,
+    version: u32,
+    pub(super) compressor: Option<Compressor>,
+}
+
+impl Encoder {
+    /// An encoder with an empty buffer.
+    pub fn new(options: &EncodeOptions) -> Self {
+        Encoder {
+            out: Vec::new(),
+            version: options.version.clamp(MIN_WRITE_VERSION, MAX_VERSION),
+            compressor: options.compression.then(Compressor::new),
+        }
+    }
+
+    /// Says that the keys that follow belong to database `db`.
+    pub fn select_db(&mut self, db: u32) {
+        self.out.push(opcode::SELECT_DB);
+        self.length(u64::from(db));
+    }
+
+    /// How many bytes wait to be taken.
+    pub fn buffered(&self) -> usize {
+        self.out.len()
+    }
+
+    /// Takes away what has been written.
+    pub fn take(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.out)
+    }
+
+    /// The RDB version whose types are used.
+    pub fn version(&self) -> u32 {
+        self.version
+    }
+
+    /// Writes a value as a whole.
+    pub fn value(&mut self, head: Head<'_>, value: ValueRef<'_>) {
+        let written: Result<(), Infallible> = values::encode(self, head, value, &mut |_| Ok(()));
+        written.unwrap_or_else(|never| match never {});
+    }
+
+    /// Writes a string.
+    pub fn string(&mut self, head: Head<'_>, string: &[u8]) {
+        self.begin(head, kind::STRING);
+        self.text(string);
+    }
+
+    /// Writes a string that is the decimal form of `number`.
+    pub fn int(&mut self, head: Head<'_>, number: i64) {
+        self.begin(head, kind::STRING);
+        self.number_text(number);
+    }
+
+    /// Ends a DUMP payload (one value with [`Head::Payload`]) and takes it out of the buffer.
+    pub fn take_payload(&mut self) -> Vec<u8> {
+        let version = match self.out.first() {
+            Some(&(kind::HASH_EXPIRING | kind::HASH_LISTPACK_EXPIRING)) => VERSION_OF_EXPIRING_FIELDS,
+            _ => self.version,
+        };
+        self.out.extend_from_slice(&(version as u16).to_le_bytes());
+        let sum = crc64(&self.out);
+        self.out.extend_from_slice(&sum.to_le_bytes());
+        std::mem::take(&mut self.out)
+    }
+
+    /// Writes everything before the value itself.
+    pub(super) fn begin(&mut self, head: Head<'_>, kind: u8) {
+        match head {
+            Head::Payload => self.out.push(kind),
+            Head::Key { key, meta } => {
+                self.meta(meta);
+                self.out.push(kind);
+                self.text(key);
+            }
+        }
+    }
+
+    fn meta(&mut self, meta: KeyMeta) {
+        if let Some(when) = meta.expiry_ms {
+            self.out.push(opcode::EXPIRE_MS);
+            self.out.extend_from_slice(&when.to_le_bytes());
+        }
+        if let Some(seconds) = meta.idle_s {
+            self.out.push(opcode::IDLE);
+            self.length(seconds);
+        }
+        if let Some(freq) = meta.freq {
+            self.out.extend_from_slice(&[opcode::FREQ, freq]);
+        }
+    }
+
+    /// Writes a packed number.
+    pub(super) fn length(&mut self, length: u64) {
+        match length {
+            0..0x40 => self.out.push(length as u8),
+            0x40..0x4000 => self.out.extend_from_slice(&(length as u16 | 0x4000).to_be_bytes()),
+            0x4000..=0xffff_ffff => {
+                self.out.push(0x80);
+                self.out.extend_from_slice(&(length as u32).to_be_bytes());
+            }
+            _ => {
+                self.out.push(LENGTH_64);
+                self.out.extend_from_slice(&length.to_be_bytes());
+            }
+        }
+    }
+
+    /// Writes a string in its shortest form.
+    pub(super) fn text(&mut self, text: &[u8]) {
+        if let Some(number) = canonical_int(text).and_then(|number| i32::try_from(number).ok()) {
+            return self.small_int(number);
+        }
+        if text.len() >= SHORTEST_COMPRESSED
+            && let Some(mut compressor) = self.compressor.take()
+        {
+            let done = compressor.compress(text).map(|packed| self.compressed(packed, text.len()));
+            self.compressor = Some(compressor);
+            if done.is_some() {
+                return;
+            }
+        }
+        self.length(text.len() as u64);
+        self.out.extend_from_slice(text);
+    }
+
+    /// Writes a string of `len` bytes by its LZF form.
+    pub(super) fn compressed(&mut self, packed: &[u8], len: usize) {
+        self.out.push(encoding::MARK | encoding::LZF);
+        self.length(packed.len() as u64);
+        self.length(len as u64);
+        self.out.extend_from_slice(packed);
+    }
+
+    /// Writes a part of a value as a string.
+    pub(super) fn entry(&mut self, entry: Entry<'_>) {
+        match entry {
+            Entry::Str(text) => self.text(text),
+            Entry::Int(number) => self.number_text(number),
+        }
+    }
+
+    /// Writes a floating point number in binary.
+    pub(super) fn double(&mut self, number: f64) {
+        self.out.extend_from_slice(&number.to_le_bytes());
+    }
+
+    /// Writes the decimal form of a number.
+    pub(super) fn number_text(&mut self, number: i64) {
+        match i32::try_from(number) {
+            Ok(small) => self.small_int(small),
+            Err(_) => self.text(itoa::Buffer::new().format(number).as_bytes()),
+        }
+    }
+
+    fn small_int(&mut self, number: i32) {
+        if let Ok(byte) = i8::try_from(number) {
+            self.out.extend_from_slice(&[encoding::MARK | encoding::INT8, byte as u8]);
+        } else if let Ok(short) = i16::try_from(number) {
+            self.out.push(encoding::MARK | encoding::INT16);
+            self.out.extend_from_slice(&short.to_le_bytes());
+        } else {
+            self.out.push(encoding::MARK | encoding::INT32);
+            self.out.extend_from_slice(&number.to_le_bytes());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn text(bytes: &[u8]) -> Vec<u8> {
+        let mut encoder = Encoder::new(&EncodeOptions::default());
+        encoder.text(bytes);
+        encoder.out
+    }
+
+    #[test]
+    fn integers_take_their_binary_form_only_if_it_is_theirs() {
+        assert_eq!(text(b"0"), b"\xc0\x00");
+        assert_eq!(text(b"-128"), b"\xc0\x80");
+        assert_eq!(text(b"128"), b"\xc1\x80\x00");
+        assert_eq!(text(b"-32769"), b"\xc2\xff\x7f\xff\xff");
+        assert_eq!(text(b"2147483647"), b"\xc2\xff\xff\xff\x7f");
+        for not in ["2147483648", "-2147483649", "00", "-0", "+1", "01", "", "-", " 1", "1 ", "99999999999"] {
+            assert_eq!(text(not.as_bytes())[0] as usize, not.len(), "{not:?} is kept verbatim");
+        }
+    }
+
+    #[test]
+    fn lengths_use_the_shortest_of_four_forms() {
+        let mut encoder = Encoder::new(&EncodeOptions::default());
+        for length in [63, 64, 16383, 16384, u32::MAX as u64, 1 << 32] {
+            encoder.length(length);
+        }
+        assert_eq!(
+            encoder.out,
+            [
+                &b"\x3f\x40\x40\x7f\xff\x80\x00\x00\x40\x00\x80\xff\xff\xff\xff"[..],
+                b"\x81\x00\x00\x00\x01\x00\x00\x00\x00"
+            ]
+            .concat()
+        );
+    }
+
+    #[test]
+    fn only_longer_strings_are_compressed_and_only_if_asked() {
+        assert_eq!(text(&[b'a'; 20]).len(), 21);
+        assert_eq!(text(&[b'a'; 21])[0], 0xc3);
+        let mut plain = Encoder::new(&EncodeOptions { compression: false, ..Default::default() });
+        plain.text(&[b'a'; 21]);
+        assert_eq!(plain.out.len(), 22);
+    }
+}

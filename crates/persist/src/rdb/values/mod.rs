@@ -1,0 +1,122 @@
+//! Values by type: how each is written and read.
+//!
+//! A type has a file here with two things of the same shape:
+//!
+//! - `encode(out, head, value, pause)` writes a value in the types that `out.version()` knows. It calls
+//!   `pause(out)?` between pieces of a large one, so that its owner can take away what is there.
+//! - `Reader` builds a value while its bytes arrive. `Reader::new(kind)` tells whether an RDB type is one of its
+//!   own. `read` goes on from where the bytes ended the last time: whatever a call of the scanner gave must be
+//!   in the reader before the next call, which may stop with `Stop::More`. It gives `None` for an empty
+//!   value, which is no key.
+//!
+//! Values are built in the engine's own types, so that the thread that reads also does the work of building, and
+//! a value never exists twice.
+
+mod expiring_hash;
+mod hash;
+mod list;
+mod set;
+mod sorted_set;
+mod stream;
+mod string;
+
+use redoubt_keyspace::object::{Value, ValueRef};
+use redoubt_values::{HashLimits, ListLimits, SetLimits, SortedSetLimits};
+
+use super::encode::{Encoder, Head};
+use super::kind;
+use super::scan::{Scan, Scanner};
+
+/// The directives that decide in which form values are held.
+#[derive(Debug, Clone, Copy)]
+pub struct ValueLimits {
+    /// Those of lists.
+    pub list: ListLimits,
+    /// Those of sets, and the seed of their hash.
+    pub set: SetLimits,
+    /// Those of hashes, and the seed of their hash.
+    pub hash: HashLimits,
+    /// Those of sorted sets, and the seed of their hash.
+    pub sorted_set: SortedSetLimits,
+}
+
+impl ValueLimits {
+    /// The default directives with a seed.
+    pub fn with_seed(seed: u64) -> Self {
+        ValueLimits {
+            list: ListLimits::default(),
+            set: SetLimits::with_seed(seed),
+            hash: HashLimits::with_seed(seed),
+            sorted_set: SortedSetLimits::with_seed(seed),
+        }
+    }
+}
+
+/// What is called between pieces of a value that is being written.
+pub(super) type Pause<'a, E> = dyn FnMut(&mut Encoder) -> Result<(), E> + 'a;
+
+/// Writes a value piece by piece.
+///
+/// # Errors
+/// The first error of `pause`.
+pub(super) fn encode<E>(
+    out: &mut Encoder,
+    head: Head<'_>,
+    value: ValueRef<'_>,
+    pause: &mut Pause<'_, E>,
+) -> Result<(), E> {
+    match value {
+        ValueRef::Int(number) => out.int(head, number),
+        ValueRef::Bytes(bytes) => out.string(head, bytes),
+        ValueRef::Blob(blob) => string::encode(out, head, blob),
+        ValueRef::List(list) => return list::encode(out, head, list, pause),
+        ValueRef::Set(set) => return set::encode(out, head, set, pause),
+        ValueRef::SortedSet(set) => return sorted_set::encode(out, head, set, pause),
+        ValueRef::Hash(hash) => return hash::encode(out, head, hash, pause),
+        ValueRef::Stream(stream) => return stream::encode(out, head, stream, pause),
+    }
+    Ok(())
+}
+
+/// A value being read. Parsing stops where the bytes stop, and carries on from there.
+pub(super) struct ValueParser {
+    reader: Reader,
+    limits: ValueLimits,
+}
+
+enum Reader {
+    String,
+    List(list::Reader),
+    Set(set::Reader),
+    SortedSet(sorted_set::Reader),
+    Hash(hash::Reader),
+    ExpiringHash(Box<expiring_hash::Reader>),
+    Stream(stream::Reader),
+}
+
+impl ValueParser {
+    /// A parser for a type of an RDB of this version, if it can be loaded.
+    pub(super) fn new(kind: u8, version: u32, limits: ValueLimits) -> Option<Self> {
+        let reader = if kind == kind::STRING { Some(Reader::String) } else { None }
+            .or_else(|| list::Reader::new(kind).map(Reader::List))
+            .or_else(|| set::Reader::new(kind).map(Reader::Set))
+            .or_else(|| sorted_set::Reader::new(kind).map(Reader::SortedSet))
+            .or_else(|| hash::Reader::new(kind).map(Reader::Hash))
+            .or_else(|| expiring_hash::Reader::new(kind, version).map(Box::new).map(Reader::ExpiringHash))
+            .or_else(|| stream::Reader::new(kind).map(Reader::Stream))?;
+        Some(ValueParser { reader, limits })
+    }
+
+    /// The value, or `None` for an empty one, which is no key.
+    pub(super) fn parse(&mut self, scanner: &mut Scanner) -> Scan<Option<Value>> {
+        match &mut self.reader {
+            Reader::String => string::read(scanner).map(Some),
+            Reader::List(reader) => reader.read(scanner, &self.limits),
+            Reader::Set(reader) => reader.read(scanner, &self.limits),
+            Reader::SortedSet(reader) => reader.read(scanner, &self.limits),
+            Reader::Hash(reader) => reader.read(scanner, &self.limits),
+            Reader::ExpiringHash(reader) => reader.read(scanner, &self.limits),
+            Reader::Stream(reader) => reader.read(scanner, &self.limits),
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Strings: one text, which may be long.
+
+use redoubt_keyspace::object::Value;
+use redoubt_values::Blob;
+use redoubt_values::blob::FLAT_MAX;
+use redoubt_values::entry::canonical_int;
+
+use super::super::encode::{Encoder, Head};
+use super::super::scan::{Piece, Scan, Scanner};
+use super::super::{encoding, kind};
+
+/// Longer strings are compressed in pieces of so many bytes, none of which has to be brought together with the others.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// Stands before a length of eight bytes.
+const LENGTH_64: u8 = 0x81;
+
+/// Writes a long string.
+pub(super) fn encode(out: &mut Encoder, head: Head<'_>, blob: &Blob) {
+    if blob.len() <= PIECE_BYTES {
+        return out.string(head, &blob.read(0..blob.len()));
+    }
+    out.begin(head, kind::STRING);
+    if compressed(out, blob) {
+        return;
+    }
+    out.length(blob.len() as u64);
+    blob.chunks().for_each(|chunk| out.out.extend_from_slice(chunk));
+}
+
+/// Writes the compressed form of a string that is longer than one piece; writes nothing if that is not worth it.
+fn compressed(encoder: &mut Encoder, blob: &Blob) -> bool {
+    let Some(mut compressor) = encoder.compressor.take() else { return false };
+    let (before, length) = (encoder.out.len(), blob.len());
+    encoder.out.extend_from_slice(&[encoding::MARK | encoding::LZF, LENGTH_64]);
+    // How long the compressed form is, is known at its end.
+    let packed_length = encoder.out.len();
+    encoder.out.extend_from_slice(&[0; 8]);
+    encoder.length(length as u64);
+    let start = encoder.out.len();
+    let worth_it = (0..length).step_by(PIECE_BYTES).all(|from| {
+        compressor.compress_onto(&mut encoder.out, &blob.read(from..from + PIECE_BYTES), start, length)
+    });
+    encoder.compressor = Some(compressor);
+    if worth_it {
+        let packed = (encoder.out.len() - start) as u64;
+        encoder.out[packed_length..packed_length + 8].copy_from_slice(&packed.to_be_bytes());
+    } else {
+        encoder.out.truncate(before);
+    }
+    worth_it
+}
+
+/// Reads a string.
+pub(super) fn read(scanner: &mut Scanner) -> Scan<Value> {
+    Ok(match scanner.string()? {
+        Piece::Int(number) => Value::Int(number),
+        text => match text.with_bytes(canonical_int) {
+            Some(number) => Value::Int(number),
+            None => match text.into_vec() {
+                // Cut into chunks here, and not under the engine's lock.
+                long if long.len() > FLAT_MAX => Value::Blob(Box::new(long.into())),
+                short => Value::Bytes(short),
+            },
+        },
+    })
+}

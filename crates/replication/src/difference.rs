@@ -1,0 +1,69 @@
+//! The one fact that a replica's data may differ from its master's at the same offset.
+//!
+//! A replica differs once a client has written to it, it has evicted a key, or a command of its master has failed on it. Only a
+//! full synchronisation ends that. Until then it vouches for nothing in an in-sync set and ranks last in every failover. Promoted all
+//! the same, it begins an unrelated history, so that nobody continues with it as if they held the same.
+
+use redoubt_wire::log::Level;
+
+use super::feed::Upstream;
+use super::role::Replication;
+
+impl Replication {
+    /// Whether this replica's data may differ from its master's.
+    pub fn may_differ(&self) -> bool {
+        self.may_differ || self.link().is_some_and(|link| link.failed_commands() > 0)
+    }
+
+    /// This node has changed its data by itself. That makes a difference only on a replica.
+    pub fn note_own_change(&mut self) {
+        if self.link().is_some() && !std::mem::replace(&mut self.may_differ, true) {
+            self.feed.renew_copy();
+            self.feed.log(Level::Notice, "The data of this replica may differ from its master's now. It ranks last in failovers until its next full synchronisation.".into());
+        }
+    }
+
+    /// The files that this node is about to load were written while it differed from its master.
+    pub fn recall_difference(&mut self) {
+        self.files_differ = true;
+        self.note_own_change();
+    }
+
+    /// Whether [`Replication::recall_difference`] was called.
+    pub fn started_differing(&self) -> bool {
+        self.files_differ
+    }
+
+    /// A key of the master's snapshot has no place here.
+    pub fn note_key_left_out(&mut self) {
+        self.load_is_incomplete = true;
+    }
+
+    /// Has a replica that differs ask for a new copy when the cause is gone: on its next connection, or at once for an in-sync set.
+    /// `changes_itself` says that its directives let it write or evict. A set cannot wait to see whether it does.
+    pub fn note_difference(&mut self, now_ms: u64, changes_itself: bool) {
+        let Some(link) = &self.link else { return };
+        let has_failed = link.failed_commands() > 0;
+        if has_failed || (changes_itself && self.feed.insync.is_on()) {
+            self.note_own_change();
+        } else if self.may_differ && !changes_itself {
+            link.want_copy();
+            if self.feed.insync.is_on() && self.feed.upstream == Upstream::Up {
+                let text = "This replica may have changed its own data. It copies its master's anew, so that it can join the in-sync set.";
+                self.feed.log(Level::Notice, text.into());
+                self.with_link(|link| link.stream_corrupt(now_ms));
+            }
+        }
+    }
+
+    /// The stream selects a database that this node lacks. What follows must not go into another one, so the link ends before it.
+    pub fn refuse_database(&mut self, now_ms: u64, db: u32) {
+        self.with_link(|link| {
+            link.note_failed_command(false);
+            link.log(Level::Warning, format!(
+                "The master writes to database {db}, which this replica does not have, so it stops following there. Raise 'databases' on this replica; a member of a cluster has database 0 only."
+            ));
+            link.link_lost(now_ms);
+        });
+    }
+}

@@ -1,0 +1,608 @@
+//! The feeding side of a node: its stream, and the replicas that take it.
+//!
+//! A master feeds its replicas with what it writes; a replica feeds its own with exactly the
+//! bytes it received. [`Feed`] is the same machine for both. It decides how each replica gets
+//! in step (continue from the backlog, or take a snapshot first, alone or together with
+//! others), keeps the books of acknowledgements, and drops who does not keep up. It does no
+//! I/O: the driver calls `handle_*` with what happened and then carries out what
+//! [`Feed::poll_output`] says, in that order. When snapshots start is decided in `schedule.rs`.
+//!
+//! The stream has one more reader, the node's append-only file. While either it or a backlog is there, what is written is
+//! encoded; else it is only counted.
+//!
+//! A replica gets a [`Reader`] at the snapshot's cut, long before it can be sent stream bytes:
+//! the reader holds the backlog, so that nothing of what follows the cut is lost.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use rand::RngCore;
+use rand::rngs::StdRng;
+use redoubt_insync::{CopyId, Member, Receipt, Settings, Terms};
+use redoubt_wire::log::{Level, LogLine};
+
+use super::acks::GETACK;
+use super::backlog::{Backlog, OutputLimit, Reader, ReaderProbe};
+use super::guard::Guard;
+use super::info::ReplicaInfo;
+use super::lineage::{Lineage, REPLID_LEN};
+use super::options::ReplicaOptions;
+use crate::stream::{Audience, FileReader, Name, Part, Stream, Stretch};
+
+/// The directives that concern the feeding side.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FeedConfig {
+    /// `repl-backlog-size`, in bytes.
+    pub backlog_size: u64,
+    /// `repl-backlog-ttl`, in milliseconds; 0 keeps the backlog for ever.
+    pub backlog_ttl_ms: u64,
+    /// `repl-diskless-sync`.
+    pub diskless_sync: bool,
+    /// `repl-diskless-sync-delay`, in milliseconds.
+    pub diskless_sync_delay_ms: u64,
+    /// `repl-diskless-sync-max-replicas`; 0 waits for the delay in any case.
+    pub diskless_sync_max_replicas: usize,
+    /// `repl-ping-replica-period`, in milliseconds.
+    pub ping_period_ms: u64,
+    /// `repl-timeout`, in milliseconds.
+    pub timeout_ms: u64,
+    /// `min-replicas-to-write`; 0 disables the check.
+    pub min_replicas_to_write: usize,
+    /// `min-replicas-max-lag`, in milliseconds; 0 disables the check.
+    pub min_replicas_max_lag_ms: u64,
+    /// `client-output-buffer-limit replica`.
+    pub output_limit: OutputLimit,
+    /// Whether there are save points (`save`), so that a snapshot in a file is of use without replicas.
+    pub save_points: bool,
+    /// `repl-rdb-channel`: replicas that can are given their snapshot on a second connection.
+    pub two_channels: bool,
+    /// `repl-max-write-delay-ms`.
+    pub max_write_delay_ms: u64,
+    /// `repl-hold-timeout`, in milliseconds; 0 has a replica copy a master that forgot.
+    pub hold_timeout_ms: u64,
+}
+
+impl Default for FeedConfig {
+    fn default() -> Self {
+        FeedConfig {
+            backlog_size: 1 << 20,
+            backlog_ttl_ms: 3_600_000,
+            diskless_sync: true,
+            diskless_sync_delay_ms: 5_000,
+            diskless_sync_max_replicas: 0,
+            ping_period_ms: 10_000,
+            timeout_ms: 60_000,
+            min_replicas_to_write: 0,
+            min_replicas_max_lag_ms: 10_000,
+            output_limit: OutputLimit::default(),
+            save_points: true,
+            two_channels: true,
+            max_write_delay_ms: 50,
+            hold_timeout_ms: 60_000,
+        }
+    }
+}
+
+/// Names a replica for as long as it is attached; never used again afterwards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ReplicaId(pub(super) u64);
+
+/// Where our own stream comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Upstream {
+    /// From ourselves: we are a master.
+    None,
+    /// From a master whose link is down.
+    Down,
+    /// From a master whose stream we follow.
+    Up,
+}
+
+/// Where a snapshot for replicas goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SnapshotTarget {
+    /// To a file, which then is sent with its length announced.
+    Disk,
+    /// Straight to the replicas, ended by this mark.
+    Sockets {
+        /// What follows `$EOF:` before the payload, and the payload itself afterwards.
+        eof_mark: [u8; REPLID_LEN],
+    },
+}
+
+/// What the driver has to do.
+#[derive(Debug)]
+pub enum FeedOutput {
+    /// Write this line to the replica's connection, outside the stream.
+    Send {
+        /// To whom.
+        replica: ReplicaId,
+        /// What.
+        bytes: Vec<u8>,
+    },
+    /// From now on write to the replica what this reader gives.
+    StartStream {
+        /// To whom.
+        replica: ReplicaId,
+        /// The stream from where the replica is.
+        reader: Reader,
+    },
+    /// Cut a snapshot, and call `snapshot_started` at the cut or `snapshot_failed` if there is none.
+    StartSnapshot {
+        /// What is left out.
+        filter: super::options::RdbFilter,
+        /// Whether it goes to sockets rather than to a file.
+        to_sockets: bool,
+    },
+    /// Send the finished file to the replica, then call `payload_sent`.
+    SendFile {
+        /// To whom.
+        replica: ReplicaId,
+    },
+    /// Nobody takes the snapshot any more: stop it.
+    AbortSnapshot,
+    /// Put these commands (PING, GETACK) in the stream, through the engine's door.
+    Append(&'static [u8]),
+    /// The replica is detached: close its connection, after sending what was put out for it.
+    Close {
+        /// Whose.
+        replica: ReplicaId,
+        /// Why.
+        reason: CloseReason,
+    },
+    /// Log this.
+    Log(LogLine),
+}
+
+/// Why a replica's connection is closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CloseReason {
+    /// The history changed under it; it will come back and learn how.
+    LineageChanged,
+    /// It was not heard for `repl-timeout`.
+    Timeout,
+    /// It lags by more than `client-output-buffer-limit replica`. The driver logs this one, as the
+    /// text describes the client: `Client <info> scheduled to be closed ASAP for overcoming of output buffer limits.`
+    OutputLimit,
+    /// The snapshot for it failed.
+    SnapshotFailed,
+    /// It wanted a snapshot alone, and has it.
+    RdbOnlyDone,
+}
+
+/// A request to be fed: SYNC, or PSYNC with its two arguments.
+#[derive(Clone, Debug)]
+pub struct SyncRequest<'a> {
+    /// The id and the offset; `None` for SYNC.
+    pub psync: Option<(&'a [u8], &'a [u8])>,
+    /// What the connection has said with REPLCONF.
+    pub options: &'a ReplicaOptions,
+    /// The address that the connection comes from, without port.
+    pub peer_ip: &'a str,
+    /// Whether replies to earlier commands are still unsent.
+    pub pending_output: bool,
+}
+
+/// The states of a replica, as its master sees it. There is no reader for one that wants no stream.
+#[derive(Debug)]
+pub(super) enum State {
+    /// Waits for a snapshot that includes it.
+    WaitStart,
+    /// Takes part in the snapshot under way; what comes after the cut waits in the reader.
+    WaitEnd(Option<Reader>),
+    /// The file of a finished snapshot is being sent.
+    SendBulk(Option<Reader>),
+    /// The payload is sent, its end was marked: the stream is held until the first acknowledgement.
+    OnlineHeld(Reader),
+    /// Was told to open a second connection, and waits for the cut of the snapshot on that.
+    WaitSecond,
+    /// Takes the stream while its second connection takes the snapshot.
+    Beside,
+    /// Takes the stream.
+    Online,
+}
+
+/// One replica, as its master sees it.
+#[derive(Debug)]
+pub(super) struct Replica {
+    pub(super) options: ReplicaOptions,
+    pub(super) peer_ip: String,
+    pub(super) state: State,
+    /// Asked with SYNC: knows no offsets, and acknowledges at most the end of its payload.
+    pub(super) pre_psync: bool,
+    pub(super) attached_ms: u64,
+    pub(super) ack_offset: u64,
+    pub(super) fsynced_offset: u64,
+    pub(super) ack_ms: u64,
+    /// What it vouches for, and its name from when the in-sync set has to know of it.
+    pub(super) receipt: Option<Receipt>,
+    pub(super) address: Option<String>,
+    /// It has said that its data may differ from ours.
+    pub(super) may_differ: bool,
+    /// Acknowledged before the driver reported the end of its payload.
+    pub(super) early_ack: bool,
+    /// Where the reader is, wherever the reader is.
+    pub(super) probe: Option<ReaderProbe>,
+    pub(super) soft_limit_since: Option<u64>,
+    /// Since when a write of the snapshot has been stuck.
+    pub(super) stuck_since: Option<u64>,
+}
+
+impl Replica {
+    pub(super) fn is_online(&self) -> bool {
+        matches!(self.state, State::Online | State::OnlineHeld(_))
+    }
+
+    pub(super) fn ip(&self) -> &str {
+        self.options.ip_address.as_deref().unwrap_or(&self.peer_ip)
+    }
+
+    pub(super) fn info(&self, now_ms: u64) -> ReplicaInfo {
+        ReplicaInfo {
+            ip: self.ip().to_owned(),
+            port: self.options.listening_port,
+            state: match self.state {
+                State::WaitStart | State::WaitEnd(_) | State::WaitSecond | State::Beside => "wait_bgsave",
+                State::SendBulk(_) => "send_bulk",
+                State::OnlineHeld(_) | State::Online => "online",
+            },
+            ack_offset: self.ack_offset,
+            lag_seconds: if self.is_online() { now_ms.saturating_sub(self.ack_ms) / 1000 } else { 0 },
+        }
+    }
+
+    /// How log lines call it.
+    pub(super) fn name(&self) -> String {
+        match (self.ip(), self.options.listening_port) {
+            (ip, 0) => format!("{ip}:<unknown-replica-port>"),
+            (ip, port) if ip.contains(':') => format!("[{ip}]:{port}"),
+            (ip, port) => format!("{ip}:{port}"),
+        }
+    }
+}
+
+/// Figures for INFO stats.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SyncStats {
+    /// `sync_full`.
+    pub full: u64,
+    /// `sync_partial_ok`.
+    pub partial_ok: u64,
+    /// `sync_partial_err`.
+    pub partial_err: u64,
+}
+
+/// The stream of a node and the replicas that take it. Lives under the engine's lock.
+#[derive(Debug)]
+pub struct Feed {
+    /// The node's part in the in-sync set.
+    pub insync: Member,
+    pub(super) config: FeedConfig,
+    pub(super) lineage: Lineage,
+    /// All that is written, for whoever reads it.
+    pub(super) stream: Arc<Stream>,
+    /// The append-only file reads the stream.
+    filed: bool,
+    /// The history that the stream was last told.
+    named: Option<Name>,
+    pub(super) backlog: Option<Arc<Backlog>>,
+    pub(super) upstream: Upstream,
+    /// A FAILOVER is handing the mastership over.
+    pub(super) failing_over: bool,
+    pub(super) guard: Guard,
+    /// Nothing may be put in the stream for now (CLIENT PAUSE of a failover or shutdown).
+    pub(super) paused: bool,
+    pub(super) replicas: BTreeMap<ReplicaId, Replica>,
+    pub(super) next_id: u64,
+    pub(super) reserved: Vec<super::channels::Reserved>,
+    pub(super) brake: super::limits::Brake,
+    pub(super) snapshot: super::schedule::Snapshot,
+    /// The next effect must be preceded by SELECT.
+    pub(super) select_needed: bool,
+    pub(super) ack_wanted: bool,
+    /// The stream's offset after the last GETACK.
+    pub(super) getack_end: u64,
+    pub(super) good_replicas: usize,
+    pub(super) no_replicas_since: u64,
+    pub(super) next_tick: u64,
+    pub(super) next_ping: u64,
+    pub(super) stats: SyncStats,
+    pub(super) rng: StdRng,
+    pub(super) outputs: VecDeque<FeedOutput>,
+}
+
+impl Feed {
+    /// A feed without replicas and without a backlog, on a history of its own.
+    pub fn new(now_ms: u64, config: FeedConfig, mut rng: StdRng) -> Feed {
+        let lineage = Lineage::new(&mut rng);
+        Feed {
+            guard: Guard::new(now_ms, lineage.replid()),
+            lineage,
+            insync: Member::new(0, CopyId(rng.next_u64()), true, Settings::default(), Terms::default()),
+            config,
+            stream: Arc::default(),
+            filed: false,
+            named: None,
+            backlog: None,
+            upstream: Upstream::None,
+            failing_over: false,
+            paused: false,
+            replicas: BTreeMap::new(),
+            next_id: 0,
+            reserved: Vec::new(),
+            brake: Default::default(),
+            snapshot: super::schedule::Snapshot::default(),
+            select_needed: true,
+            ack_wanted: false,
+            getack_end: 0,
+            good_replicas: 0,
+            no_replicas_since: now_ms,
+            next_tick: now_ms + super::cron::TICK_MS,
+            next_ping: now_ms,
+            stats: SyncStats::default(),
+            rng,
+            outputs: VecDeque::new(),
+        }
+    }
+
+    /// Adds units for everybody to the stream, and returns its new offset.
+    pub fn append(&mut self, now_ms: u64, bytes: &[u8]) -> u64 {
+        self.append_parts(now_ms, bytes, &[Stretch { part: Part::ALL, end: bytes.len() }])
+    }
+
+    /// Adds what replicas alone are to get: PING and GETACK.
+    pub fn append_bare(&mut self, now_ms: u64, bytes: &[u8]) -> u64 {
+        self.append_parts(now_ms, bytes, &[Stretch { part: Part::BARE, end: bytes.len() }])
+    }
+
+    /// Adds units to the stream, and returns its new offset. `parts` says whom they are for. Without a reader nobody can ever
+    /// ask for these bytes, yet the offset moves by one.
+    pub fn append_parts(&mut self, now_ms: u64, bytes: &[u8], parts: &[Stretch]) -> u64 {
+        if !self.is_read() {
+            self.lineage.advance(u64::from(!bytes.is_empty()));
+            self.lineage.note_change();
+            return self.lineage.offset();
+        }
+        self.name_history();
+        let before = self.lineage.offset();
+        let appended = self.stream.append(bytes, parts);
+        self.lineage.advance(appended.fed);
+        if parts.iter().any(|stretch| stretch.part.audience == Audience::All) {
+            self.lineage.note_change();
+        }
+        debug_assert!(self.backlog.as_ref().is_none_or(|backlog| backlog.end() == self.lineage.offset()));
+        if appended.sealed {
+            // What was just added had no chance yet to be written to anybody.
+            self.check_output_limits(now_ms, before);
+        }
+        if bytes == GETACK {
+            self.getack_end = self.lineage.offset();
+        }
+        self.lineage.offset()
+    }
+
+    /// Tells the stream which history the next bytes belong to. Without a backlog no replica can continue one.
+    fn name_history(&mut self) {
+        let base = self.lineage.offset().wrapping_sub(self.stream.fed());
+        let name = self.backlog.is_some().then(|| Name { replid: self.lineage.replid(), base });
+        if name != self.named {
+            self.named = name;
+            self.stream.set_name(name);
+        }
+    }
+
+    /// Whether somebody reads the stream, or may want to.
+    pub fn is_read(&self) -> bool {
+        self.filed || self.backlog.is_some()
+    }
+
+    /// Whether the append-only file reads the stream.
+    pub fn is_filed(&self) -> bool {
+        self.filed
+    }
+
+    /// The append-only file reads what is written from now on. To be called between units.
+    pub fn open_file(&mut self) -> FileReader {
+        self.filed = true;
+        self.stream.file_reader()
+    }
+
+    /// The append-only file reads no more.
+    pub fn close_file(&mut self) {
+        self.filed = false;
+    }
+
+    /// The stream that is read.
+    pub fn stream(&self) -> &Arc<Stream> {
+        &self.stream
+    }
+
+    /// Without a reader the offset tells all the same that there was a write: moves it on to `offset`.
+    pub fn count_unread(&mut self, offset: u64) {
+        debug_assert!(!self.is_read(), "the offset counts the bytes of the stream");
+        if offset > self.lineage.offset() {
+            self.lineage.advance(offset - self.lineage.offset());
+            self.lineage.note_change();
+        }
+    }
+
+    /// What we hold goes on under a new name, so that nobody can continue (DEBUG CHANGE-REPL-ID).
+    pub fn renew_history(&mut self) {
+        self.lineage.renew(&mut self.rng);
+    }
+
+    /// The driver has written the whole payload, end mark included, to this replica.
+    pub fn payload_sent(&mut self, now_ms: u64, id: ReplicaId) {
+        let Some(replica) = self.replicas.get_mut(&id) else { return };
+        let name = replica.name();
+        let (reader, held) = match std::mem::replace(&mut replica.state, State::Online) {
+            State::WaitEnd(reader) => (reader, true),
+            State::SendBulk(reader) => (reader, false),
+            other => {
+                replica.state = other;
+                return;
+            }
+        };
+        let stream_now = !held || replica.early_ack;
+        replica.ack_ms = now_ms;
+        let Some(reader) = reader else {
+            if let Some(first) = self.partner(id) {
+                self.handle_newline(now_ms, first);
+                self.snapshot_is_through(now_ms, first);
+            }
+            self.log(
+                Level::Notice,
+                format!("RDB transfer completed, rdb only replica ({name}) should be disconnected asap"),
+            );
+            return self.drop_replica(now_ms, id, CloseReason::RdbOnlyDone);
+        };
+        if stream_now {
+            self.outputs.push_back(FeedOutput::StartStream { replica: id, reader });
+        } else {
+            replica.state = State::OnlineHeld(reader);
+        }
+        if held {
+            self.log(Level::Notice, format!(
+                "Streamed RDB transfer with replica {name} succeeded (socket). Waiting for REPLCONF ACK from replica to enable streaming"
+            ));
+        }
+        self.log(Level::Notice, format!("Synchronization with replica {name} succeeded"));
+        self.refresh_good_replicas(now_ms);
+    }
+
+    /// The driver wrote a part of the payload; `stuck` if the socket took less than it was given.
+    pub fn payload_progress(&mut self, now_ms: u64, id: ReplicaId, stuck: bool) {
+        if let Some(replica) = self.replicas.get_mut(&id) {
+            replica.stuck_since = stuck.then_some(now_ms);
+        }
+    }
+
+    /// The replica's connection is gone.
+    pub fn detached(&mut self, now_ms: u64, id: ReplicaId) {
+        let Some(replica) = self.replicas.remove(&id) else { return };
+        let which = if replica.options.is_second() { " (rdbchannel)" } else { "" };
+        self.log(Level::Notice, format!("Connection with replica{which} {} lost.", replica.name()));
+        self.part_from(now_ms, &replica);
+        self.set_brake(now_ms, self.lineage.offset());
+        if self.replicas.is_empty() {
+            self.no_replicas_since = now_ms;
+        }
+        self.refresh_good_replicas(now_ms);
+        self.abort_snapshot_without_takers();
+    }
+
+    pub(super) fn drop_replica(&mut self, now_ms: u64, id: ReplicaId, reason: CloseReason) {
+        let Some(replica) = self.replicas.get(&id) else { return };
+        let partner = self.partner_of(replica).filter(|_| reason != CloseReason::RdbOnlyDone);
+        self.outputs.push_back(FeedOutput::Close { replica: id, reason });
+        self.detached(now_ms, id);
+        if let Some(partner) = partner {
+            self.drop_replica(now_ms, partner, reason);
+        }
+    }
+
+    /// Closes all replicas' connections: they come back, and learn of the new history.
+    pub fn disconnect_replicas(&mut self, now_ms: u64) {
+        self.reserved.clear();
+        let ids: Vec<ReplicaId> = self.replicas.keys().copied().collect();
+        ids.into_iter().for_each(|id| self.drop_replica(now_ms, id, CloseReason::LineageChanged));
+    }
+
+    /// What the node holds is about to be replaced by another history.
+    pub(super) fn drop_history(&mut self, now_ms: u64) {
+        self.renew_copy();
+        self.disconnect_replicas(now_ms);
+        self.backlog = None;
+    }
+
+    /// The time to live of the backlog counts from here.
+    pub(super) fn start_without_replicas(&mut self, now_ms: u64) {
+        self.no_replicas_since = now_ms;
+    }
+
+    /// Begins to keep the stream.
+    pub(super) fn create_backlog(&mut self) {
+        // One that there was ends first: the stream keeps bytes for one at a time.
+        self.backlog = None;
+        let backlog = Backlog::of(self.stream.clone(), self.lineage.offset(), self.config.backlog_size);
+        self.backlog = Some(Arc::new(backlog));
+    }
+
+    /// Whether `min-replicas-to-write` allows writes; always true on a replica.
+    pub fn enough_good_replicas(&self) -> bool {
+        self.upstream != Upstream::None
+            || !self.checks_good_replicas()
+            || self.good_replicas >= self.config.min_replicas_to_write
+    }
+
+    pub(super) fn checks_good_replicas(&self) -> bool {
+        self.config.min_replicas_to_write > 0 && self.config.min_replicas_max_lag_ms > 0
+    }
+
+    pub(super) fn refresh_good_replicas(&mut self, now_ms: u64) {
+        let max_lag = self.config.min_replicas_max_lag_ms;
+        let good = |r: &&Replica| r.is_online() && now_ms.saturating_sub(r.ack_ms) / 1000 * 1000 <= max_lag;
+        self.good_replicas = self.replicas.values().filter(good).count();
+    }
+
+    /// The next thing to do, in order.
+    pub fn poll_output(&mut self) -> Option<FeedOutput> {
+        // What is asked for during a pause is asked for after it.
+        if self.outputs.is_empty()
+            && !self.paused
+            && std::mem::take(&mut self.ack_wanted)
+            && self.may_inject()
+        {
+            return Some(FeedOutput::Append(GETACK));
+        }
+        self.outputs.pop_front()
+    }
+
+    /// Whether SELECT must precede the next effect even if the database is the same: after a cut,
+    /// whose takers start without one, and after a promotion. Asking clears it.
+    pub fn take_select_needed(&mut self) -> bool {
+        std::mem::take(&mut self.select_needed)
+    }
+
+    /// Stops or resumes PING and GETACK, whose bytes would keep the offsets from becoming equal.
+    pub fn set_paused(&mut self, paused: bool) {
+        self.paused = paused;
+    }
+
+    /// Refuses new replicas while a FAILOVER hands the mastership over.
+    pub fn set_failing_over(&mut self, failing_over: bool) {
+        self.failing_over = failing_over;
+    }
+
+    /// The directives in force.
+    pub fn config(&self) -> &FeedConfig {
+        &self.config
+    }
+
+    /// Takes over changed directives.
+    pub fn set_config(&mut self, now_ms: u64, config: FeedConfig) {
+        if let Some(backlog) = &self.backlog {
+            backlog.set_size_limit(config.backlog_size);
+        }
+        if config.ping_period_ms != self.config.ping_period_ms {
+            self.next_ping = now_ms + config.ping_period_ms;
+        }
+        self.config = config;
+        self.refresh_good_replicas(now_ms);
+    }
+
+    /// The ids and offset of our history.
+    pub fn lineage(&self) -> &Lineage {
+        &self.lineage
+    }
+
+    /// The backlog, if there is one.
+    pub fn backlog(&self) -> Option<&Arc<Backlog>> {
+        self.backlog.as_ref()
+    }
+
+    /// Puts a line out for the log.
+    pub fn log(&mut self, level: Level, text: String) {
+        self.outputs.push_back(FeedOutput::Log(LogLine { level, text }));
+    }
+}

@@ -1,0 +1,163 @@
+//! A master that was started, and may not be the right one.
+//!
+//! It refuses writes and full synchronisations for either of two reasons: `master-rejoin-guard` has it wait for a confirmation, or
+//! a replica has said that it holds writes which this master forgot (`REPLCONF ahead <ms>`; `hold.rs` is the replica's side).
+//! A confirmation by a person or a supervisor ends both, and tells the replicas to follow.
+
+use std::collections::BTreeMap;
+
+use redoubt_wire::log::Level;
+
+use super::feed::Feed;
+use super::introduction::{Introduction, Started};
+use super::lineage::ReplId;
+use super::options::ReplicaOptions;
+
+/// The most replicas whose objections are kept. Any one of them is enough to refuse writes.
+const MOST_AHEAD: usize = 64;
+
+/// What stands against this node being the master.
+#[derive(Debug)]
+pub(super) struct Guard {
+    /// Names this run of the node.
+    run: ReplId,
+    /// When it began to serve, while it is the master only because it was started as one.
+    started_ms: Option<u64>,
+    /// It started without keys and functions.
+    started_empty: bool,
+    /// `master-rejoin-guard` has it wait.
+    waits: bool,
+    /// The replicas that hold more, by address, and until when each holds back.
+    ahead: BTreeMap<String, u64>,
+    /// A person chose its data.
+    restored: bool,
+}
+
+impl Guard {
+    pub(super) fn new(now_ms: u64, run: ReplId) -> Guard {
+        Guard {
+            run,
+            started_ms: Some(now_ms),
+            started_empty: false,
+            waits: false,
+            ahead: BTreeMap::new(),
+            restored: false,
+        }
+    }
+
+    /// The node has loaded its files, which may have taken long: its age counts from here.
+    pub(super) fn serves_from(&mut self, now_ms: u64) {
+        self.started_ms = self.started_ms.map(|_| now_ms);
+    }
+
+    /// When the first objection of a replica runs out.
+    pub(super) fn due_ms(&self) -> Option<u64> {
+        self.ahead.values().copied().min()
+    }
+}
+
+impl Feed {
+    /// This node was a master before it was started, and others may have gone on without it.
+    pub fn set_guard(&mut self) {
+        if !self.guard.restored && !std::mem::replace(&mut self.guard.waits, true) {
+            self.log(Level::Warning, "This node was a master before it was started, or fed replicas of its own: it refuses writes until a replica continues with it, a Sentinel confirms it, or REPLICAOF NO ONE says that it is the master (master-rejoin-guard)".into());
+        }
+    }
+
+    /// Whether this master refuses writes until it is confirmed or replaced.
+    #[inline]
+    pub fn is_guarded(&self) -> bool {
+        self.guard.waits || self.has_forgotten()
+    }
+
+    /// Whether a replica holds back against this master. A Sentinel that does not know that replica must not confirm the master.
+    #[inline]
+    pub fn has_forgotten(&self) -> bool {
+        !self.guard.ahead.is_empty()
+    }
+
+    /// Ends the wait that `master-rejoin-guard` asks for. A replica that holds more still objects.
+    pub fn lift_guard(&mut self, reason: &str) {
+        self.ease_guard(reason, |guard| guard.waits = false);
+    }
+
+    /// A person or a supervisor has decided this node's role: it serves, and no replica holds back against it.
+    pub fn confirm(&mut self, reason: &str) {
+        self.guard.started_ms = None;
+        self.ease_guard(reason, |guard| {
+            guard.waits = false;
+            guard.ahead.clear();
+        });
+    }
+
+    fn ease_guard(&mut self, reason: &str, change: impl FnOnce(&mut Guard)) {
+        let was_guarded = self.is_guarded();
+        change(&mut self.guard);
+        if was_guarded && !self.is_guarded() {
+            self.log(Level::Notice, format!("This former master waits no longer: {reason}"));
+        }
+    }
+
+    /// The node has found neither keys nor functions at its start.
+    pub fn note_empty_start(&mut self) {
+        self.guard.started_empty = true;
+    }
+
+    /// Whether this master's data were declared a restore in this run.
+    pub fn is_restored(&self) -> bool {
+        self.guard.restored
+    }
+
+    pub(super) fn set_restored(&mut self, restored: bool) {
+        self.guard.restored = restored;
+    }
+
+    /// What a replica is told before PSYNC. `node` is our id in a cluster.
+    pub fn introduction(&self, now_ms: u64, node: Option<String>) -> Introduction {
+        let Guard { run, started_ms, started_empty: empty, .. } = self.guard;
+        Introduction {
+            current: (self.lineage.replid(), self.lineage.offset()),
+            former: self.lineage.former(),
+            node,
+            started: started_ms.map(|since| Started { run, age_ms: now_ms.saturating_sub(since), empty }),
+        }
+    }
+
+    /// A replica holds writes that this master forgot, and holds back for `for_ms` more.
+    ///
+    /// A hold begins within `repl-hold-timeout` of the start and lasts as long again. So no replica can stop a master that has
+    /// served for longer than twice that time.
+    pub fn handle_ahead(&mut self, now_ms: u64, options: &ReplicaOptions, peer_ip: &str, for_ms: u64) {
+        let Some(started_ms) = self.guard.started_ms else { return };
+        let until_ms = now_ms.saturating_add(for_ms).min(started_ms + 2 * self.config.hold_timeout_ms);
+        if until_ms <= now_ms || self.guard.ahead.len() >= MOST_AHEAD {
+            return;
+        }
+        let address = address(options, peer_ip);
+        if self.guard.ahead.insert(address.clone(), until_ms).is_none() {
+            let seconds = (until_ms - now_ms).div_ceil(1000);
+            self.log(Level::Warning, format!(
+                "Replica {address} holds writes that this master has lost in its restart. This master refuses writes until a replica takes over, for {seconds} s at most (repl-hold-timeout)."
+            ));
+        }
+    }
+
+    /// A replica that asks to be fed holds back no longer.
+    pub(super) fn withdraw_ahead(&mut self, options: &ReplicaOptions, peer_ip: &str) {
+        let address = address(options, peer_ip);
+        self.ease_guard(&format!("replica {address} follows it"), |guard| {
+            guard.ahead.remove(&address);
+        });
+    }
+
+    /// Drops the objections that have run out by this time.
+    pub fn expire_ahead(&mut self, now_ms: u64) {
+        self.ease_guard("no replica has taken over in time (repl-hold-timeout)", |guard| {
+            guard.ahead.retain(|_, until_ms| *until_ms > now_ms);
+        });
+    }
+}
+
+fn address(options: &ReplicaOptions, peer_ip: &str) -> String {
+    format!("{}:{}", options.ip_address.as_deref().unwrap_or(peer_ip).escape_debug(), options.listening_port)
+}

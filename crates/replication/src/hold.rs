@@ -1,0 +1,346 @@
+//! A replica that keeps its data rather than copy whoever answers at its master's address.
+//!
+//! It *holds back* against a stranger, and against a master that forgot: one that was restarted, and lacks writes that this replica
+//! has. A supervisor then promotes the replica. The replica decides, since the data at stake are its own:
+//!
+//! | the master | who it is | what it holds | it is told |
+//! |---|---|---|---|
+//! | Redoubt | from its introduction | from its introduction, before PSYNC | `REPLCONF ahead`, and refuses writes (`guard.rs`) |
+//! | Redis, Valkey | from the cluster's bus | from the offset and size of the snapshot that it offers | nothing |
+//!
+//! A name and an offset do not always tell who is behind. A master's history that is unknown here may also be a later one, which
+//! this replica has missed. So it counts against the master only if the link was up until about the restart. Two cases need no such
+//! witness: the master holds a shorter part of this replica's own history, or it started with nothing. If the unknown history is
+//! the longer one, the master may have been restarted twice, so the replica must also have seen it down all the time.
+
+use redoubt_wire::log::Level;
+
+use super::introduction::Introduction;
+use super::lineage::ReplId;
+use super::link::{Queued, ReplicaLink, State, Step};
+use super::role::Replication;
+
+/// The bus's word on who is at the master's address counts for this long, in ms. It covers the longest pause between two attempts.
+const BUS_ANSWER_MS: u64 = 10_000;
+
+/// Why a replica holds back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hold {
+    /// Another node answers at the master's address. This hold has no end of its own.
+    Stranger,
+    /// The master was restarted with less than this replica has.
+    MasterForgot {
+        /// When the replica gives in.
+        until_ms: u64,
+    },
+}
+
+impl Hold {
+    /// The value of `master_sync_held` in INFO.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Hold::Stranger => "stranger",
+            Hold::MasterForgot { .. } => "master-forgot",
+        }
+    }
+}
+
+/// What the rest of the node knows, and the decision needs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Standing {
+    /// The replica has keys or functions.
+    pub has_data: bool,
+    /// Its directives and its cluster let it become the master.
+    pub may_be_promoted: bool,
+    /// In a cluster: the master has answered on the bus since [`Replication::bus_answer_wanted_since`].
+    pub master_answered: bool,
+}
+
+/// The master whose data a replica holds. A hold is only ever against this one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Followed {
+    /// Its node id, or outside of a cluster its address.
+    pub name: String,
+    /// The run of it that fed the replica, if it named one.
+    pub run: Option<ReplId>,
+}
+
+/// What a replica knows of its master and its supervisors.
+#[derive(Debug, Default)]
+pub(super) struct Custody {
+    /// In a cluster, the id of the master.
+    node: Option<String>,
+    followed: Option<Followed>,
+    /// A redoubt-sentinel has spoken to this node.
+    has_sentinels: bool,
+    /// When that master was last heard on an earlier link, at another address.
+    heard_ms: Option<u64>,
+    /// The offset of the snapshot on its way says that the master may have forgotten. Its size will tell.
+    doubts_snapshot: bool,
+    standing: Standing,
+    hold: Option<Hold>,
+}
+
+impl Replication {
+    /// A redoubt-sentinel watches this node.
+    pub fn note_sentinel(&mut self) {
+        self.custody.has_sentinels = true;
+    }
+
+    /// Whether one has, in this run or an earlier one.
+    pub fn has_sentinels(&self) -> bool {
+        self.custody.has_sentinels
+    }
+
+    /// Whether somebody would promote this replica: the cluster, or Sentinels.
+    pub fn is_supervised(&self) -> bool {
+        self.custody.has_sentinels || self.custody.node.is_some()
+    }
+
+    /// The cluster names the master by its id.
+    pub fn set_master_node(&mut self, node: String) {
+        self.custody.node = Some(node);
+        self.forget_other_master();
+    }
+
+    /// The id of the master, in a cluster.
+    pub fn master_node(&self) -> Option<&str> {
+        self.custody.node.as_deref()
+    }
+
+    /// The master whose data this replica holds.
+    pub fn followed(&self) -> Option<&Followed> {
+        self.custody.followed.as_ref()
+    }
+
+    /// Before its restart this node followed `master`.
+    pub fn recall_followed(&mut self, master: Followed) {
+        self.custody.followed = Some(master);
+    }
+
+    /// Why this replica holds back, if it does.
+    pub fn hold(&self) -> Option<Hold> {
+        self.custody.hold
+    }
+
+    /// Whether the next bytes of the master may need a decision. Then [`Replication::set_standing`] comes first.
+    pub fn wants_standing(&self) -> bool {
+        self.link().is_some_and(|link| matches!(link.state, State::Handshake(_) | State::Announce { .. }))
+    }
+
+    /// An answer on the bus shows who is at the master's address only if it came at or after this time.
+    pub fn bus_answer_wanted_since(&self, now_ms: u64) -> u64 {
+        let lost_ms = self.link().and_then(|link| link.down_since);
+        now_ms.saturating_sub(BUS_ANSWER_MS).max(lost_ms.unwrap_or(0))
+    }
+
+    /// Takes what the next decision rests on.
+    pub fn set_standing(&mut self, standing: Standing) {
+        self.custody.standing = standing;
+    }
+
+    /// Ends a hold against a master that forgot, for this reason: the replica copies it.
+    pub fn end_hold(&mut self, now_ms: u64, reason: &str) -> bool {
+        if self.custody.hold.take_if(|hold| *hold != Hold::Stranger).is_none() {
+            return false;
+        }
+        self.custody.followed = None;
+        self.feed.log(
+            Level::Warning,
+            format!("This replica holds back no longer, and copies its master: {reason}"),
+        );
+        self.hurry(now_ms);
+        true
+    }
+
+    /// Whether the snapshot on its way may lack changes that this node holds. Valid from `StartLoad` until the load begins.
+    pub fn gives_up_history(&self) -> bool {
+        let Some(link) = self.link() else { return false };
+        let introduced = link.introduction.iter().flat_map(Introduction::histories);
+        !self.feed.lineage.is_within(introduced.chain(link.offered()))
+    }
+
+    /// Whether [`Replication::refuses_snapshot`] has to be asked before the snapshot on its way is loaded.
+    pub fn doubts_snapshot(&self) -> bool {
+        self.custody.doubts_snapshot
+    }
+
+    /// The doubted snapshot has `offered` keys where this replica has `own`. Returns whether the replica holds back, and has closed the
+    /// link. A master that has all its data may still have fewer keys, by those that expired meanwhile.
+    pub fn refuses_snapshot(&mut self, now_ms: u64, offered: u64, own: u64) -> bool {
+        if !std::mem::take(&mut self.custody.doubts_snapshot) || offered >= own - own / 10 {
+            return false;
+        }
+        self.custody.hold = self.meet_forgetful_master(now_ms);
+        if self.custody.hold.is_some() {
+            self.with_link(|link| link.retry_later(now_ms));
+        }
+        self.custody.hold.is_some()
+    }
+
+    fn master_name(&self) -> Option<String> {
+        let config = self.link()?.config();
+        let address = || format!("{}:{}", config.host.escape_debug(), config.port).to_ascii_lowercase();
+        Some(self.custody.node.clone().unwrap_or_else(address))
+    }
+
+    /// The link has come up.
+    pub(super) fn note_followed(&mut self) {
+        let run = self.link().and_then(|link| Some(link.introduction.as_ref()?.started?.run));
+        self.custody.followed = self.master_name().map(|name| Followed { name, run });
+        self.custody.hold = None;
+    }
+
+    /// The link is about to be replaced. In a cluster the new one may lead to the same master.
+    pub(super) fn note_link_ends(&mut self) {
+        self.custody.heard_ms = self.link().and_then(ReplicaLink::in_sync_until).or(self.custody.heard_ms);
+    }
+
+    /// Somebody has given this node a role or a master. That decision stands, unless it only repeats the last one.
+    pub(super) fn forget_other_master(&mut self) {
+        if self.link().is_none() {
+            self.custody.node = None;
+        }
+        if !self.follows_as_before() {
+            (self.custody.followed, self.custody.heard_ms, self.custody.hold) = (None, None, None);
+        }
+    }
+
+    fn follows_as_before(&self) -> bool {
+        self.followed().is_some_and(|followed| Some(&followed.name) == self.master_name().as_ref())
+    }
+
+    pub(super) fn hold_due_ms(&self) -> Option<u64> {
+        match self.custody.hold? {
+            Hold::MasterForgot { until_ms } => Some(until_ms),
+            Hold::Stranger => None,
+        }
+    }
+
+    pub(super) fn expire_hold(&mut self, now_ms: u64) {
+        if self.hold_due_ms().is_some_and(|until_ms| now_ms >= until_ms) {
+            self.end_hold(now_ms, "nobody has promoted a replica in time (repl-hold-timeout)");
+        }
+    }
+
+    /// Looks at what the master has just said. Returns whether this attempt ends, so that the data stay.
+    pub(super) fn holds_back(&mut self, now_ms: u64) -> bool {
+        let Some(link) = &mut self.link else { return false };
+        let is_greeted = std::mem::take(&mut link.is_greeted);
+        let is_offered = matches!(link.state, State::Announce { .. } | State::Transfer { .. })
+            && !std::mem::replace(&mut link.offer_is_judged, true);
+        if !is_greeted && !is_offered {
+            return false;
+        }
+        self.custody.doubts_snapshot = false;
+        let (introduction, offered) = (link.introduction.clone(), link.offered());
+        let hold = match &introduction {
+            Some(_) if !is_greeted => None,
+            Some(introduction) => self.judge_introduction(now_ms, introduction),
+            None if is_offered => self.judge_offer(now_ms, offered),
+            // A snapshot would cost the master a fork, only to be refused again.
+            None => self.custody.hold.filter(|hold| *hold != Hold::Stranger || self.is_unidentified()),
+        };
+        self.custody.hold = hold;
+        let (Some(hold), Some(link)) = (hold, &mut self.link) else { return false };
+        link.outputs.retain(|queued| !matches!(queued, Queued::Psync));
+        match (hold, introduction) {
+            (Hold::MasterForgot { until_ms }, Some(_)) => {
+                link.send(&[b"REPLCONF", b"ahead", until_ms.saturating_sub(now_ms).to_string().as_bytes()]);
+                link.state = State::Handshake(Step::Ahead);
+            }
+            _ => link.retry_later(now_ms),
+        }
+        true
+    }
+
+    fn judge_introduction(&mut self, now_ms: u64, master: &Introduction) -> Option<Hold> {
+        if self.custody.node.is_some() && master.node != self.custody.node {
+            let other = master.node.as_deref().map(|node| format!("node {}", node.escape_debug()));
+            return self.meet_stranger(&format!(
+                "{} answers there",
+                other.as_deref().unwrap_or("a node of no cluster")
+            ));
+        }
+        let lineage = &self.feed.lineage;
+        let Some(started) = master.started else {
+            self.end_hold(now_ms, "a person or a supervisor has confirmed it");
+            return None;
+        };
+        let is_same_run = self.followed().is_some_and(|followed| followed.run == Some(started.run));
+        if is_same_run || lineage.is_within(master.histories()) {
+            return None;
+        }
+        let is_proved = started.empty || master.histories().any(|(replid, _)| lineage.knows(replid));
+        let is_recent = started.age_ms < self.feed.config.hold_timeout_ms;
+        let may_be_later = master.former.is_some_and(|(_, end)| end >= lineage.changed_at());
+        let saw_it_down = self.link().is_some_and(|link| link.retry.saw_master_down == Some(true));
+        let saw_restart =
+            self.was_linked_until(now_ms.saturating_sub(started.age_ms)) && (saw_it_down || !may_be_later);
+        let has_forgotten = is_recent && (is_proved || saw_restart);
+        let begun = self.custody.hold.filter(|hold| *hold != Hold::Stranger);
+        begun.or_else(|| if has_forgotten { self.meet_forgetful_master(now_ms) } else { None })
+    }
+
+    /// Judges a master that does not introduce itself. Its offset only ever grows, unless it was restarted. Then it goes on from that
+    /// of its snapshot, or from zero: Redis forgets its offset also when it loads all its data from an append-only file.
+    fn judge_offer(&mut self, now_ms: u64, offered: Option<(ReplId, u64)>) -> Option<Hold> {
+        if self.is_unidentified() {
+            return self.meet_stranger("it has not answered on the cluster's bus yet");
+        }
+        let ((_, offset), changed_at) = (offered?, self.feed.lineage.changed_at());
+        if offset >= changed_at || !self.was_linked_until(now_ms) {
+            return None;
+        }
+        self.custody.doubts_snapshot = offset <= changed_at / 2;
+        if self.custody.doubts_snapshot { None } else { self.meet_forgetful_master(now_ms) }
+    }
+
+    fn is_unidentified(&self) -> bool {
+        self.custody.node.is_some() && !self.custody.standing.master_answered
+    }
+
+    /// Whether the link was up until about this time.
+    fn was_linked_until(&self, at_ms: u64) -> bool {
+        let heard_ms = self.link().and_then(|link| link.fed_until).or(self.custody.heard_ms);
+        heard_ms.is_some_and(|heard_ms| at_ms <= heard_ms + self.feed.config.hold_timeout_ms)
+    }
+
+    fn meet_stranger(&mut self, why: &str) -> Option<Hold> {
+        if self.custody.hold != Some(Hold::Stranger) {
+            let node = self.master_name()?;
+            self.feed.log(Level::Warning, format!(
+                "This replica keeps its data: it cannot find its master {node} at that master's address, since {why}. If the master is gone, the cluster promotes a replica. To follow another node: CLUSTER REPLICATE."
+            ));
+        }
+        Some(Hold::Stranger)
+    }
+
+    fn meet_forgetful_master(&mut self, now_ms: u64) -> Option<Hold> {
+        let Standing { has_data, may_be_promoted, .. } = self.custody.standing;
+        let timeout_ms = self.feed.config.hold_timeout_ms;
+        let is_successor = has_data && may_be_promoted && self.is_supervised();
+        // An in-sync set has rules of its own, which never give in.
+        if !is_successor || timeout_ms == 0 || self.feed.insync.is_on() || !self.follows_as_before() {
+            return None;
+        }
+        let verb = if self.custody.node.is_some() { "CLUSTER REPLICATE" } else { "REPLICAOF" };
+        self.feed.log(Level::Warning, format!(
+            "This replica keeps its data: its master was restarted, and lacks writes that this replica has. It waits for a failover, for {} s at most (repl-hold-timeout). To copy that master all the same, name it again with {verb}.",
+            timeout_ms / 1000
+        ));
+        Some(Hold::MasterForgot { until_ms: now_ms + timeout_ms })
+    }
+}
+
+impl ReplicaLink {
+    /// The history and offset of the snapshot that the master has granted, if it named them.
+    fn offered(&self) -> Option<(ReplId, u64)> {
+        match self.state {
+            State::Announce { lineage }
+            | State::Transfer { lineage, .. }
+            | State::Loading { lineage, .. } => lineage,
+            _ => None,
+        }
+    }
+}

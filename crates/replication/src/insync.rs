@@ -1,0 +1,85 @@
+//! What replication carries for the in-sync set (crate `redoubt-insync`). Redis passes over all of it.
+//!
+//! ```text
+//! replica → master   REPLCONF capa eof capa psync2 capa insync
+//! master → replica   +OK <terms>                                 unless a Redis is among its own masters
+//! in the stream      REPLCONF GETACK <terms>                     a beat
+//! replica → master   REPLCONF ACK <offset> COPY <receipt>        after each turn
+//! ```
+
+use rand::RngCore;
+use redoubt_insync::{CopyId, Facts, Link, Member, Receipt};
+use redoubt_wire::log::Level;
+use smallvec::SmallVec;
+
+use super::feed::{Feed, ReplicaId};
+use super::link::{Queued, ReplicaLink, State};
+
+impl Feed {
+    /// An id that no copy has had.
+    pub fn new_copy_id(&mut self) -> CopyId {
+        CopyId(self.rng.next_u64())
+    }
+
+    /// The node is about to drop or replace its data.
+    pub fn renew_copy(&mut self) {
+        let copy = self.new_copy_id();
+        self.insync.replace_copy(copy);
+    }
+
+    /// What came with a replica's acknowledgement.
+    pub fn handle_receipt(&mut self, id: ReplicaId, receipt: Option<Receipt>) {
+        if let Some(replica) = self.replicas.get_mut(&id) {
+            replica.receipt = receipt;
+            if replica.address.is_none() {
+                replica.address = Some(replica.name());
+            }
+        }
+    }
+
+    /// Shows the in-sync set's machine the stream and the replicas. The time is of that machine's clock.
+    pub fn update_insync(&mut self, now_ms: u64) {
+        let mut links = SmallVec::<[Link<'_>; 4]>::new();
+        for replica in self.replicas.values_mut().filter(|replica| !replica.options.is_second()) {
+            if replica.address.is_none() && !replica.is_online() {
+                replica.address = Some(replica.name());
+            }
+            let receipt = replica.receipt;
+            links.extend(replica.address.as_deref().map(|address| Link { address, receipt }));
+        }
+        self.insync.update(now_ms, &Facts { end: self.lineage.offset(), paused: self.paused, links: &links });
+    }
+}
+
+impl ReplicaLink {
+    /// Whether the beats in the stream count for this replica.
+    pub fn heeds_beats(&self) -> bool {
+        self.heeds_beats
+    }
+
+    /// Asks a master for nothing that may know an older record than we do. Returns whether the attempt ends for that.
+    pub(super) fn refuses_master(&mut self, now_ms: u64, insync: &mut Member) -> bool {
+        let ours = insync.terms().epoch;
+        let text = match self.greeting.take() {
+            Some(Ok(terms)) if !insync.greeted(terms) => format!(
+                "This replica keeps its data: its master may lack acknowledged writes (epoch of the in-sync set: {ours} here, {} there). The Sentinels will name the right master. To follow this one all the same: REPLICAOF INSYNC FORGET.",
+                terms.epoch
+            ),
+            Some(Err(error)) if insync.is_on() => format!(
+                "The master refuses REPLCONF, which the in-sync set needs: '{error}'. Check masterauth, and the rights of masteruser."
+            ),
+            _ => return false,
+        };
+        self.outputs.retain(|queued| !matches!(queued, Queued::Psync));
+        self.log(Level::Warning, text);
+        self.retry_later(now_ms);
+        true
+    }
+
+    /// Ends the pause before the next attempt to connect.
+    pub(super) fn hurry(&mut self, now_ms: u64) {
+        if matches!(self.state, State::Connect { .. }) && !self.is_waiting() {
+            self.state = State::Connect { retry_at: now_ms };
+        }
+    }
+}

@@ -1,0 +1,617 @@
+//! A node's whole part in replication: what it feeds, and whom it follows.
+//!
+//! [`Replication`] joins the two sides where they touch: promotion and demotion, the adoption of
+//! a master's history, and the rule that what was applied from the master is, byte for byte and
+//! at the same offsets, what our own replicas get. It lives under the engine's lock. How a
+//! driver uses it is described at the top of `replication/mod.rs`.
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+
+use rand::rngs::StdRng;
+use redoubt_insync::Receipt;
+use redoubt_wire::log::Level;
+
+use super::failover::{DIFFERS, Failover};
+use super::feed::{Feed, FeedConfig, Upstream};
+use super::hold::Custody;
+use super::info::{LinkState, ReplicationInfo, Role, UpstreamInfo};
+use super::lineage::ReplId;
+use super::link::{Applied, LinkConfig, LinkEvent, LinkOutput, ReplicaLink};
+use super::payload::Framing;
+use crate::master_stream::{StreamCommand, StreamReader};
+use crate::stream::{Audience, Part, Stretch};
+
+/// What the bytes from the master mean to the driver.
+#[derive(Debug, PartialEq, Eq)]
+pub enum MasterEvent<'a> {
+    /// The master continues our history; the link is up.
+    Continued,
+    /// A payload begins.
+    StartLoad {
+        /// Its frame.
+        framing: Framing,
+        /// It is a later state of the history that we hold, so that ours may be served meanwhile.
+        same_history: bool,
+    },
+    /// A part of the payload.
+    Payload(Cow<'a, [u8]>),
+    /// The payload is complete.
+    PayloadEnd,
+    /// There may be commands: call [`Replication::next_command`] until it returns `None`.
+    Stream,
+}
+
+/// The replication state of a node.
+#[derive(Debug)]
+pub struct Replication {
+    /// The stream that we write or pass on, and those who take it.
+    pub feed: Feed,
+    /// Bytes of the master's stream that the driver holds beside a snapshot.
+    pub ahead_bytes: u64,
+    pub(super) link: Option<ReplicaLink>,
+    pub(super) custody: Custody,
+    /// What a link that was given up still wants done.
+    parting: VecDeque<LinkOutput>,
+    stream: StreamReader,
+    /// A GETACK is in the unit under way.
+    ack_after_unit: bool,
+    unit: Unit,
+    /// The offset up to which the append-only file is on disk, if there is one.
+    fsynced: Option<u64>,
+    /// What acknowledgements on the present connection vouch for.
+    receipt: Option<Receipt>,
+    /// The data may differ from the master's, until they are copied anew.
+    pub(super) may_differ: bool,
+    /// The files that the node started with were written while it differed from its master.
+    pub(super) files_differ: bool,
+    /// A key of the snapshot that is being loaded was left out.
+    pub(super) load_is_incomplete: bool,
+    pub(super) failover: Option<Failover>,
+    start: Start,
+}
+
+/// What the append-only file has to know of the unit under way.
+#[derive(Debug, Default)]
+struct Unit {
+    /// It may change data, or say to which the next one does it: PING and PUBLISH are for replicas alone.
+    changes: bool,
+    /// The database that it has selected.
+    selected: Option<u32>,
+    /// It has selected the database that it was in.
+    selects_again: bool,
+}
+
+impl Unit {
+    /// Adds a command. The unit began in database `from`.
+    fn add(&mut self, args: &[&[u8]], from: u32) {
+        let is = |name: &[u8]| args[0].eq_ignore_ascii_case(name);
+        if let ([_, db], true) = (args, is(b"select")) {
+            let db = std::str::from_utf8(db).ok().and_then(|db| db.parse().ok());
+            self.selects_again |= db == Some(self.selected.unwrap_or(from));
+            self.selected = db.or(self.selected);
+        }
+        if ![&b"ping"[..], b"replconf", b"publish", b"spublish", b"multi", b"exec"].into_iter().any(is) {
+            self.changes = true;
+        }
+    }
+}
+
+/// Whether the node has loaded its own files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Start {
+    /// It has.
+    Over,
+    /// It loads them, and has the role that its configuration gives it.
+    Loads,
+    /// It loads them, and was told its role since it was started.
+    Told,
+}
+
+/// What INFO shows of a replica's configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicaSettings {
+    /// `replica-priority`.
+    pub priority: u32,
+    /// `replica-read-only`.
+    pub read_only: bool,
+    /// `replica-announced`.
+    pub announced: bool,
+}
+
+/// What the configuration says of replication.
+#[derive(Clone, Debug, Default)]
+pub struct Directives {
+    /// The directives that concern the feeding side.
+    pub feed: FeedConfig,
+    /// The master that `replicaof` names, and the directives that concern the link to it.
+    pub link: Option<LinkConfig>,
+}
+
+impl Replication {
+    /// A node without history. One that is configured to follow a master is a replica from now on, and connects with
+    /// [`Replication::follow_from_start`]. The generator makes ids and marks that peers must not guess.
+    pub fn new(now_ms: u64, directives: Directives, rng: StdRng) -> Replication {
+        let Directives { feed, link } = directives;
+        let mut replication = Replication {
+            feed: Feed::new(now_ms, feed, rng),
+            link: link.map(|config| ReplicaLink::waiting(now_ms, config, false)),
+            parting: VecDeque::new(),
+            ahead_bytes: 0,
+            stream: StreamReader::default(),
+            ack_after_unit: false,
+            unit: Unit::default(),
+            fsynced: None,
+            receipt: None,
+            may_differ: false,
+            files_differ: false,
+            load_is_incomplete: false,
+            custody: Custody::default(),
+            failover: None,
+            start: Start::Over,
+        };
+        if replication.link.is_some() {
+            replication.feed.confirm("it follows another master");
+        }
+        replication.settle();
+        replication
+    }
+
+    /// A replica was restarted, and its RDB file says what it held (`repl-id`, `repl-offset`,
+    /// `repl-stream-db`). To be called before [`Replication::follow_from_start`].
+    pub fn restore_replica(&mut self, replid: ReplId, offset: u64, db: u32) {
+        self.feed.lineage.restore_replica(replid, offset);
+        self.stream = StreamReader::at_db(db);
+        if let Some(link) = &mut self.link {
+            link.history_restored();
+        }
+    }
+
+    /// A master was restarted, likewise. To be called before anything is appended to the stream
+    /// (the deletion of keys that expired while it was down).
+    pub fn restore_master(&mut self, replid: ReplId, offset: u64, db: u32) {
+        if self.feed.is_restored() {
+            return;
+        }
+        if !self.files_differ {
+            self.feed.lineage.restore_master(replid, offset);
+        }
+        self.feed.create_backlog();
+        self.stream = StreamReader::at_db(db);
+    }
+
+    /// A person has chosen this master's data. They begin a history of their own, which every replica copies. To be called at the
+    /// start, before or after the files are loaded.
+    pub fn declare_restore(&mut self) {
+        if self.link.is_none() {
+            self.feed.set_restored(true);
+            self.feed.confirm("its data were restored");
+            self.feed.renew_history();
+            // Only with a backlog does the append-only file note the new history. It would else pass for more of the old one.
+            self.feed.create_backlog();
+            self.feed.insync.declare_restore();
+        }
+    }
+
+    /// REPLICAOF: follows a master. Our own replicas stay until we know whether they have to go.
+    /// The driver unblocks its blocked clients if we were a master.
+    pub fn follow(&mut self, now_ms: u64, config: LinkConfig) {
+        self.may_differ = self.may_differ();
+        self.note_link_ends();
+        let resumable = match self.link.take() {
+            Some(old) => self.part(old),
+            None => {
+                self.feed.log(
+                    Level::Notice,
+                    "Before turning into a replica, using my own master parameters to synthesize a cached master: I may be able to synchronize with the new master with just a partial transfer."
+                        .into(),
+                );
+                // A master's own stream announces its database after every change of hands. Where we go
+                // back to the history before, its stream goes on where we left it.
+                if !self.feed.lineage.take_back() {
+                    self.stream = StreamReader::default();
+                }
+                self.feed.confirm("it follows another master");
+                self.feed.set_restored(false);
+                self.feed.insync.demoted();
+                true
+            }
+        };
+        let mut link = match self.is_starting() {
+            true => ReplicaLink::waiting(now_ms, config, resumable),
+            false => ReplicaLink::new(now_ms, config, resumable),
+        };
+        self.told();
+        if self.failover.is_some() {
+            link.request_takeover();
+        }
+        self.link = Some(link);
+        self.forget_other_master();
+        self.settle();
+    }
+
+    /// The node has loaded its RDB file: connects to the master that the configuration names, if it names one and
+    /// no REPLICAOF came before. There is a history to continue only if the file told of one.
+    pub fn follow_from_start(&mut self, now_ms: u64) {
+        self.start = Start::Over;
+        self.feed.guard.serves_from(now_ms);
+        self.with_link(|link| link.begin(now_ms));
+    }
+
+    /// The node begins to load its own files. Until [`Replication::follow_from_start`] it connects to nobody, whomever it is
+    /// told to follow.
+    pub fn load_from_start(&mut self) {
+        self.start = Start::Loads;
+    }
+
+    /// Whether the node loads its own files.
+    pub fn is_starting(&self) -> bool {
+        self.start != Start::Over
+    }
+
+    /// Whether the node was told its role while it loads its own files.
+    pub fn was_told_at_start(&self) -> bool {
+        self.start == Start::Told
+    }
+
+    fn told(&mut self) {
+        if self.is_starting() {
+            self.start = Start::Told;
+        }
+    }
+
+    /// REPLICAOF NO ONE: becomes a master whose history begins with what it has applied. Returns
+    /// whether it was a replica. The engine discards an open MULTI of the stream.
+    pub fn promote(&mut self, now_ms: u64) -> bool {
+        self.told();
+        let differs = self.may_differ();
+        let Some(link) = self.link.take() else { return false };
+        self.may_differ = false;
+        self.forget_other_master();
+        let continues = self.part(link) && !differs;
+        let feed = &mut self.feed;
+        feed.upstream = Upstream::None;
+        feed.insync.promoted();
+        match continues {
+            true => feed.lineage.shift(&mut feed.rng),
+            // Our data are not what that history holds: they differ, or were given up for a payload that never arrived whole.
+            false => feed.lineage.renew(&mut feed.rng),
+        }
+        let (old, limit, new) = (feed.lineage.replid2(), feed.lineage.second_offset(), feed.lineage.replid());
+        feed.log(Level::Notice, format!(
+            "Setting secondary replication ID to {old}, valid up to offset: {limit}. New replication ID is {new}"
+        ));
+        feed.disconnect_replicas(now_ms);
+        feed.start_without_replicas(now_ms);
+        feed.select_needed = true;
+        true
+    }
+
+    /// PSYNC … FAILOVER: the master asks us to take over. Afterwards the PSYNC is served as usual.
+    pub fn take_over(&mut self, now_ms: u64, replid: &[u8]) -> Result<(), String> {
+        let text = String::from_utf8_lossy(replid);
+        self.feed.log(Level::Notice, format!("Failover request received for replid {text}."));
+        if self.link.is_none() {
+            return Err("ERR PSYNC FAILOVER can't be sent to a master.".into());
+        }
+        if !self.feed.lineage.replid().matches(replid) {
+            return Err("ERR PSYNC FAILOVER replid must match my replid.".into());
+        }
+        if self.may_differ() {
+            return Err(DIFFERS.into());
+        }
+        self.promote(now_ms);
+        Ok(())
+    }
+
+    fn part(&mut self, mut link: ReplicaLink) -> bool {
+        link.shut();
+        while let Some(output) = link.poll_output(&self.applied(None)) {
+            self.parting.push_back(output);
+        }
+        self.stream.rewind();
+        self.ack_after_unit = false;
+        self.unit = Unit::default();
+        link.is_resumable()
+    }
+
+    /// Keeps what depends on the link's state in step with it.
+    fn settle(&mut self) {
+        let state = self.link.as_ref().map(ReplicaLink::state);
+        let upstream = match state {
+            None => Upstream::None,
+            Some(LinkState::Connected) => Upstream::Up,
+            Some(_) => Upstream::Down,
+        };
+        if upstream != Upstream::Up && self.feed.upstream == Upstream::Up {
+            self.stream.rewind();
+            self.ack_after_unit = false;
+            self.unit = Unit::default();
+        }
+        if upstream == Upstream::Up && self.feed.upstream != Upstream::Up {
+            self.note_followed();
+        }
+        self.receipt.take_if(|_| upstream != Upstream::Up);
+        self.feed.upstream = upstream;
+    }
+
+    /// The link to the master, on a replica; `None` on a master.
+    pub fn link(&self) -> Option<&ReplicaLink> {
+        self.link.as_ref()
+    }
+
+    /// Takes over changed directives of the link.
+    pub fn configure_link(&mut self, config: LinkConfig) {
+        self.with_link(|link| link.configure(config));
+    }
+
+    pub(super) fn with_link(&mut self, act: impl FnOnce(&mut ReplicaLink)) {
+        if let Some(link) = &mut self.link {
+            act(link);
+        }
+        self.settle();
+    }
+
+    /// The connection that `Connect` asked for was made.
+    pub fn master_connected(&mut self, now_ms: u64) {
+        self.with_link(|link| link.connected(now_ms));
+    }
+
+    /// It could not be made, for this reason.
+    pub fn master_connect_failed(&mut self, now_ms: u64, reason: &str) {
+        self.with_link(|link| link.connect_failed(now_ms, reason));
+    }
+
+    /// It was closed, by the other side or by an error. Not to be called after `Close`.
+    pub fn master_closed(&mut self, now_ms: u64, reason: &str) {
+        self.with_link(|link| link.closed(now_ms, reason));
+    }
+
+    /// Bytes from the master; see [`ReplicaLink::handle_bytes`].
+    pub fn handle_master_bytes<'i>(&mut self, now_ms: u64, input: &mut &'i [u8]) -> Option<MasterEvent<'i>> {
+        let link = self.link.as_mut()?;
+        let event = link.handle_bytes(now_ms, input);
+        if link.refuses_master(now_ms, &mut self.feed.insync) || self.holds_back(now_ms) {
+            return None;
+        }
+        let event = match event {
+            None => None,
+            Some(LinkEvent::Continue(replid)) => {
+                self.continue_as(now_ms, replid);
+                Some(MasterEvent::Continued)
+            }
+            Some(LinkEvent::StartLoad { payload, lineage }) => {
+                let ours = self.feed.lineage.replid();
+                let same_history = lineage.is_some_and(|(replid, _)| replid == ours);
+                Some(MasterEvent::StartLoad { framing: payload, same_history })
+            }
+            Some(LinkEvent::Payload(part)) => Some(MasterEvent::Payload(part)),
+            Some(LinkEvent::PayloadEnd) => Some(MasterEvent::PayloadEnd),
+            Some(LinkEvent::Stream(bytes)) => {
+                self.stream.push(bytes);
+                Some(MasterEvent::Stream)
+            }
+        };
+        self.settle();
+        event
+    }
+
+    fn continue_as(&mut self, now_ms: u64, replid: Option<ReplId>) {
+        let feed = &mut self.feed;
+        if let Some(replid) = replid
+            && feed.lineage.continue_as(replid)
+        {
+            feed.log(Level::Notice, format!("Master replication ID changed to {replid}"));
+            feed.disconnect_replicas(now_ms);
+        }
+        if feed.backlog.is_none() {
+            feed.create_backlog();
+        }
+    }
+
+    /// Loading begins. `replaces` says that the old data go now; otherwise (swapdb) they serve until
+    /// the new are complete.
+    pub fn load_starting(&mut self, now_ms: u64, replaces: bool) {
+        self.load_is_incomplete = false;
+        if replaces {
+            self.drop_history(now_ms);
+            self.feed.log(Level::Notice, "MASTER <-> REPLICA sync: Flushing old data".into());
+        }
+        self.feed.log(Level::Notice, "MASTER <-> REPLICA sync: Loading DB in memory".into());
+    }
+
+    fn drop_history(&mut self, now_ms: u64) {
+        if let Some(link) = &mut self.link {
+            link.history_dropped();
+        }
+        self.may_differ = false;
+        self.feed.drop_history(now_ms);
+    }
+
+    /// The payload is loaded; `db` is what its `repl-stream-db` says. Returns false if the link was
+    /// given up meanwhile, so that what was loaded is nobody's.
+    pub fn load_succeeded(&mut self, now_ms: u64, db: u32) -> bool {
+        if self.link.as_ref().is_none_or(|link| !link.is_loading()) {
+            return false;
+        }
+        self.drop_history(now_ms);
+        let Some(link) = &mut self.link else { return false };
+        let feed = &mut self.feed;
+        match link.load_succeeded(now_ms) {
+            Some((replid, offset)) => feed.lineage.adopt(replid, offset),
+            // A master that numbers nothing: what we have from it is a history of its own.
+            None => feed.lineage.adopt(ReplId::random(&mut feed.rng), 0),
+        }
+        if self.load_is_incomplete {
+            link.note_failed_command(false);
+        }
+        feed.create_backlog();
+        self.stream = StreamReader::at_db(db);
+        self.settle();
+        true
+    }
+
+    /// The payload could not be loaded; the driver has emptied what it loaded half.
+    pub fn load_failed(&mut self, now_ms: u64) {
+        self.with_link(|link| link.load_failed(now_ms));
+    }
+
+    /// The next command from the master, to be executed at once; [`Replication::finish_unit`] follows
+    /// if it ends a unit.
+    pub fn next_command(&mut self, now_ms: u64) -> Option<StreamCommand<'_>> {
+        if self.feed.upstream != Upstream::Up {
+            return None;
+        }
+        if let Err(error) = self.stream.advance() {
+            self.feed.log(Level::Warning, format!(
+                "WARNING: Receiving {error} Closing the master connection and discarding the cached master."
+            ));
+            self.with_link(|link| link.stream_corrupt(now_ms));
+            return None;
+        }
+        let from = self.stream.db();
+        let command = self.stream.command()?;
+        self.ack_after_unit |= command.wants_ack;
+        self.unit.add(&command.args, from);
+        Some(command)
+    }
+
+    /// What was executed since the last unit is now part of our data set: moves the offset over it
+    /// and passes it on. Returns the new offset.
+    pub fn finish_unit(&mut self, now_ms: u64) -> u64 {
+        let Unit { changes, selected, selects_again } = std::mem::take(&mut self.unit);
+        let from = Some(self.stream.db());
+        let audience = if changes { Audience::All } else { Audience::Replicas };
+        let part = Part { selects_again, ..Part::new(audience, from, selected.or(from)) };
+        let bytes = self.stream.finish_unit();
+        let offset = self.feed.append_parts(now_ms, bytes, &[Stretch { part, end: bytes.len() }]);
+        if std::mem::take(&mut self.ack_after_unit) {
+            self.with_link(ReplicaLink::request_ack);
+        }
+        offset
+    }
+
+    /// The append-only file is on disk up to this offset; `None` if there is no such file.
+    pub fn set_fsynced(&mut self, offset: Option<u64>) {
+        self.fsynced = offset;
+    }
+
+    /// What the replica vouches for now. The master hears of each change at once.
+    pub fn set_receipt(&mut self, receipt: Option<Receipt>) {
+        let receipt = receipt.filter(|_| !self.may_differ());
+        if self.receipt != receipt && self.feed.upstream == Upstream::Up {
+            self.receipt = receipt;
+            self.with_link(ReplicaLink::request_ack);
+        }
+    }
+
+    /// Connects to the master now, if the link pauses.
+    pub fn hurry(&mut self, now_ms: u64) {
+        self.with_link(|link| link.hurry(now_ms));
+    }
+
+    /// The next thing to do on the link to the master. `fsynced` is what [`Replication::set_fsynced`] was told, where nobody
+    /// tells it. What the feed wants comes from `feed.poll_output()`.
+    pub fn poll_master_output(&mut self, fsynced: Option<u64>) -> Option<LinkOutput> {
+        if let Some(output) = self.parting.pop_front() {
+            return Some(output);
+        }
+        let applied = self.applied(fsynced.or(self.fsynced));
+        self.link.as_mut()?.poll_output(&applied)
+    }
+
+    fn applied(&self, fsynced: Option<u64>) -> Applied {
+        Applied {
+            replid: self.feed.lineage.replid(),
+            offset: self.feed.lineage.offset(),
+            fsynced,
+            receipt: self.receipt,
+            may_differ: self.may_differ(),
+        }
+    }
+
+    /// When `handle_timeout` wants to be called next.
+    pub fn poll_timeout(&self) -> Option<u64> {
+        let link = self.link.as_ref().and_then(ReplicaLink::poll_timeout);
+        link.into_iter()
+            .chain(self.hold_due_ms())
+            .chain(self.failover_deadline())
+            .chain(self.feed.poll_timeout())
+            .min()
+    }
+
+    /// Does what is due. Whatever has arrived is to be handed in first.
+    pub fn handle_timeout(&mut self, now_ms: u64) {
+        self.expire_hold(now_ms);
+        self.with_link(|link| link.handle_timeout(now_ms));
+        self.feed.handle_timeout(now_ms);
+    }
+
+    /// The database that the stream has selected, for `repl-stream-db`.
+    pub fn stream_db(&self) -> u32 {
+        self.stream.db()
+    }
+
+    /// The section of INFO.
+    pub fn info(&self, now_ms: u64, settings: ReplicaSettings) -> ReplicationInfo {
+        let lineage = self.feed.lineage();
+        ReplicationInfo {
+            guarded: self.feed.is_guarded(),
+            forgot: self.feed.has_forgotten(),
+            restored: self.feed.is_restored(),
+            write_delay_ms: self.feed.write_delay_ms(),
+            upstream: self.link.as_ref().map(|link| self.upstream_info(now_ms, link, settings)),
+            connected_replicas: self.feed.replica_count(),
+            good_replicas: self.feed.good_replicas(),
+            replicas: self.feed.replica_infos(now_ms),
+            failover: self.failover_state(),
+            replid: lineage.replid(),
+            replid2: lineage.replid2(),
+            offset: lineage.offset(),
+            second_offset: lineage.second_offset(),
+            backlog: self.feed.backlog_info(),
+        }
+    }
+
+    fn upstream_info(&self, now_ms: u64, link: &ReplicaLink, settings: ReplicaSettings) -> UpstreamInfo {
+        // A node that still loads its file does not hold yet what the file's offset stands for.
+        let known = link.state() == LinkState::Connected || (link.resumable && !link.is_waiting());
+        let offset = self.feed.lineage.offset();
+        let (read_offset, applied_offset) =
+            if known { (offset + self.stream.unapplied(), offset) } else { (1, 1) };
+        UpstreamInfo {
+            host: link.config().host.clone(),
+            port: link.config().port,
+            state: link.state(),
+            last_io_seconds_ago: link.last_io_seconds_ago(now_ms),
+            read_offset,
+            applied_offset,
+            transfer: link.transfer(now_ms),
+            down_since_seconds: link.down_since_seconds(now_ms),
+            priority: settings.priority,
+            read_only: settings.read_only,
+            announced: settings.announced,
+            failed_commands: link.failed_commands(),
+            hold: self.hold(),
+            may_differ: self.may_differ(),
+            ahead_bytes: self.ahead_bytes,
+        }
+    }
+
+    /// The reply to ROLE.
+    pub fn role(&self, now_ms: u64) -> Role {
+        let offset = self.feed.lineage.offset();
+        let Some(link) = &self.link else {
+            let online =
+                self.feed.replica_infos(now_ms).into_iter().filter(|replica| replica.state == "online");
+            return Role::Master { offset, replicas: online.map(|r| (r.ip, r.port, r.ack_offset)).collect() };
+        };
+        let counts = link.state() == LinkState::Connected && link.is_numbered();
+        Role::Replica {
+            host: link.config().host.clone(),
+            port: link.config().port,
+            state: link.state(),
+            offset: if counts { offset as i64 } else { -1 },
+        }
+    }
+}

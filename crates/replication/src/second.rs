@@ -1,0 +1,151 @@
+//! The replica's side of a full synchronisation on two connections; `channels.rs` shows the words.
+//!
+//! The link listens to one connection at a time ([`ReplicaLink::listens_to`]). While that is the second, the driver reads the first
+//! ahead, and hands those bytes in when the snapshot is loaded. So the link sees what it sees on one connection: a payload, then
+//! the stream.
+//!
+//! If the second connection fails before its snapshot is granted (`maxclients`, a proxy, a user without the right to SYNC), the
+//! next attempts ask for one connection only, until the link has been up.
+
+use redoubt_wire::log::Level;
+
+use super::lineage::ReplId;
+use super::link::{LinkOutput, ReplicaLink, State, Step, command};
+
+/// One of the connections to the master.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Channel {
+    /// The one that stays.
+    First,
+    /// The one for a snapshot.
+    Second,
+}
+
+/// How the master has asked for a second connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Dialect {
+    Redis { ticket: u64 },
+    Valkey,
+}
+
+impl Dialect {
+    /// The dialect of this answer to PSYNC, if it asks for a second connection.
+    pub(super) fn of(answer: &str) -> Option<Dialect> {
+        match answer.strip_prefix("+RDBCHANNELSYNC ") {
+            Some(ticket) => Some(Dialect::Redis { ticket: ticket.parse().ok()? }),
+            None => (answer == "+DUALCHANNELSYNC").then_some(Dialect::Valkey),
+        }
+    }
+}
+
+/// The reply that is waited for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SecondStep {
+    Auth,
+    Options,
+    /// Where in which history the snapshot stands.
+    Place,
+    /// The last two are Valkey's, on the first connection.
+    Ticket(ReplId, u64),
+    Continue(ReplId, u64),
+}
+
+impl ReplicaLink {
+    /// The connection whose bytes [`ReplicaLink::handle_bytes`] takes now.
+    pub fn listens_to(&self) -> Channel {
+        match self.state {
+            State::Handshake(Step::Second(SecondStep::Auth | SecondStep::Options | SecondStep::Place)) => {
+                Channel::Second
+            }
+            State::Announce { .. } | State::Transfer { .. } if self.second.is_some() => Channel::Second,
+            _ => Channel::First,
+        }
+    }
+
+    /// How many bytes of the first connection the driver may hold that the link does not take yet.
+    pub fn reads_ahead(&self) -> u64 {
+        let waits = self.listens_to() == Channel::Second || (self.is_loading() && self.second.is_some());
+        if waits { self.config.ahead_bytes } else { 0 }
+    }
+
+    pub(super) fn asks_for_two(&self) -> bool {
+        self.config.two_channels && !self.second_failed
+    }
+
+    pub(super) fn open_second(&mut self, dialect: Dialect) {
+        self.log(Level::Notice, "PSYNC is not possible, initialize RDB channel.".into());
+        self.second = Some(dialect);
+        // Until it is known to work.
+        self.second_failed = true;
+        self.put(LinkOutput::ConnectSecond);
+        let login = self.config.login();
+        self.expect(if login.is_some() { SecondStep::Auth } else { SecondStep::Options });
+        let port = self.config.listening_port;
+        let mut line = format!("REPLCONF capa eof rdb-only 1 rdb-channel 1 listening-port {port}");
+        if let Dialect::Redis { ticket } = dialect {
+            line += &format!(" main-ch-client-id {ticket}");
+        }
+        let mut words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        if let Some(ip) = &self.config.announce_ip {
+            words.extend([b"ip-address", ip.as_bytes()]);
+        }
+        self.put(LinkOutput::SendSecond([login.unwrap_or_default(), command(&words)].concat()));
+    }
+
+    pub(super) fn handle_second_line(&mut self, now_ms: u64, step: SecondStep, line: &str) {
+        if !line.is_empty() && self.take_second_step(step, line).is_none() {
+            self.log(Level::Warning, format!(
+                "The master gives no snapshot on a second connection (reply: {line}). The next attempt uses one connection."
+            ));
+            self.retry_later(now_ms);
+        }
+    }
+
+    /// `None` if the line is not what was waited for.
+    fn take_second_step(&mut self, step: SecondStep, line: &str) -> Option<()> {
+        let words: Vec<&str> = line.split([' ', ':']).collect();
+        match (step, self.second?, &words[..]) {
+            (SecondStep::Auth, _, ["+OK"]) => self.expect(SecondStep::Options),
+            (SecondStep::Options, dialect, ["+OK"]) => {
+                self.put(LinkOutput::SendSecond(match dialect {
+                    Dialect::Redis { .. } => command(&[b"PSYNC", b"?", b"-1"]),
+                    Dialect::Valkey => command(&[b"SYNC"]),
+                }));
+                self.expect(SecondStep::Place);
+            }
+            (SecondStep::Place, Dialect::Redis { .. }, ["+FULLRESYNC", replid, offset]) => {
+                self.await_snapshot(parse_place(replid, offset)?);
+            }
+            // The snapshot itself says which database is selected.
+            (SecondStep::Place, Dialect::Valkey, ["$ENDOFF", offset, replid, _, ticket]) => {
+                let (replid, offset) = parse_place(replid, offset)?;
+                self.send(&[b"REPLCONF", b"set-rdb-client-id", ticket.as_bytes()]);
+                self.expect(SecondStep::Ticket(replid, offset));
+            }
+            (SecondStep::Ticket(replid, offset), _, ["+OK"]) => {
+                self.send(&[b"PSYNC", replid.to_string().as_bytes(), (offset + 1).to_string().as_bytes()]);
+                self.expect(SecondStep::Continue(replid, offset));
+            }
+            (SecondStep::Continue(replid, offset), _, ["+CONTINUE", id]) if replid.matches(id.as_bytes()) => {
+                self.await_snapshot((replid, offset));
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+
+    fn expect(&mut self, step: SecondStep) {
+        self.state = State::Handshake(Step::Second(step));
+    }
+
+    fn await_snapshot(&mut self, (replid, offset): (ReplId, u64)) {
+        self.second_failed = false;
+        self.log(Level::Notice, format!("Full resync from master: {replid}:{offset}"));
+        self.state = State::Announce { lineage: Some((replid, offset)) };
+    }
+}
+
+/// Reads a place in a history. Offsets are signed numbers in the protocol, which leaves room to count on.
+pub(super) fn parse_place(replid: &str, offset: &str) -> Option<(ReplId, u64)> {
+    Some((ReplId::parse(replid.as_bytes())?, offset.parse::<i64>().ok()?.try_into().ok()?))
+}

@@ -1,0 +1,322 @@
+//! Masters that return with less than their replicas hold, and what the replicas do about it.
+
+use super::*;
+use crate::hold::{Hold, Standing};
+use crate::info::LinkState;
+
+const SUCCESSOR: Standing = Standing { has_data: true, may_be_promoted: true, master_answered: true };
+const HOLD_MS: u64 = 60_000;
+
+/// What a node's files hold.
+#[derive(Clone, Copy, Default)]
+struct Files {
+    data: DataSet,
+    place: Option<(ReplId, u64)>,
+}
+
+impl World {
+    /// A master, node 0, with supervised replicas that hold its first write.
+    fn supervised(seed: u64, nodes: usize) -> World {
+        let config = FeedConfig { diskless_sync_delay_ms: 0, ..FeedConfig::default() };
+        let mut world = World::new(seed, nodes, &config);
+        for who in 1..nodes {
+            world.nodes[who].repl.note_sentinel();
+            world.nodes[who].repl.set_standing(SUCCESSOR);
+            world.follow(who, 0);
+        }
+        world.write(0, 1, 9);
+        world.run_until_in_sync_with(0);
+        world
+    }
+
+    fn save(&mut self, who: usize) -> Files {
+        // The next write selects its database, as the first after a snapshot does.
+        self.nodes[who].repl.feed.select_needed = true;
+        let lineage = self.nodes[who].repl.feed.lineage();
+        Files { data: self.nodes[who].data, place: Some((lineage.known_replid(), lineage.offset())) }
+    }
+
+    /// Kills a node, and starts it as a master from `files`.
+    fn restart(&mut self, who: usize, files: Files) {
+        self.isolate(who, true);
+        self.run_for(50);
+        let config = self.nodes[who].repl.feed.config.clone();
+        let mut node = Node::new(config, StdRng::from_rng(&mut self.rng));
+        node.data = files.data;
+        match files.place {
+            Some((replid, offset)) => node.repl.restore_master(replid, offset, 0),
+            None if files.data == DataSet::default() => node.repl.feed.note_empty_start(),
+            None => {}
+        }
+        node.repl.follow_from_start(self.now);
+        if let Some((replid, offset)) = files.place {
+            self.truth.note_fork(replid, offset, node.repl.feed.lineage().replid(), files.data.digest);
+        }
+        self.nodes[who] = node;
+        self.note(who);
+    }
+
+    fn write_and_wait(&mut self) {
+        self.write(0, 1, 9);
+        self.run_until_in_sync_with(0);
+    }
+
+    fn write_and_wait_after_guard(&mut self) {
+        self.run_until_in_sync_with(0);
+        assert!(!self.nodes[0].repl.feed.is_guarded());
+        self.write_and_wait();
+    }
+
+    fn holds_back(&self, who: usize) -> bool {
+        matches!(self.nodes[who].repl.hold(), Some(Hold::MasterForgot { .. }))
+    }
+
+    /// Restarts the master from `files`, and returns whether replica 1 has kept its data some seconds later.
+    fn keeps_data_against(&mut self, files: Files) -> bool {
+        let held = self.nodes[1].data;
+        self.restart(0, files);
+        self.run_for(15_000);
+        assert_eq!(self.holds_back(1), self.nodes[1].link_state() != Some(LinkState::Connected));
+        self.holds_back(1) && self.nodes[1].data == held
+    }
+}
+
+const ANOTHER_NODES: Files = Files { data: DataSet { digest: 7 }, place: Some((ReplId::NONE, 1 << 40)) };
+
+#[test]
+fn a_master_that_returns_with_less_yields_to_its_replica() {
+    for seed in 0..9 {
+        let mut world = World::supervised(seed, 3);
+        let older = world.save(0);
+        world.write_and_wait();
+        let held = world.nodes[1].data;
+        assert!(
+            world.keeps_data_against([Files::default(), older, ANOTHER_NODES][seed as usize / 3]),
+            "{seed}"
+        );
+        assert!(world.nodes[0].repl.feed.is_guarded() && world.nodes[0].repl.feed.stats().full == 0);
+        assert!(world.nodes[1].logged("its master was restarted, and lacks writes"));
+        world.promote(1);
+        world.follow(0, 1);
+        world.follow(2, 1);
+        world.run_until_in_sync_with(1);
+        assert_eq!(world.nodes[0].data, held);
+        assert!(!world.nodes[0].repl.feed.is_guarded() && !world.holds_back(2));
+    }
+}
+
+#[test]
+fn pings_are_no_history() {
+    let mut world = World::supervised(1, 2);
+    let files = world.save(0);
+    world.run_for(35_000);
+    assert!(Some(world.nodes[1].repl.feed.lineage().offset()) > files.place.map(|(_, offset)| offset));
+    assert!(!world.keeps_data_against(files));
+}
+
+#[test]
+fn a_master_that_was_not_restarted_is_followed_under_any_name() {
+    let mut world = World::supervised(2, 2);
+    world.restart(0, Files::default());
+    world.run_for(3_000);
+    world.nodes[1].repl.end_hold(world.now, "a test");
+    world.write_and_wait_after_guard();
+    world.nodes[0].repl.feed.renew_history();
+    world.note(0);
+    world.break_link_of(1);
+    world.run_for(1_000);
+    assert!(!world.holds_back(1));
+}
+
+#[test]
+fn only_a_supervised_successor_holds_back() {
+    let changes: [fn(&mut World); 4] = [
+        |world| world.nodes[1].repl.set_standing(Standing { has_data: false, ..SUCCESSOR }),
+        |world| world.nodes[1].repl.set_standing(Standing { may_be_promoted: false, ..SUCCESSOR }),
+        |world| world.nodes[1].repl.feed.config.hold_timeout_ms = 0,
+        |world| world.nodes[1].repl.custody = Default::default(),
+    ];
+    for (index, change) in changes.into_iter().enumerate() {
+        let mut world = World::supervised(3, 2);
+        change(&mut world);
+        world.break_link_of(1);
+        world.write_and_wait();
+        assert!(!world.keeps_data_against(Files::default()), "{index}");
+    }
+}
+
+#[test]
+fn a_decision_or_the_timeout_ends_the_hold() {
+    let ends: [fn(&mut World); 4] = [
+        |world| assert!(world.nodes[1].repl.end_hold(world.now, "a test")),
+        |world| world.nodes[0].repl.feed.confirm("a test"),
+        |world| {
+            world.nodes[0].repl.declare_restore();
+            world.note(0);
+        },
+        |world| world.run_for(HOLD_MS - 15_000),
+    ];
+    for end in ends {
+        let mut world = World::supervised(4, 2);
+        assert!(world.keeps_data_against(Files::default()));
+        end(&mut world);
+        world.run_for(3_000);
+        assert!(!world.holds_back(1));
+        world.write_and_wait_after_guard();
+    }
+}
+
+#[test]
+fn a_replica_that_was_away_needs_proof() {
+    for (knows_more, holds) in [(true, false), (false, true)] {
+        let mut world = World::supervised(5, 2);
+        world.isolate(1, true);
+        world.run_for(2 * HOLD_MS);
+        // After two restarts the master's history has a name that the replica has never heard.
+        let files = world.save(0);
+        world.restart(0, files);
+        world.write(0, 1, 9);
+        let files = if knows_more { world.save(0) } else { Files::default() };
+        world.nodes[1].isolated = false;
+        assert_eq!(world.keeps_data_against(files), holds);
+    }
+}
+
+#[test]
+fn a_master_that_has_served_for_long_is_not_stopped() {
+    let mut world = World::supervised(6, 2);
+    world.isolate(1, true);
+    world.restart(0, Files::default());
+    world.run_for(2 * HOLD_MS);
+    world.nodes[0].repl.feed.handle_ahead(world.now, &Default::default(), "10.0.0.9", HOLD_MS);
+    assert!(!world.nodes[0].repl.feed.is_guarded());
+    world.isolate(1, false);
+    world.write_and_wait();
+}
+
+#[test]
+fn behind_redis_the_offset_of_the_snapshot_tells() {
+    for seed in 0..3 {
+        let mut world = World::supervised(seed, 2);
+        world.introduces = false;
+        world.write_and_wait();
+        let files = world.save(0);
+        assert!(!world.keeps_data_against(files));
+        world.write_and_wait();
+        assert!(world.keeps_data_against(Files::default()));
+        assert_eq!(world.nodes[0].repl.feed.stats().full, 1, "it asks for no further snapshots");
+    }
+}
+
+/// Redis begins at offset zero when it loads an append-only file, and nothing stops it from taking writes during a failover.
+#[test]
+fn behind_redis_a_master_with_its_keys_and_without_its_offset_is_followed() {
+    let mut world = World::supervised(9, 2);
+    world.introduces = false;
+    world.write_and_wait();
+    let files = world.save(0);
+    assert!(!world.keeps_data_against(Files { place: None, ..files }));
+}
+
+#[test]
+fn a_master_that_was_restarted_twice_unseen_keeps_its_later_writes() {
+    let mut world = World::supervised(10, 2);
+    // The replica hears nothing of it, as if it were stopped.
+    let replica =
+        std::mem::replace(&mut world.nodes[1], Node::new(FeedConfig::default(), StdRng::seed_from_u64(0)));
+    for _ in 0..2 {
+        let files = world.save(0);
+        world.restart(0, files);
+        world.write(0, 1, 9);
+    }
+    world.nodes[1] = replica;
+    world.nodes[1].repl.master_closed(world.now, "connection lost");
+    world.run_for(3_000);
+    assert!(!world.holds_back(1));
+}
+
+#[test]
+fn a_master_that_returns_at_another_address_is_judged_as_well() {
+    let mut world = World::supervised(11, 2);
+    world.introduces = false;
+    world.nodes[1].repl.set_master_node("a".repeat(40));
+    world.break_link_of(1);
+    world.write_and_wait();
+    world.restart(0, Files::default());
+    world.follow(1, 0);
+    world.run_for(15_000);
+    assert!(world.holds_back(1));
+}
+
+#[test]
+fn a_stranger_is_never_copied() {
+    for introduces in [true, false] {
+        let mut world = World::supervised(7, 2);
+        world.introduces = introduces;
+        world.nodes[1].repl.set_master_node("a".repeat(40));
+        world.nodes[1].repl.set_standing(Standing { master_answered: false, ..SUCCESSOR });
+        let held = world.nodes[1].data;
+        world.restart(0, ANOTHER_NODES);
+        world.run_for(5 * HOLD_MS);
+        assert_eq!((world.nodes[1].repl.hold(), world.nodes[1].data), (Some(Hold::Stranger), held));
+        assert!(!world.nodes[0].repl.feed.is_guarded());
+    }
+}
+
+#[test]
+fn a_replica_that_differs_takes_no_handover_and_begins_an_unrelated_history() {
+    let mut world = World::supervised(8, 3);
+    world.nodes[1].repl.note_own_change();
+    world.failover(0, Some(1), 0, false).expect("the master has not heard of it yet");
+    world.run_for(1_000);
+    assert_eq!(world.writers().collect::<Vec<_>>(), [0]);
+    world.write_and_wait();
+    world.run_for(1_100);
+    assert!(world.failover(0, Some(1), 0, false).is_err_and(|error| error.contains("may differ")));
+    world.promote(1);
+    assert_eq!(world.nodes[1].repl.feed.lineage().former(), None);
+    assert!(!world.nodes[1].repl.may_differ());
+}
+
+/// Restarts the master again and again from whatever files, while links break and disks fail. A supervisor promotes the replica
+/// that holds back. Returns the seeds in which a write was lost that every replica had.
+fn runs_that_lose_writes(hold_timeout_ms: u64) -> Vec<u64> {
+    let loses = |seed: &u64| {
+        let mut world = World::supervised(*seed, 2);
+        world.nodes[1].repl.feed.config.hold_timeout_ms = hold_timeout_ms;
+        let mut files = vec![Files::default(), ANOTHER_NODES, Files { place: None, ..ANOTHER_NODES }];
+        for _ in 0..world.rng.random_range(0..6) {
+            files.push(world.save(0));
+            world.write_and_wait();
+            let pause = world.rng.random_range(0..25_000);
+            world.run_for(pause);
+        }
+        files.push(world.save(0));
+        let held = world.nodes[1].data;
+        for _ in 0..world.rng.random_range(1..4) {
+            let pick = files[world.rng.random_range(0..files.len())];
+            world.restart(0, pick);
+            // A start may be cut short, and a synchronisation fail.
+            world.nodes[0].broken_disk = world.rng.random_bool(0.3);
+            let pause = world.rng.random_range(0..6_000);
+            world.run_for(pause);
+            world.break_link_of(1);
+        }
+        world.nodes[0].broken_disk = false;
+        world.run_for(20_000);
+        let master = usize::from(world.holds_back(1));
+        if master == 1 {
+            world.promote(1);
+            world.follow(0, 1);
+        }
+        world.run_until_in_sync_with(master);
+        world.nodes[master].data != held
+    };
+    (0..60).filter(loses).collect()
+}
+
+#[test]
+fn no_replica_gives_up_its_data_for_a_master_that_forgot_them() {
+    assert_eq!(runs_that_lose_writes(HOLD_MS), [0_u64; 0]);
+    assert!(runs_that_lose_writes(0).len() > 10, "without the hold these runs lose writes");
+}

@@ -1,0 +1,124 @@
+//! Pushes and pops on a quicklist. Mostly the node at that end takes them, and the tree keeps its shape.
+//!
+//! In a listpack each would move up to 8 KiB. So the node becomes a [`Deque`], until it is full or something else changes it. A lone
+//! node stays as it is: short lists are many, and often trimmed after each push.
+
+use super::interior::settle;
+use super::node::insert_at;
+use super::{ListLimits, ListNode, Towards};
+use crate::entry::Entry;
+use crate::listpack::Deque;
+use crate::rope::Rope;
+
+/// An end takes room for one in so many of the list's elements, and [`MOST_SPARE_BYTES`] at most.
+const SPARE_SHARE: usize = 16;
+const MOST_SPARE_BYTES: usize = 4096;
+
+/// Adds an element at one end.
+#[inline(always)]
+pub(super) fn push(rope: &mut Rope<ListNode>, end: Towards, element: &[u8], limits: &ListLimits) {
+    let len = rope.weight();
+    if !size_at(rope, end).is_some_and(|(bytes, count)| limits.holds(bytes, count + 1, element.len())) {
+        return push_elsewhere(rope, end, element, limits);
+    }
+    let spare = || (len / SPARE_SHARE).saturating_mul(element.len()).min(MOST_SPARE_BYTES);
+    match end {
+        Towards::Head => deque_at(rope, end, 1).push_front(element, spare),
+        Towards::Tail => deque_at(rope, end, 1).push_back(element, spare),
+    }
+    settle(rope, if end == Towards::Head { 0 } else { len }, limits);
+}
+
+#[inline(never)]
+fn push_elsewhere(rope: &mut Rope<ListNode>, end: Towards, element: &[u8], limits: &ListLimits) {
+    let (outermost, index) =
+        if end == Towards::Head { (0, 0) } else { (rope.weight().saturating_sub(1), rope.weight()) };
+    if let Some(ListNode::End(_)) = node_at(rope, end) {
+        rope.update(outermost, |node, _| _ = node.open());
+    }
+    insert_at(rope, index, element, limits);
+}
+
+/// Shows `read` the element at one end and removes it, if the list keeps its nodes by that and has several.
+#[inline(always)]
+pub(super) fn pop<R>(
+    rope: &mut Rope<ListNode>,
+    end: Towards,
+    limits: &ListLimits,
+    read: impl FnOnce(Entry<'_>) -> R,
+) -> Option<R> {
+    size_at(rope, end).filter(|(_, count)| *count > 1)?;
+    let result = match end {
+        Towards::Head => deque_at(rope, end, -1).pop_front(read),
+        Towards::Tail => deque_at(rope, end, -1).pop_back(read),
+    };
+    settle(rope, if end == Towards::Head { 0 } else { rope.weight() }, limits);
+    Some(result)
+}
+
+/// The node at one end of a list, lent for several pops.
+#[derive(Debug)]
+pub struct EndNode<'a> {
+    deque: &'a mut Deque,
+    end: Towards,
+}
+
+impl EndNode<'_> {
+    /// How many elements may leave: all but one.
+    pub fn spare(&self) -> usize {
+        self.deque.len() - 1
+    }
+
+    /// Shows `read` the outermost element, which must be spare, and removes it.
+    #[inline(always)]
+    pub fn pop<R>(&mut self, read: impl FnOnce(Entry<'_>) -> R) -> R {
+        assert!(self.spare() > 0, "the node keeps an element");
+        if self.end == Towards::Head { self.deque.pop_front(read) } else { self.deque.pop_back(read) }
+    }
+}
+
+/// Lends `pop` the node at one end, if the list has several and that one has an element to spare.
+#[inline(always)]
+pub(super) fn lend(
+    rope: &mut Rope<ListNode>,
+    end: Towards,
+    limits: &ListLimits,
+    pop: impl FnOnce(EndNode<'_>),
+) -> Option<()> {
+    size_at(rope, end).filter(|(_, count)| *count > 1)?;
+    rope.update(if end == Towards::Head { 0 } else { rope.weight() - 1 }, |node, _| {
+        pop(EndNode { deque: as_deque(node), end });
+    });
+    settle(rope, if end == Towards::Head { 0 } else { rope.weight() }, limits);
+    Some(())
+}
+
+#[inline(always)]
+fn node_at(rope: &Rope<ListNode>, end: Towards) -> Option<&ListNode> {
+    if end == Towards::Head { rope.first() } else { rope.last() }
+}
+
+/// Bytes and elements of the node at one end, if it is a deque or may become one.
+#[inline(always)]
+fn size_at(rope: &Rope<ListNode>, end: Towards) -> Option<(usize, usize)> {
+    match node_at(rope, end).filter(|_| rope.only_leaf().is_none())? {
+        ListNode::End(deque) => Some((deque.as_bytes().len(), deque.len())),
+        ListNode::Packed(pack) => Some((pack.as_bytes().len(), pack.len())),
+        ListNode::Plain(_) | ListNode::Interior(_) => None,
+    }
+}
+
+/// The node at one end, which [`size_at`] has allowed, and which is about to `gain` elements.
+#[inline(always)]
+fn deque_at(rope: &mut Rope<ListNode>, end: Towards, gain: isize) -> &mut Deque {
+    as_deque(if end == Towards::Head { rope.first_mut(gain) } else { rope.last_mut(gain) })
+}
+
+#[inline(always)]
+fn as_deque(node: &mut ListNode) -> &mut Deque {
+    if let ListNode::Packed(pack) = node {
+        *node = ListNode::End(Box::new(Deque::new(pack)));
+    }
+    let ListNode::End(deque) = node else { unreachable!("the node was a listpack") };
+    deque
+}

@@ -1,0 +1,65 @@
+//! Walks over ranges of ranks in either form.
+
+use std::ops::Range;
+
+use super::packed::score_of;
+use super::ranked::{self, Ranked};
+use crate::{Entry, ListPack, listpack};
+
+/// Members with their scores, from either end.
+#[derive(Debug, Clone)]
+pub struct Iter<'a>(Source<'a>);
+
+#[derive(Debug, Clone)]
+enum Source<'a> {
+    /// Members and scores in turn.
+    Pack(listpack::Iter<'a>),
+    Tree(ranked::Iter<'a>),
+}
+
+impl<'a> Iter<'a> {
+    pub(super) fn of_pack(pack: &'a ListPack, range: Range<usize>) -> Self {
+        let mut entries = pack.iter_from(2 * range.start);
+        for _ in 2 * range.end..pack.len() {
+            entries.next_back();
+        }
+        Iter(Source::Pack(entries))
+    }
+
+    pub(super) fn of_tree(tree: &'a Ranked, range: Range<usize>) -> Self {
+        Iter(Source::Tree(tree.range(range)))
+    }
+}
+
+impl<'a> Iterator for Iter<'a> {
+    type Item = (Entry<'a>, f64);
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        match &mut self.0 {
+            Source::Pack(entries) => Some((entries.next()?, score_of(entries.next()?))),
+            Source::Tree(members) => members.next().map(|(member, score)| (Entry::Str(member), score)),
+        }
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        match &self.0 {
+            Source::Pack(entries) => (entries.len() / 2, Some(entries.len() / 2)),
+            Source::Tree(members) => members.size_hint(),
+        }
+    }
+}
+
+impl DoubleEndedIterator for Iter<'_> {
+    fn next_back(&mut self) -> Option<Self::Item> {
+        match &mut self.0 {
+            Source::Pack(entries) => {
+                let score = score_of(entries.next_back()?);
+                Some((entries.next_back()?, score))
+            }
+            Source::Tree(members) => members.next_back().map(|(member, score)| (Entry::Str(member), score)),
+        }
+    }
+}
+
+impl ExactSizeIterator for Iter<'_> {}

@@ -1,0 +1,99 @@
+//! The small form: a listpack in which each member is followed by its score.
+//!
+//! A score that is a whole number is an integer there, any other its shortest text.
+
+use redoubt_wire::resp::double::DoubleText;
+
+use super::{Bound, order};
+use crate::entry::all_distinct;
+use crate::listpack::Position;
+use crate::{Corrupt, Entry, ListPack, Needle};
+
+/// Reads a score; `None` if it is not a number.
+pub(super) fn read_score(score: Entry<'_>) -> Option<f64> {
+    match score {
+        Entry::Int(score) => Some(score as f64),
+        Entry::Str(text) => {
+            let score: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
+            (!score.is_nan()).then_some(score)
+        }
+    }
+}
+
+/// The score of a listpack that has been checked.
+#[inline]
+pub(super) fn score_of(score: Entry<'_>) -> f64 {
+    match score {
+        Entry::Int(score) => score as f64,
+        text => read_score(text).unwrap_or_default(),
+    }
+}
+
+/// Members with their scores.
+fn pairs(pack: &ListPack) -> impl Iterator<Item = (Entry<'_>, Entry<'_>)> {
+    let mut entries = pack.iter();
+    std::iter::from_fn(move || Some((entries.next()?, entries.next()?)))
+}
+
+/// A member's position and its score.
+pub(super) fn find(pack: &ListPack, member: &[u8]) -> Option<(Position, f64)> {
+    let position = pack.find_key(&Needle::new(member))?;
+    Some((position, score_of(pack.at(pack.after(position)))))
+}
+
+/// How many members lie before a place in the order.
+pub(super) fn count_before(pack: &ListPack, bound: &Bound<'_>) -> usize {
+    let is_before = |(member, score): &(Entry<'_>, Entry<'_>)| {
+        let mut digits = itoa::Buffer::new();
+        let digits = &mut digits;
+        bound.is_after(score_of(*score), move || match *member {
+            Entry::Str(bytes) => bytes,
+            Entry::Int(number) => digits.format(number).as_bytes(),
+        })
+    };
+    pairs(pack).take_while(is_before).count()
+}
+
+/// A score as it stands in a listpack, where zero has no sign.
+fn score_text(score: f64) -> DoubleText {
+    DoubleText::new(if score == 0.0 { 0.0 } else { score })
+}
+
+/// Adds a member that is not there at its place.
+pub(super) fn insert(pack: &mut ListPack, member: &[u8], score: f64) {
+    let rank = count_before(pack, &Bound::before(score, member));
+    if 2 * rank == pack.len() {
+        return push(pack, member, score);
+    }
+    pack.insert(2 * rank, member);
+    pack.insert(2 * rank + 1, score_text(score).as_str().as_bytes());
+}
+
+/// Adds a member behind all others.
+pub(super) fn push(pack: &mut ListPack, member: &[u8], score: f64) {
+    pack.push_back(member);
+    pack.push_back(score_text(score).as_str().as_bytes());
+}
+
+/// Checks a listpack from outside. One that is only out of order is put in order.
+pub(super) fn check(pack: ListPack) -> Result<ListPack, Corrupt> {
+    let corrupt = |what| Corrupt { structure: "listpack of a sorted set", at: 0, what };
+    if !pack.len().is_multiple_of(2) {
+        return Err(corrupt("the last member has no score"));
+    }
+    if !all_distinct(pack.iter().step_by(2)) {
+        return Err(corrupt("a member stands in it twice"));
+    }
+    let scores: Option<Vec<f64>> = pairs(&pack).map(|(_, score)| read_score(score)).collect();
+    let scores = scores.ok_or_else(|| corrupt("a score is not a number"))?;
+    let members = pairs(&pack).map(|(member, _)| member.to_bytes());
+    let mut members: Vec<_> = members.zip(scores).collect();
+    if members.is_sorted_by(|a, b| order(a, b).is_lt()) {
+        drop(members);
+        return Ok(pack);
+    }
+    members.sort_by(order);
+    let mut sorted = ListPack::new();
+    members.iter().for_each(|(member, score)| push(&mut sorted, member, *score));
+    Ok(sorted)
+}

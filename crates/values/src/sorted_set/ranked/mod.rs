@@ -1,0 +1,475 @@
+//! The large form of a sorted set: a persistent tree of packed leaves in order of (score, member), and an index from
+//! members to leaves.
+//!
+//! ```text
+//!  order:  branches ── counts, first scores ──► leaf 7   leaf 2   leaf 9 …     rank, ranges
+//!                                                 ▲
+//!  index:  hash of a member ─► bucket ─► "leaf 7" ┘                            score of a member
+//! ```
+//!
+//! Members stand in the leaves alone, packed side by side, so a range reads few cache lines. The index names the leaf
+//! of each member in eight bytes; the leaf confirms. Together that is some 20 bytes a member besides the member itself.
+//! When a leaf is split, the index learns of the members that moved: as many as were added since the last split.
+//!
+//! `clone()` copies the handles of three roots. A write after it copies what it touches: a leaf, a bucket's page, and
+//! the branches above them.
+//!
+//! Invariants:
+//! - all leaves lie at one depth; no leaf and no branch is empty, and a branch has at most [`FANOUT`] children;
+//! - a child's `count`, `first` and `head` are those of what lies under it;
+//! - the index has one entry for each member, which names its leaf;
+//! - a leaf with more than one member holds at most [`leaf::MAX_MEMBERS`] of them in [`leaf::MAX_BYTES`] bytes.
+
+mod index;
+mod iter;
+mod leaf;
+mod pages;
+mod store;
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+
+pub use iter::Iter;
+use leaf::Leaf;
+use store::{Found, Store};
+use triomphe::Arc;
+
+pub use super::bound::Bound;
+use crate::memory::{Ahead, prefetch_whole, size_class};
+use crate::unshared;
+
+/// Most children of a branch.
+const FANOUT: usize = 32;
+/// A branch with fewer children looks for a neighbour to join.
+const SPARSE_BRANCH: usize = FANOUT / 4;
+/// A leaf with fewer members looks for a neighbour to join.
+const SPARSE_LEAF: usize = leaf::MAX_MEMBERS / 4;
+
+/// A member with its score, and 32 bits of its hash.
+#[derive(Debug, Clone, Copy)]
+struct Member<'a> {
+    score: f64,
+    bytes: &'a [u8],
+    hash: u32,
+    /// The leaf that it was taken out of, which the index still names.
+    indexed: Option<u32>,
+}
+
+impl<'a> Member<'a> {
+    fn tag(&self) -> u8 {
+        tag_of(self.hash)
+    }
+
+    fn place(&self) -> Bound<'a> {
+        Bound::before(self.score, self.bytes)
+    }
+}
+
+/// The bits of a hash that leaves keep. The index looks at the lowest ones first.
+fn tag_of(hash: u32) -> u8 {
+    (hash >> 24) as u8
+}
+
+/// A leaf, or a branch with what lies under it.
+#[derive(Debug, Clone)]
+struct Child {
+    /// The least score.
+    first: f64,
+    /// Number of members.
+    count: usize,
+    /// The first leaf.
+    head: u32,
+    /// The children of a branch.
+    below: Option<Arc<Vec<Child>>>,
+}
+
+/// Where to descend to.
+#[derive(Debug, Clone, Copy)]
+enum Place<'a> {
+    /// The leaf of a member, or the one that it belongs into.
+    Order(Bound<'a>),
+    /// The leaf of a rank.
+    Rank(usize),
+}
+
+/// A sorted set with logarithmic ranks and ranges, and constant-time `clone`.
+#[derive(Debug, Clone)]
+pub struct Ranked {
+    root: Arc<Vec<Child>>,
+    store: Store,
+}
+
+impl Ranked {
+    /// An empty set whose hash is keyed by `seed`.
+    pub fn new(seed: u64) -> Self {
+        Ranked { root: Arc::default(), store: Store::new(seed) }
+    }
+
+    /// Number of members.
+    pub fn len(&self) -> usize {
+        self.store.len()
+    }
+
+    /// Whether there is no member.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The score of a member.
+    pub fn score(&self, member: &[u8]) -> Option<f64> {
+        self.store.find(&self.store.member(0.0, member)).map(|found| found.score)
+    }
+
+    /// Starts loading the leaves of `members` and of `scores`.
+    pub fn prefetch(&self, members: &[&[u8]], scores: impl Iterator<Item = f64>) {
+        let old = self.store.prefetch_members(members);
+        let ways = self.prefetch_branches(scores);
+        let leaf = |(score, children): &(f64, &[Child])| child_of_score(children, *score).head;
+        // Scores alone are asked for by ranges, which read many members.
+        let part = if members.is_empty() { Leaf::prefetch } else { Leaf::prefetch_marks };
+        let new = self.store.prefetch_leaves(ways.iter().map(leaf), part);
+        if !ways.is_empty() && !members.is_empty() {
+            // Members that get a new score are counted out of the branches above their old place.
+            self.prefetch_branches(old.iter().map(|leaf| leaf.score(0).next_up()));
+            new.iter().zip(&ways).for_each(|(leaf, (score, _))| leaf.prefetch_rival(*score));
+        }
+    }
+
+    /// Starts loading the branch above the leaf of each score. All descend together, a level at a time.
+    fn prefetch_branches(&self, scores: impl Iterator<Item = f64>) -> Ahead<(f64, &[Child])> {
+        let scores = scores.filter(|_| !self.is_empty());
+        let mut ways: Ahead<(f64, &[Child])> = scores.map(|score| (score, &self.root[..])).collect();
+        while ways.first().is_some_and(|(_, children)| children[0].below.is_some()) {
+            let mut lower = Ahead::new();
+            for (score, children) in &ways {
+                let Some(branch) = &child_of_score(children, *score).below else { continue };
+                prefetch_whole(&**branch);
+                lower.push(&**branch);
+            }
+            for ((_, children), below) in ways.iter_mut().zip(lower) {
+                *children = below;
+                prefetch_whole(*children);
+            }
+        }
+        ways
+    }
+
+    /// Adds a member or changes its score; returns the score that it had.
+    pub fn insert(&mut self, member: &[u8], score: f64) -> Option<f64> {
+        let mut new = self.store.member(score, member);
+        let old = self.store.find(&new);
+        if let Some(old) = old {
+            if old.score == score || self.change_score(&new, old) {
+                return Some(old.score);
+            }
+            new.indexed = Some(old.id);
+        }
+        if self.is_empty() {
+            let id = self.store.insert_alone(&new);
+            self.root = Arc::new(vec![Child::leaf(id, &self.store)]);
+        } else {
+            self.descend(Place::Order(new.place()), |store, children, at, _| {
+                insert(store, children, at, &new)
+            });
+        }
+        old.map(|old| old.score)
+    }
+
+    /// Removes a member; returns the score that it had.
+    pub fn remove(&mut self, member: &[u8]) -> Option<f64> {
+        let member = self.store.member(0.0, member);
+        let old = self.store.find(&member)?;
+        self.descend(Place::Order(Bound::behind(old.score, member.bytes)), |store, children, at, _| {
+            store.remove(old, &member);
+            lighten(store, children, at);
+        });
+        Some(old.score)
+    }
+
+    /// Removes the members of a range of ranks, which must lie within the set.
+    pub fn remove_range(&mut self, range: Range<usize>) {
+        let mut left = range.len();
+        while left > 0 {
+            left -= self.descend(Place::Rank(range.start), |store, children, at, from| {
+                let id = children[at].head;
+                let to = store.leaf(id).len().min(from + left);
+                store.remove_range(id, from..to);
+                lighten(store, children, at);
+                to - from
+            });
+        }
+    }
+
+    /// How many members lie before a place in the order: the rank of what follows it.
+    pub fn count_before(&self, bound: &Bound<'_>) -> usize {
+        let (mut children, mut before) = (&*self.root, 0);
+        loop {
+            let within = children_before(&self.store, children, bound);
+            let Some(at) = within.checked_sub(1) else { return before };
+            before += children[..at].iter().map(|child| child.count).sum::<usize>();
+            match &children[at].below {
+                Some(below) => children = below,
+                None => return before + self.store.leaf(children[at].head).count_before(bound),
+            }
+        }
+    }
+
+    /// The member of a rank.
+    pub fn get(&self, rank: usize) -> Option<(&[u8], f64)> {
+        let (leaf, at) = self.locate(rank)?;
+        Some((leaf.member(at), leaf.score(at)))
+    }
+
+    /// The members of a range of ranks, which must lie within the set; from either end.
+    pub fn range(&self, range: Range<usize>) -> Iter<'_> {
+        Iter::new(self, range)
+    }
+
+    /// Calls `visit` with at least `count` members from `cursor` on, as far as there are any, and returns the cursor to go on
+    /// with, 0 at the end. A member that stays in the set from the first call to the last is visited exactly once,
+    /// whatever becomes of its score.
+    pub fn scan(&self, cursor: u64, count: usize, visit: impl FnMut(&[u8], f64)) -> u64 {
+        self.store.scan(cursor, count.max(1), visit)
+    }
+
+    /// Bytes that the set takes, judged from its first `samples` leaves (0: all of them).
+    pub fn memory_usage(&self, samples: usize) -> usize {
+        let samples = if samples == 0 { usize::MAX } else { samples };
+        let (mut members, mut bytes, mut taken) = (0, 0, 0);
+        while members < self.len() && taken < samples {
+            let Some((leaf, _)) = self.locate(members) else { break };
+            members += leaf.len();
+            bytes += leaf.memory_usage() + size_of::<Child>();
+            taken += 1;
+        }
+        let leaves = bytes as u128 * self.len() as u128 / members.max(1) as u128;
+        size_of::<Self>() + leaves as usize + self.store.memory_usage()
+    }
+
+    /// The leaf of a rank, and the place in it.
+    fn locate(&self, rank: usize) -> Option<(&Leaf, usize)> {
+        if rank >= self.len() {
+            return None;
+        }
+        let (mut children, mut rank) = (&*self.root, rank);
+        loop {
+            let child = &children[child_of_rank(children, &mut rank)];
+            match &child.below {
+                Some(below) => children = below,
+                None => return Some((self.store.leaf(child.head), rank)),
+            }
+        }
+    }
+
+    /// Gives a member another score. Where that leads out of its leaf, the member is taken out instead, to be added again.
+    fn change_score(&mut self, new: &Member<'_>, old: Found) -> bool {
+        self.descend(Place::Order(Bound::behind(old.score, new.bytes)), |store, children, at, _| {
+            debug_assert_eq!(children[at].head, old.id, "order and index lead to the same leaf");
+            let leaf = store.leaf(old.id);
+            let (last, place) = (leaf.len() - 1, new.place());
+            let stays = place.is_after(leaf.score(0), || leaf.member(0))
+                && !place.is_after(leaf.score(last), || leaf.member(last));
+            if stays {
+                store.move_within(old, new);
+                children[at].refresh(store);
+            } else {
+                store.take_out(old);
+                lighten(store, children, at);
+            }
+            stays
+        })
+    }
+
+    /// Lets `edit` change a leaf, whose number in the order it is given with its parent's children and the place in the leaf;
+    /// settles the branches above. The set must not be empty.
+    fn descend<R>(
+        &mut self,
+        place: Place<'_>,
+        edit: impl FnOnce(&mut Store, &mut Vec<Child>, usize, usize) -> R,
+    ) -> R {
+        let root = unshared(&mut self.root);
+        let result = descend(&mut self.store, root, place, edit);
+        if root.len() > FANOUT {
+            let whole = std::mem::take(root);
+            root.push(Child::branch(whole));
+            settle(root, 0);
+        }
+        while let [Child { below: Some(below), .. }] = self.root.as_slice() {
+            let below = Arc::clone(below);
+            self.root = below;
+        }
+        result
+    }
+}
+
+impl Child {
+    fn leaf(id: u32, store: &Store) -> Self {
+        let leaf = store.leaf(id);
+        Child { first: leaf.score(0), count: leaf.len(), head: id, below: None }
+    }
+
+    /// A branch of children, at least one.
+    fn branch(children: Vec<Child>) -> Self {
+        let count = children.iter().map(|child| child.count).sum();
+        Child { first: children[0].first, count, head: children[0].head, below: Some(Arc::new(children)) }
+    }
+
+    /// After a leaf changed.
+    fn refresh(&mut self, store: &Store) {
+        *self = Child::leaf(self.head, store);
+    }
+}
+
+fn descend<R>(
+    store: &mut Store,
+    children: &mut Vec<Child>,
+    place: Place<'_>,
+    edit: impl FnOnce(&mut Store, &mut Vec<Child>, usize, usize) -> R,
+) -> R {
+    let (at, place, rank) = match place {
+        Place::Order(bound) => (children_before(store, children, &bound).saturating_sub(1), place, 0),
+        Place::Rank(mut rank) => (child_of_rank(children, &mut rank), Place::Rank(rank), rank),
+    };
+    let Some(below) = &mut children[at].below else { return edit(store, children, at, rank) };
+    let before = store.len();
+    let result = descend(store, unshared(below), place, edit);
+    children[at].count = children[at].count + store.len() - before;
+    settle(children, at);
+    result
+}
+
+/// How many children begin before a place.
+fn children_before(store: &Store, children: &[Child], bound: &Bound<'_>) -> usize {
+    let lower = bound.score().map_or(0, |score| scores_below(children, score));
+    let is_before = |child: &Child| bound.is_after(child.first, || store.leaf(child.head).member(0));
+    match children.get(lower).is_some_and(is_before) {
+        true => lower + children[lower..].partition_point(is_before),
+        false => lower,
+    }
+}
+
+/// How many children begin with a lower score.
+#[inline(always)]
+fn scores_below(children: &[Child], score: f64) -> usize {
+    children.partition_point(|child| child.first < score)
+}
+
+/// The child that a score belongs into, but for equal scores.
+#[inline]
+fn child_of_score(children: &[Child], score: f64) -> &Child {
+    &children[scores_below(children, score).saturating_sub(1)]
+}
+
+/// The child that holds a rank, which becomes the rank in it.
+fn child_of_rank(children: &[Child], rank: &mut usize) -> usize {
+    let found = children.iter().position(|child| {
+        let here = *rank < child.count;
+        *rank -= if here { 0 } else { child.count };
+        here
+    });
+    found.expect("the rank lies within the branch")
+}
+
+/// After a branch changed: drops it if it is empty, halves it if it is too wide, joins it to a neighbour if it is
+/// sparse.
+fn settle(children: &mut Vec<Child>, at: usize) {
+    let Child { first, head, below: Some(below), .. } = &mut children[at] else {
+        unreachable!("only branches are settled")
+    };
+    let width = below.len();
+    if width == 0 {
+        children.remove(at);
+        return;
+    }
+    if width > FANOUT {
+        let mut left = std::mem::take(unshared(below));
+        let right = left.split_off(width / 2);
+        left.shrink_to_fit();
+        children[at] = Child::branch(left);
+        add(children, at + 1, Child::branch(right));
+        return;
+    }
+    (*first, *head) = (below[0].first, below[0].head);
+    if width >= SPARSE_BRANCH {
+        return;
+    }
+    let width = |at: usize| children[at].below.as_ref().map_or(0, |below| below.len());
+    let fits = |left: usize| left + 1 < children.len() && width(left) + width(left + 1) <= FANOUT * 3 / 4;
+    if let Some(left) = [Some(at), at.checked_sub(1)].into_iter().flatten().find(|&left| fits(left)) {
+        let right = children.remove(left + 1).below.unwrap_or_default();
+        let mut joined = children[left].below.take().map(Arc::unwrap_or_clone).unwrap_or_default();
+        joined.extend(Arc::unwrap_or_clone(right));
+        children[left] = Child::branch(joined);
+    }
+}
+
+/// Puts a new member into the leaf at `at`, or into one beside it if there is no room.
+fn insert(store: &mut Store, children: &mut Vec<Child>, mut at: usize, new: &Member<'_>) {
+    loop {
+        let id = children[at].head;
+        let leaf = store.leaf(id);
+        let place = leaf.count_before(&new.place());
+        if leaf.admits(new.bytes.len()) {
+            store.insert(id, place, new);
+            children[at].refresh(store);
+            return;
+        }
+        if place > 0 && place < leaf.len() {
+            // A huge member would not fit into a half either.
+            let middle = if new.bytes.len() > leaf::MAX_BYTES / 2 { place } else { leaf.len() / 2 };
+            let right = store.split(id, middle);
+            children[at].refresh(store);
+            add(children, at + 1, Child::leaf(right, store));
+            at += usize::from(place > middle);
+            continue;
+        }
+        let next = at + usize::from(place > 0);
+        if place > 0 && next < children.len() && store.leaf(children[next].head).admits(new.bytes.len()) {
+            at = next;
+            continue;
+        }
+        let alone = store.insert_alone(new);
+        add(children, next, Child::leaf(alone, store));
+        return;
+    }
+}
+
+/// After the leaf at `at` lost members: drops it if it is empty, joins it to a neighbour if it is sparse.
+fn lighten(store: &mut Store, children: &mut Vec<Child>, at: usize) {
+    let id = children[at].head;
+    let len = store.leaf(id).len();
+    if len == 0 {
+        store.free(id);
+        children.remove(at);
+        return;
+    }
+    children[at].refresh(store);
+    if len >= SPARSE_LEAF {
+        return;
+    }
+    for left in [Some(at), at.checked_sub(1)].into_iter().flatten() {
+        if left + 1 < children.len()
+            && let Some(joined) = store.join(children[left].head, children[left + 1].head)
+        {
+            children.remove(left + 1);
+            children[left] = Child::leaf(joined, store);
+            return;
+        }
+    }
+}
+
+/// Adds a child before the one at `at`, without the spare room that `Vec` would take.
+fn add(children: &mut Vec<Child>, at: usize, child: Child) {
+    reserve(children, 1);
+    children.insert(at, child);
+}
+
+/// Makes room for more items, up to the end of the allocator's size class.
+fn reserve<T>(items: &mut Vec<T>, additional: usize) {
+    let needed = items.len() + additional;
+    if needed > items.capacity() {
+        let capacity = size_class(needed * size_of::<T>()) / size_of::<T>();
+        items.reserve_exact(capacity - items.len());
+    }
+}

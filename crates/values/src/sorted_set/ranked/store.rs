@@ -1,0 +1,260 @@
+//! The leaves of a large sorted set by number, and the index that leads to them: all but the order.
+//!
+//! Leaves have numbers, because the index has to name them in four bytes and a copy of a leaf must not change its name.
+//! Whatever moves members from leaf to leaf goes through here, so that index and leaves agree.
+
+use std::ops::Range;
+
+use ahash::RandomState;
+use triomphe::Arc;
+
+use super::index::Index;
+use super::leaf::{Leaf, MAX_BYTES, MAX_MEMBERS};
+use super::pages::Pages;
+use super::{Member, tag_of};
+use crate::bytes::hash_of;
+use crate::memory::{Ahead, prefetch, prefetch_whole};
+use crate::unshared;
+
+/// A number of a leaf, in use or free for the next one.
+#[derive(Debug, Clone)]
+enum Slot {
+    Leaf(Arc<Leaf>),
+    Free { next: Option<u32> },
+}
+
+impl Slot {
+    #[inline]
+    fn leaf(&self) -> &Leaf {
+        match self {
+            Slot::Leaf(leaf) => leaf,
+            Slot::Free { .. } => unreachable!("only leaves in use are named"),
+        }
+    }
+}
+
+/// A member of the set: its leaf, its place there, and its score.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Found {
+    pub(super) id: u32,
+    pub(super) at: usize,
+    pub(super) score: f64,
+}
+
+/// Leaves and index.
+#[derive(Debug, Clone)]
+pub(super) struct Store {
+    slots: Pages<Slot>,
+    free: Option<u32>,
+    index: Index,
+    /// Members in all leaves.
+    len: usize,
+    hasher: RandomState,
+}
+
+impl Store {
+    /// An empty store whose hash is keyed by `seed`.
+    pub(super) fn new(seed: u64) -> Self {
+        let [a, b, c, d] =
+            [5, 6, 7, 8].map(|round: u64| seed.wrapping_add(round).wrapping_mul(0x9E37_79B9_7F4A_7C15));
+        let hasher = RandomState::with_seeds(a, b, c, d);
+        Store { slots: Pages::new(), free: None, index: Index::new(), len: 0, hasher }
+    }
+
+    /// Number of members.
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// A member with its hash.
+    #[inline]
+    pub(super) fn member<'a>(&self, score: f64, bytes: &'a [u8]) -> Member<'a> {
+        Member { score, bytes, hash: self.hash(bytes), indexed: None }
+    }
+
+    #[inline]
+    fn hash(&self, member: &[u8]) -> u32 {
+        hash_of(&self.hasher, member) as u32
+    }
+
+    #[inline]
+    pub(super) fn leaf(&self, id: u32) -> &Leaf {
+        self.slots.get(id as usize).leaf()
+    }
+
+    fn leaf_mut(&mut self, id: u32) -> &mut Leaf {
+        match self.slots.get_mut(id as usize) {
+            Slot::Leaf(leaf) => unshared(leaf),
+            Slot::Free { .. } => unreachable!("only leaves in use are named"),
+        }
+    }
+
+    /// Where a member is, and its score.
+    #[inline]
+    pub(super) fn find(&self, member: &Member<'_>) -> Option<Found> {
+        self.index.leaves_of(member.hash).find_map(|id| {
+            let leaf = self.leaf(id);
+            leaf.find(member.tag(), member.bytes).map(|at| Found { id, at, score: leaf.score(at) })
+        })
+    }
+
+    /// Starts loading `members`, and gives the leaves that are likely to hold them.
+    pub(super) fn prefetch_members(&self, members: &[&[u8]]) -> Ahead<&Leaf> {
+        let hashes: Ahead<_> = members.iter().map(|member| self.hash(member)).collect();
+        self.index.prefetch(&hashes);
+        let mut found = Ahead::new();
+        for &hash in &hashes {
+            match self.index.leaves_of(hash).next() {
+                Some(id) => found.push((id, tag_of(hash))),
+                None => self.index.prefetch_behind(hash),
+            }
+        }
+        let leaves = self.prefetch_leaves(found.iter().map(|(id, _)| *id), Leaf::prefetch_marks);
+        leaves.iter().zip(&found).for_each(|(leaf, (_, tag))| leaf.prefetch_tagged(*tag));
+        leaves
+    }
+
+    /// Starts loading a `part` of these leaves.
+    pub(super) fn prefetch_leaves(&self, ids: impl Iterator<Item = u32>, part: fn(&Leaf)) -> Ahead<&Leaf> {
+        let slots: Ahead<_> = ids.map(|id| self.slots.get(id as usize)).collect();
+        slots.iter().for_each(|slot| prefetch(*slot));
+        let leaves: Ahead<_> = slots.iter().map(|slot| slot.leaf()).collect();
+        leaves.iter().for_each(|leaf| prefetch_whole(*leaf));
+        leaves.iter().for_each(|leaf| part(leaf));
+        leaves
+    }
+
+    /// Adds a member that is not there to leaf `id`, which has room, before the one at `at`.
+    pub(super) fn insert(&mut self, id: u32, at: usize, new: &Member<'_>) {
+        self.leaf_mut(id).insert(at, new);
+        self.enter(new, id);
+    }
+
+    /// Adds a member that is not there as a leaf of its own, and returns that.
+    pub(super) fn insert_alone(&mut self, new: &Member<'_>) -> u32 {
+        let id = self.name(Leaf::of(new));
+        self.enter(new, id);
+        id
+    }
+
+    #[inline]
+    fn enter(&mut self, new: &Member<'_>, id: u32) {
+        self.len += 1;
+        match new.indexed {
+            Some(old) => self.index.relocate(new.hash, old, id),
+            None => self.index.insert(new.hash, id),
+        }
+    }
+
+    /// Puts a member that stays within its leaf to its new place there.
+    pub(super) fn move_within(&mut self, old: Found, new: &Member<'_>) {
+        let leaf = self.leaf_mut(old.id);
+        leaf.remove(old.at);
+        let to = leaf.count_before(&new.place());
+        leaf.insert(to, new);
+    }
+
+    /// Removes a member. Its leaf may be left empty.
+    pub(super) fn remove(&mut self, old: Found, member: &Member<'_>) {
+        self.index.remove(member.hash, old.id);
+        self.take_out(old);
+    }
+
+    /// The same for a member that comes back at once, as [`Member::indexed`]: the index keeps its entry.
+    pub(super) fn take_out(&mut self, old: Found) {
+        self.len -= 1;
+        if self.leaf(old.id).len() > 1 {
+            self.leaf_mut(old.id).remove(old.at);
+        } else {
+            // A huge member that a snapshot shares need not be copied to be dropped.
+            self.replace(old.id, Leaf::join(&[]));
+        }
+    }
+
+    /// Removes a range of members of a leaf, which may be left empty.
+    pub(super) fn remove_range(&mut self, id: u32, range: Range<usize>) {
+        for at in range.clone() {
+            let hash = self.hash(self.leaf(id).member(at));
+            self.index.remove(hash, id);
+        }
+        self.len -= range.len();
+        let old = self.leaf(id);
+        let rest = Leaf::join(&[(old, 0..range.start), (old, range.end..old.len())]);
+        self.replace(id, rest);
+    }
+
+    /// Moves the members from `at` on into a new leaf, and returns that.
+    pub(super) fn split(&mut self, id: u32, at: usize) -> u32 {
+        let whole = self.leaf(id);
+        let (left, right) = (Leaf::join(&[(whole, 0..at)]), Leaf::join(&[(whole, at..whole.len())]));
+        self.replace(id, left);
+        let new = self.name(right);
+        self.relocate(new, 0..self.leaf(new).len(), id);
+        new
+    }
+
+    /// Puts two neighbours into one leaf, if they fit well, and returns that; the other one is gone.
+    pub(super) fn join(&mut self, left: u32, right: u32) -> Option<u32> {
+        let (first, second) = (self.leaf(left), self.leaf(right));
+        let (before, behind) = (first.len(), second.len());
+        // Some room is left, so that the next members do not split it again.
+        if before + behind > MAX_MEMBERS * 3 / 4 || first.text_len() + second.text_len() > MAX_BYTES * 3 / 4 {
+            return None;
+        }
+        let joined = Leaf::join(&[(first, 0..before), (second, 0..behind)]);
+        let (kept, dropped, moved) =
+            if before >= behind { (left, right, before..before + behind) } else { (right, left, 0..before) };
+        self.replace(kept, joined);
+        self.relocate(kept, moved, dropped);
+        self.free(dropped);
+        Some(kept)
+    }
+
+    /// Tells the index that members of a leaf have come from another.
+    fn relocate(&mut self, id: u32, range: Range<usize>, from: u32) {
+        let leaf = self.leaf(id);
+        let hashes: Vec<u32> = range.map(|at| self.hash(leaf.member(at))).collect();
+        self.index.prefetch(&hashes);
+        for hash in hashes {
+            self.index.relocate(hash, from, id);
+        }
+    }
+
+    /// Calls `visit` with members and scores; see [`Index::scan`].
+    pub(super) fn scan(&self, cursor: u64, count: usize, mut visit: impl FnMut(&[u8], f64)) -> u64 {
+        self.index.scan(cursor, count, |hash, id| {
+            let leaf = self.leaf(id);
+            let tagged = leaf.tagged(tag_of(hash)).filter(|&at| self.hash(leaf.member(at)) == hash);
+            tagged.map(|at| visit(leaf.member(at), leaf.score(at))).count()
+        })
+    }
+
+    /// Bytes of the index and of what stands between it and the leaves.
+    pub(super) fn memory_usage(&self) -> usize {
+        self.index.memory_usage() + self.slots.memory_usage()
+    }
+
+    /// Gives a leaf a number.
+    fn name(&mut self, leaf: Leaf) -> u32 {
+        let slot = Slot::Leaf(Arc::new(leaf));
+        let Some(id) = self.free else {
+            self.slots.push(slot);
+            return u32::try_from(self.slots.len() - 1).expect("memory does not hold 2^32 leaves");
+        };
+        match std::mem::replace(self.slots.get_mut(id as usize), slot) {
+            Slot::Free { next } => self.free = next,
+            Slot::Leaf(_) => unreachable!("the number was free"),
+        }
+        id
+    }
+
+    fn replace(&mut self, id: u32, leaf: Leaf) {
+        *self.slots.get_mut(id as usize) = Slot::Leaf(Arc::new(leaf));
+    }
+
+    /// Takes back the number of an empty leaf.
+    pub(super) fn free(&mut self, id: u32) {
+        *self.slots.get_mut(id as usize) = Slot::Free { next: self.free };
+        self.free = Some(id);
+    }
+}

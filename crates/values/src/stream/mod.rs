@@ -1,0 +1,95 @@
+//! A stream: entries in the order of their IDs, and the groups that read them.
+//!
+//! The [`Log`] has the entries: listpacks ([`node`]) in a rope. A [`Group`] knows how far it has read, and what of it is
+//! still pending. `clone()` shares all of it, so that a snapshot freezes a stream of any size at no cost.
+
+mod groups;
+mod id;
+mod log;
+mod node;
+mod sorted;
+#[cfg(test)]
+mod tests;
+mod trim;
+
+pub use self::groups::{Consumer, Group, Pending};
+pub use self::id::{IdText, StreamId};
+pub use self::log::Log;
+pub use self::node::{Node, NodeLimits, StreamEntry};
+pub use self::sorted::Sorted;
+pub use self::trim::{Trim, TrimTo};
+use super::entry::Entry;
+
+/// Entries that are only ever added at the end, and those who read them.
+#[derive(Clone, Debug, Default)]
+pub struct Stream {
+    /// The entries.
+    pub log: Log,
+    groups: Sorted<Group>,
+}
+
+impl Stream {
+    /// A stream without entries.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Number of entries.
+    pub fn len(&self) -> usize {
+        self.log.len()
+    }
+
+    /// Whether there is no entry.
+    pub fn is_empty(&self) -> bool {
+        self.log.is_empty()
+    }
+
+    /// What OBJECT ENCODING tells.
+    pub fn encoding_name(&self) -> &'static str {
+        "stream"
+    }
+
+    /// Bytes that the stream takes beside its own size, judged from `samples` of its nodes (0: all of them).
+    pub fn memory_usage(&self, samples: usize) -> usize {
+        self.log.memory_usage(samples) + self.groups().iter().map(Group::memory_usage).sum::<usize>()
+    }
+
+    /// Calls `visit` with the two parts of each entry's ID, and its fields, each followed by its value.
+    pub fn for_each_entry(&self, mut visit: impl FnMut(u64, u64, &[Entry<'_>])) {
+        for entry in self.log.range(StreamId::MIN, StreamId::MAX) {
+            visit(entry.id.ms, entry.id.seq, &entry.elements().collect::<Vec<_>>());
+        }
+    }
+
+    /// The groups in the order of their names.
+    pub fn groups(&self) -> &Sorted<Group> {
+        &self.groups
+    }
+
+    /// The group of this name.
+    pub fn group(&self, name: &[u8]) -> Option<&Group> {
+        self.groups.get(name)
+    }
+
+    /// Adds a group; returns whether there was none of its name.
+    pub fn add_group(&mut self, group: Group) -> bool {
+        self.group(group.name()).is_none() && self.groups.insert(group).is_none()
+    }
+
+    /// Removes a group.
+    pub fn remove_group(&mut self, name: &[u8]) -> Option<Group> {
+        self.groups.remove(name)
+    }
+
+    /// The entries, to be read, beside the group of this name, to be changed.
+    pub fn with_group(&mut self, name: &[u8]) -> Option<(&Log, &mut Group)> {
+        Some((&self.log, self.groups.get_mut(name)?))
+    }
+}
+
+impl From<Log> for Stream {
+    /// A stream that nobody reads as a group.
+    fn from(log: Log) -> Self {
+        Stream { log, groups: Sorted::default() }
+    }
+}

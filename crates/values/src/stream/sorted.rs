@@ -1,0 +1,227 @@
+//! A set in the order of its items' keys, of any size, whose copies share what they have in common.
+//!
+//! What a consumer group has delivered and nobody has acknowledged yet can be millions of entries, and groups and consumers can be
+//! many thousands. They are kept in chunks of a rope, so that a change moves one chunk at most, and a snapshot freezes them at no cost.
+
+use std::borrow::Borrow;
+
+use super::StreamId;
+use crate::rope::{Leaf, Rope};
+use crate::steps::steps;
+
+/// The most items of a chunk.
+const CHUNK: usize = 64;
+
+/// An item that is sorted and found by a key.
+pub trait Keyed: Clone {
+    /// An ID or a name.
+    type Key: Ord + ?Sized;
+
+    /// The key by which it is filed.
+    fn key(&self) -> &Self::Key;
+}
+
+impl Keyed for StreamId {
+    type Key = StreamId;
+
+    fn key(&self) -> &StreamId {
+        self
+    }
+}
+
+/// Items with different keys, in their order. Never empty within a rope.
+#[derive(Clone, Debug)]
+struct Chunk<T>(Vec<T>);
+
+impl<T: Keyed> Leaf for Chunk<T> {
+    fn weight(&self) -> usize {
+        self.0.len()
+    }
+}
+
+/// Items by their keys.
+#[derive(Clone, Debug)]
+pub struct Sorted<T> {
+    chunks: Rope<Chunk<T>>,
+}
+
+impl<T: Keyed> Default for Sorted<T> {
+    fn default() -> Self {
+        Sorted { chunks: Rope::new() }
+    }
+}
+
+impl<T: Keyed> Sorted<T> {
+    /// Number of items.
+    pub fn len(&self) -> usize {
+        self.chunks.weight()
+    }
+
+    /// Whether there is no item.
+    pub fn is_empty(&self) -> bool {
+        self.chunks.is_empty()
+    }
+
+    /// How many items have a lower key.
+    fn rank(&self, key: &T::Key) -> usize {
+        let behind = self.chunks.partition(|chunk| chunk.0[0].key() <= key);
+        let Some((chunk, inner)) = behind.checked_sub(1).and_then(|last| self.chunks.locate(last)) else {
+            return 0;
+        };
+        behind - 1 - inner + chunk.0.partition_point(|item| item.key() < key)
+    }
+
+    /// The rank of the item with this key, if there is one.
+    fn rank_of(&self, key: &T::Key) -> Option<usize> {
+        let rank = self.rank(key);
+        self.at(rank).filter(|item| item.key() == key).map(|_| rank)
+    }
+
+    fn at(&self, rank: usize) -> Option<&T> {
+        self.chunks.locate(rank).map(|(chunk, inner)| &chunk.0[inner])
+    }
+
+    /// The item with this key.
+    pub fn get(&self, key: impl Borrow<T::Key>) -> Option<&T> {
+        let key = key.borrow();
+        self.at(self.rank(key)).filter(|item| item.key() == key)
+    }
+
+    /// The item with this key, to be changed but for the key.
+    pub fn get_mut(&mut self, key: impl Borrow<T::Key>) -> Option<&mut T> {
+        let (chunk, inner) = self.chunks.locate_mut(self.rank_of(key.borrow())?)?;
+        Some(&mut chunk.0[inner])
+    }
+
+    /// The item with the lowest key.
+    pub fn first(&self) -> Option<&T> {
+        self.at(0)
+    }
+
+    /// The item with the greatest key.
+    pub fn last(&self) -> Option<&T> {
+        self.at(self.len().checked_sub(1)?)
+    }
+
+    /// Puts an item in the place of the one with its key, which is returned, or between its neighbours.
+    pub fn insert(&mut self, item: T) -> Option<T> {
+        let (rank, len) = (self.rank(item.key()), self.len());
+        if self.at(rank).is_some_and(|found| found.key() == item.key()) {
+            return self.chunks.update(rank, |chunk, inner| std::mem::replace(&mut chunk.0[inner], item));
+        }
+        // The chunk of the item before it, so that what comes at the end goes into the last one.
+        let Some((chunk, inner)) = self.chunks.locate(rank.saturating_sub(1)) else {
+            self.chunks.push_back(Chunk(vec![item]));
+            return None;
+        };
+        let (begin, full) = (rank.saturating_sub(1) - inner, chunk.0.len() >= CHUNK);
+        if !full {
+            self.chunks.update(begin, |chunk, _| {
+                if chunk.0.len() == chunk.0.capacity() {
+                    chunk.0.reserve_exact(1 + chunk.0.len() / 2);
+                }
+                steps(chunk.0.len() + 1 - (rank - begin));
+                chunk.0.insert(rank - begin, item);
+            });
+        } else if rank == len {
+            self.chunks.push_back(Chunk(vec![item]));
+        } else {
+            let behind = self.chunks.update(begin, |chunk, _| chunk.0.split_off(CHUNK / 2));
+            self.chunks.insert(begin + CHUNK / 2, Chunk(behind.unwrap_or_default()));
+            return self.insert(item);
+        }
+        None
+    }
+
+    /// Takes the item with this key out.
+    pub fn remove(&mut self, key: impl Borrow<T::Key>) -> Option<T> {
+        let rank = self.rank_of(key.borrow())?;
+        self.chunks.update(rank, |chunk, inner| {
+            steps(chunk.0.len() - inner);
+            let item = chunk.0.remove(inner);
+            if chunk.0.len() * 2 < chunk.0.capacity() {
+                chunk.0.shrink_to_fit();
+            }
+            item
+        })
+    }
+
+    /// The items from this key on.
+    pub fn iter_from(&self, key: impl Borrow<T::Key>) -> impl Iterator<Item = &T> {
+        let rank = self.rank(key.borrow());
+        let leaves = self.chunks.leaves_from(rank);
+        leaves.flat_map(move |(begin, chunk)| &chunk.0[rank.saturating_sub(begin)..])
+    }
+
+    /// All items.
+    pub fn iter(&self) -> impl Iterator<Item = &T> {
+        self.chunks.leaves().flat_map(|chunk| &chunk.0)
+    }
+
+    /// Bytes that the items take, judged from their number.
+    pub fn memory_usage(&self) -> usize {
+        self.len() * size_of::<T>() + self.len().div_ceil(CHUNK) * Rope::<Chunk<T>>::LEAF_OVERHEAD
+    }
+}
+
+impl<T: Keyed> FromIterator<T> for Sorted<T> {
+    /// Items in their order are the fastest to take.
+    fn from_iter<I: IntoIterator<Item = T>>(items: I) -> Self {
+        let mut sorted = Sorted::default();
+        for item in items {
+            sorted.insert(item);
+        }
+        sorted
+    }
+}
+
+impl<'a, T: Keyed> IntoIterator for &'a Sorted<T> {
+    type Item = &'a T;
+    type IntoIter = Box<dyn Iterator<Item = &'a T> + 'a>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        Box::new(self.iter())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn it_is_an_ordered_set(steps in prop::collection::vec((any::<bool>(), 0u64..600), 1..1500)) {
+            let (mut model, mut set, mut frozen) = (BTreeSet::new(), Sorted::default(), Vec::new());
+            for (at, (add, number)) in steps.iter().enumerate() {
+                let id = StreamId { ms: number / 10, seq: number % 10 };
+                if *add || at % 3 == 0 {
+                    prop_assert_eq!(set.insert(id).is_none(), model.insert(id));
+                } else {
+                    prop_assert_eq!(set.remove(id).is_some(), model.remove(&id));
+                }
+                if at % 500 == 0 {
+                    frozen.push((set.clone(), model.clone()));
+                }
+                prop_assert_eq!((set.first(), set.last()), (model.first(), model.last()));
+            }
+            frozen.push((set, model));
+            for (set, model) in frozen {
+                prop_assert_eq!(set.len(), model.len());
+                prop_assert!(set.iter().eq(model.iter()), "a copy is not what it was");
+                let middle = StreamId { ms: 30, seq: 5 };
+                prop_assert!(set.iter_from(middle).eq(model.range(middle..)));
+                prop_assert_eq!(set.get(middle), model.get(&middle));
+            }
+        }
+    }
+
+    #[test]
+    fn items_that_come_in_order_fill_their_chunks() {
+        let set: Sorted<StreamId> = (0..6400).map(|ms| StreamId { ms, seq: 0 }).collect();
+        assert_eq!(set.chunks.leaf_count(), 6400 / CHUNK);
+    }
+}

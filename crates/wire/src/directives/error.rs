@@ -1,0 +1,110 @@
+//! Why a configuration cannot be used, in the shape that Redis prints.
+
+use std::path::{Path, PathBuf};
+use std::{fmt, io};
+
+use super::Origin;
+use crate::REDIS_VERSION;
+
+/// The version that all programs share.
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Why a configuration cannot be used. What it displays is meant for standard error as it is.
+#[derive(Debug)]
+pub enum ConfigError {
+    /// The configuration file itself cannot be read.
+    Unreadable {
+        /// The file as it was named.
+        file: PathBuf,
+        /// Why.
+        reason: io::Error,
+    },
+    /// A line cannot be understood or its value cannot be used.
+    Line {
+        /// Where it stands.
+        origin: Origin,
+        /// The line, without the blanks around it.
+        line_text: String,
+        /// What is wrong with it.
+        message: String,
+    },
+    /// Several lines, each with its own error.
+    Several(Vec<ConfigError>),
+    /// The directives contradict each other, so that no single line is to blame.
+    Whole {
+        /// What is wrong.
+        message: String,
+    },
+}
+
+impl std::error::Error for ConfigError {}
+
+impl ConfigError {
+    /// One error for all that is wrong.
+    ///
+    /// # Errors
+    /// There are some.
+    pub fn of_all(mut errors: Vec<ConfigError>) -> Result<(), ConfigError> {
+        match errors.len() {
+            0 => Ok(()),
+            1 => Err(errors.remove(0)),
+            _ => Err(ConfigError::Several(errors)),
+        }
+    }
+
+    /// The error in one line, for the log of a program that goes on.
+    pub fn brief(&self) -> String {
+        match self {
+            ConfigError::Line { origin: Origin { file, line }, message, .. } => {
+                format!("{}:{line}: {}", file.display(), message.replace('\n', ". "))
+            }
+            ConfigError::Several(errors) => errors.iter().map(Self::brief).collect::<Vec<_>>().join("; "),
+            ConfigError::Unreadable { file, reason } => unreadable(file, reason),
+            ConfigError::Whole { message } => message.replace('\n', " "),
+        }
+    }
+
+    /// The text below the header.
+    fn write_body(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ConfigError::Unreadable { file, reason } => f.write_str(&unreadable(file, reason)),
+            ConfigError::Line { origin: Origin { file, line }, line_text, message } => {
+                let file = file.display();
+                writeln!(f, "Reading the configuration file, at line {line} of {file}")?;
+                write!(f, ">>> '{line_text}'\n{message}")
+            }
+            ConfigError::Several(errors) => {
+                for (index, error) in errors.iter().enumerate() {
+                    f.write_str(if index == 0 { "" } else { "\n\n" })?;
+                    error.write_body(f)?;
+                }
+                Ok(())
+            }
+            ConfigError::Whole { message } => f.write_str(message),
+        }
+    }
+}
+
+impl fmt::Display for ConfigError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !matches!(self, ConfigError::Unreadable { .. }) {
+            // Tools look for the words before the bracket.
+            writeln!(f, "*** FATAL CONFIG FILE ERROR (Redoubt {VERSION}, speaks Redis {REDIS_VERSION}) ***")?;
+        }
+        self.write_body(f)
+    }
+}
+
+/// The text for a file that cannot be opened.
+pub(super) fn unreadable(file: &Path, reason: &io::Error) -> String {
+    format!("Fatal error, can't open config file '{}': {}", file.display(), os_text(reason))
+}
+
+/// The system's text of an error, without the number that std appends to it.
+pub(crate) fn os_text(error: &io::Error) -> String {
+    let text = error.to_string();
+    match text.split_once(" (os error") {
+        Some((text, _)) => text.to_string(),
+        None => text,
+    }
+}

@@ -1,0 +1,202 @@
+//! A set of hash slots, as a bitmap.
+//!
+//! Slot *j* is bit *j* mod 8 of byte *j* / 8, which is the form in which every message on the bus carries the slots
+//! that its sender claims. Here the bits are held in words, so that two sets are compared 64 slots at a time.
+
+use std::fmt;
+
+use crate::slots::SLOT_COUNT;
+
+/// The length of a set on the wire, in bytes.
+pub const SLOT_BYTES: usize = SLOT_COUNT as usize / 8;
+const WORDS: usize = SLOT_COUNT as usize / 64;
+
+/// A set of slots. It takes 2 KiB: share it rather than copy it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct SlotSet([u64; WORDS]);
+
+impl Default for SlotSet {
+    fn default() -> Self {
+        SlotSet([0; WORDS])
+    }
+}
+
+impl SlotSet {
+    /// All 16384 slots.
+    pub fn full() -> SlotSet {
+        SlotSet([u64::MAX; WORDS])
+    }
+
+    /// The set that a message carries.
+    pub fn from_bytes(bytes: &[u8; SLOT_BYTES]) -> SlotSet {
+        let mut set = SlotSet::default();
+        for (word, bytes) in set.0.iter_mut().zip(bytes.as_chunks::<8>().0) {
+            *word = u64::from_le_bytes(*bytes);
+        }
+        set
+    }
+
+    /// Appends the form that a message carries.
+    pub fn write_to(&self, out: &mut Vec<u8>) {
+        for word in &self.0 {
+            out.extend_from_slice(&word.to_le_bytes());
+        }
+    }
+
+    /// Whether `slot` is in the set.
+    pub fn contains(&self, slot: u16) -> bool {
+        self.0[usize::from(slot) / 64] >> (slot % 64) & 1 == 1
+    }
+
+    /// Puts `slot` into the set, and says whether it was not there.
+    pub fn insert(&mut self, slot: u16) -> bool {
+        let added = !self.contains(slot);
+        self.0[usize::from(slot) / 64] |= 1 << (slot % 64);
+        added
+    }
+
+    /// Takes `slot` out of the set, and says whether it was there.
+    pub fn remove(&mut self, slot: u16) -> bool {
+        let removed = self.contains(slot);
+        self.0[usize::from(slot) / 64] &= !(1 << (slot % 64));
+        removed
+    }
+
+    /// How many slots there are.
+    pub fn len(&self) -> usize {
+        self.0.iter().map(|word| word.count_ones() as usize).sum()
+    }
+
+    /// Whether there is none.
+    pub fn is_empty(&self) -> bool {
+        self.0 == [0; WORDS]
+    }
+
+    /// The slots of this set that are not in `other`.
+    pub fn without(&self, other: &SlotSet) -> SlotSet {
+        let mut rest = self.clone();
+        for (word, other) in rest.0.iter_mut().zip(&other.0) {
+            *word &= !other;
+        }
+        rest
+    }
+
+    /// The slots that are in both sets.
+    pub fn common(&self, other: &SlotSet) -> SlotSet {
+        let mut both = self.clone();
+        for (word, other) in both.0.iter_mut().zip(&other.0) {
+            *word &= other;
+        }
+        both
+    }
+
+    /// Puts all slots of `other` into the set.
+    pub fn extend(&mut self, other: &SlotSet) {
+        for (word, other) in self.0.iter_mut().zip(&other.0) {
+            *word |= other;
+        }
+    }
+
+    /// The slots, lowest first.
+    pub fn iter(&self) -> impl Iterator<Item = u16> + '_ {
+        self.0.iter().enumerate().filter(|(_, word)| **word != 0).flat_map(|(i, &word)| {
+            let mut left = word;
+            std::iter::from_fn(move || {
+                let bit = (left != 0).then(|| left.trailing_zeros() as u16)?;
+                left &= left - 1;
+                Some(i as u16 * 64 + bit)
+            })
+        })
+    }
+
+    /// The set as ranges without gaps, first and last slot of each.
+    pub fn ranges(&self) -> Vec<(u16, u16)> {
+        let mut ranges = Vec::new();
+        let mut from = 0;
+        while let Some(first) = self.next(from, false) {
+            let end = self.next(first, true).unwrap_or(SLOT_COUNT);
+            ranges.push((first, end - 1));
+            from = end;
+        }
+        ranges
+    }
+
+    /// The first slot from `from` on that is in the set, or that is not if `absent`.
+    fn next(&self, from: u16, absent: bool) -> Option<u16> {
+        let mut at = from;
+        while at < SLOT_COUNT {
+            let word = self.0[usize::from(at) / 64];
+            let rest = if absent { !word } else { word } >> (at % 64);
+            if rest != 0 {
+                return Some(at + rest.trailing_zeros() as u16);
+            }
+            at = (at / 64 + 1) * 64;
+        }
+        None
+    }
+}
+
+impl FromIterator<u16> for SlotSet {
+    fn from_iter<I: IntoIterator<Item = u16>>(slots: I) -> Self {
+        let mut set = SlotSet::default();
+        for slot in slots {
+            set.insert(slot);
+        }
+        set
+    }
+}
+
+impl fmt::Debug for SlotSet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.ranges())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn bits_stand_as_on_the_wire() {
+        let mut bytes = [0; SLOT_BYTES];
+        bytes[0] = 0b0000_0010;
+        bytes[2047] = 0b1000_0000;
+        let set = SlotSet::from_bytes(&bytes);
+        assert_eq!(set.iter().collect::<Vec<_>>(), [1, 16383]);
+        let mut out = Vec::new();
+        set.write_to(&mut out);
+        assert_eq!(out, bytes);
+    }
+
+    proptest! {
+        #[test]
+        fn agrees_with_a_set_of_numbers(
+            steps in prop::collection::vec((0..SLOT_COUNT, any::<bool>()), 0..200),
+            others in prop::collection::vec(0..SLOT_COUNT, 0..50),
+        ) {
+            let (mut set, mut model) = (SlotSet::default(), BTreeSet::new());
+            for (slot, add) in steps {
+                if add {
+                    prop_assert_eq!(set.insert(slot), model.insert(slot));
+                } else {
+                    prop_assert_eq!(set.remove(slot), model.remove(&slot));
+                }
+            }
+            prop_assert_eq!(set.len(), model.len());
+            prop_assert_eq!(set.is_empty(), model.is_empty());
+            prop_assert!(set.iter().eq(model.iter().copied()));
+            let from_ranges: SlotSet = set.ranges().into_iter().flat_map(|(a, b)| a..=b).collect();
+            prop_assert_eq!(&from_ranges, &set);
+            let others: SlotSet = others.into_iter().collect();
+            prop_assert!(set.without(&others).iter().eq(model.iter().copied().filter(|s| !others.contains(*s))));
+            prop_assert!(set.common(&others).iter().eq(model.iter().copied().filter(|s| others.contains(*s))));
+            let mut all = set.without(&others);
+            all.extend(&others);
+            prop_assert_eq!(all.len(), set.len() + others.len() - set.common(&others).len());
+        }
+    }
+}

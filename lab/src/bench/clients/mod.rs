@@ -1,0 +1,224 @@
+//! `redoubt-lab bench clients`: how much of an outage is the client library's.
+//!
+//! Each library has a driver, a small application in its language. All drivers write during the same failover, each once
+//! as installed and once with the settings that `docs/clients.md` recommends. A test compares that page with the marked
+//! lines of the drivers.
+//!
+//! Without arguments, a driver prints its library's version. As `DRIVER sentinel-installed KEY PORT...`, it pushes 1, 2, 3
+//! and so on onto a list, with pauses of 10 ms, until it is killed. For each write it prints one line:
+//!
+//! ```text
+//! ok 17 1767225600.125
+//! error Connection refused
+//! ```
+
+mod account;
+pub mod libraries;
+pub mod redis_rs;
+mod round;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+pub use account::Noticed;
+use futures_util::{StreamExt, stream};
+use libraries::{Driver, Library};
+use serde::Serialize;
+
+use super::median;
+use super::table::Table;
+use crate::error::{LabError, Result};
+use crate::failover::Fault;
+use crate::scratch::Scratch;
+use crate::{cluster, deployment};
+
+/// What to measure.
+#[derive(Debug)]
+pub struct Options {
+    /// The libraries; those that are not installed are named and left out.
+    pub libraries: Vec<&'static Library>,
+    /// The deployments.
+    pub setups: Vec<Setup>,
+    /// SIGKILL, SIGSTOP or both.
+    pub faults: Vec<Fault>,
+    /// Rounds for each deployment and fault.
+    pub rounds: usize,
+    /// How many rounds run side by side.
+    pub jobs: usize,
+    /// How long after the fault the lab gives up on a client.
+    pub patience: Duration,
+    /// Whether the servers' and drivers' logs stay.
+    pub keep: bool,
+}
+
+/// A deployment of either mode.
+#[derive(Debug)]
+pub enum Setup {
+    /// Under Sentinels.
+    Sentinel(deployment::Shape),
+    /// A cluster.
+    Cluster(cluster::Shape),
+}
+
+impl Setup {
+    /// The name of its mode.
+    pub fn mode(&self) -> &'static str {
+        match self {
+            Setup::Sentinel(_) => "sentinel",
+            Setup::Cluster(_) => "cluster",
+        }
+    }
+
+    fn suits(&self, library: &Library) -> bool {
+        library.knows_clusters || matches!(self, Setup::Sentinel(_))
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Settings {
+    Installed,
+    Recommended,
+}
+
+impl Settings {
+    const BOTH: [Settings; 2] = [Settings::Installed, Settings::Recommended];
+
+    fn name(self) -> &'static str {
+        match self {
+            Settings::Installed => "installed",
+            Settings::Recommended => "recommended",
+        }
+    }
+}
+
+/// All rounds of one library with one kind of settings, in one mode, under one fault.
+#[derive(Debug, Serialize)]
+pub struct Series {
+    mode: &'static str,
+    library: &'static str,
+    version: String,
+    fault: Fault,
+    settings: &'static str,
+    rounds: Vec<Noticed>,
+}
+
+/// Runs all rounds, with progress on stderr.
+pub async fn run(options: &Options) -> Result<Vec<Series>> {
+    let scratch = Scratch::new(false)?;
+    let drivers = &prepare(options, &scratch)?;
+    let mut plan = Vec::new();
+    for (index, setup) in options.setups.iter().enumerate() {
+        if drivers.iter().any(|driver| setup.suits(driver.library)) {
+            plan.extend((0..options.faults.len()).flat_map(|fault| vec![(index, fault); options.rounds]));
+        }
+    }
+    let rounds = stream::iter(&plan).map(|&(setup, fault)| async move {
+        (setup, fault, round::run(options, drivers, &options.setups[setup], options.faults[fault]).await)
+    });
+    let mut rounds = rounds.buffer_unordered(options.jobs).enumerate();
+    let mut gathered: BTreeMap<_, Vec<Noticed>> = BTreeMap::new();
+    while let Some((done, (setup, fault, outcomes))) = rounds.next().await {
+        let outcomes = outcomes?;
+        let back = outcomes.iter().filter(|(.., noticed)| noticed.outage_ms.is_some()).count();
+        let (mode, signal) = (options.setups[setup].mode(), options.faults[fault].name());
+        eprintln!(
+            "[{}/{}] {mode} mode, {signal}: {back} of {} clients came back",
+            done + 1,
+            plan.len(),
+            outcomes.len()
+        );
+        for (driver, settings, noticed) in outcomes {
+            gathered.entry((setup, driver, fault, settings)).or_default().push(noticed);
+        }
+    }
+    if gathered.is_empty() {
+        return Err(LabError::Other(
+            "none of these libraries could run: install one, or choose another --library or --mode".into(),
+        ));
+    }
+    let series = gathered.into_iter().map(|((setup, driver, fault, settings), rounds)| Series {
+        mode: options.setups[setup].mode(),
+        library: drivers[driver].library.name,
+        version: drivers[driver].version.clone(),
+        fault: options.faults[fault],
+        settings: settings.name(),
+        rounds,
+    });
+    Ok(series.collect())
+}
+
+fn prepare(options: &Options, scratch: &Scratch) -> Result<Vec<Driver>> {
+    let mut drivers = Vec::new();
+    for library in &options.libraries {
+        match library.prepare(&scratch.subdir(library.name)?) {
+            Ok(driver) => {
+                eprintln!("found {} {}", library.name, driver.version);
+                drivers.push(driver);
+            }
+            Err(why) => eprintln!(
+                "leaving out {}: {why}\n  `{}` installs it; `tests/clients` installs all libraries",
+                library.name, library.install
+            ),
+        }
+    }
+    Ok(drivers)
+}
+
+/// A table for each mode, with a row for each library.
+pub fn tables(options: &Options, results: &[Series]) -> Vec<Table> {
+    let columns: Vec<_> = options
+        .faults
+        .iter()
+        .flat_map(|fault| Settings::BOTH.map(|settings| (*fault, settings.name())))
+        .collect();
+    let table = |of_mode: &[Series]| {
+        let mut head = vec![format!("{} mode", of_mode[0].mode)];
+        head.extend(columns.iter().map(|(fault, settings)| {
+            format!("{}, {settings}", if *fault == Fault::Sigstop { "hung" } else { "killed" })
+        }));
+        let mut table =
+            Table::new(&Vec::from_iter(head.iter().map(String::as_str).chain(["lost", "doubled"])));
+        for own in of_mode.chunk_by(|a, b| a.library == b.library) {
+            let mut cells = vec![format!("{} {}", own[0].library, own[0].version)];
+            cells.extend(columns.iter().map(|column| {
+                let series = own.iter().find(|series| (series.fault, series.settings) == *column);
+                series.map_or("-".into(), |series| outage(&series.rounds, options.patience))
+            }));
+            let total = |count: fn(&Noticed) -> usize| {
+                own.iter().flat_map(|series| &series.rounds).map(count).sum::<usize>().to_string()
+            };
+            cells.extend([total(|noticed| noticed.lost), total(|noticed| noticed.doubled)]);
+            table.row(cells);
+        }
+        table
+    };
+    results.chunk_by(|a, b| a.mode == b.mode).map(table).collect()
+}
+
+/// Median and range in seconds. A client that did not come back counts as slower than all that did.
+fn outage(rounds: &[Noticed], patience: Duration) -> String {
+    let all = || rounds.iter().map(|round| round.outage_ms.unwrap_or(f64::INFINITY));
+    let [middle, low, high] =
+        [median(all()), all().reduce(f64::min), all().reduce(f64::max)].map(|ms| match ms {
+            Some(ms) if ms.is_finite() => format!("{:.1}", ms / 1e3),
+            _ => format!(">{}", patience.as_secs()),
+        });
+    if low == high { middle } else { format!("{middle} ({low} to {high})") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_that_stays_away_counts_into_median_and_range() {
+        let cell = |outages: [Option<f64>; 3]| {
+            outage(
+                &outages.map(|outage_ms| Noticed { outage_ms, errors: 0, lost: 0, doubled: 0 }),
+                Duration::from_secs(10),
+            )
+        };
+        assert_eq!(cell([Some(1_000.0), None, Some(2_000.0)]), "2.0 (1.0 to >10)");
+        assert_eq!(cell([None; 3]), ">10");
+    }
+}

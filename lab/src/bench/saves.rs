@@ -1,0 +1,436 @@
+//! `bench saves`: what clients notice while a server saves its dataset, and what memory that takes.
+//!
+//! One client overwrites keys, one after the other, first without a save and then for as long as one is under way: a snapshot
+//! (BGSAVE), a rewrite of the append-only file, a full synchronisation. The values keep their size, so that memory grows by what
+//! the save itself takes: buffers, or the pages that a forked process makes the server copy. The memory is looked at in rounds
+//! of their own, since looking slows the server down.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use serde::Serialize;
+
+use super::Contestant;
+use super::loadgen::{self, Batch, Request};
+use super::pauses::Client;
+use super::speed::aside;
+use super::table::{Table, figure};
+use crate::error::{LabError, Result};
+use crate::scratch::Scratch;
+use crate::server::{Server, ServerSpec};
+use crate::wait;
+
+const SMALL: Request<'_> = Request { line: "SET key:# $", value_size: 1024 };
+const LARGE: Request<'_> = Request { line: "SET large:# $", value_size: 256 * 1024 };
+/// A save takes no longer.
+const SAVE_LIMIT: Duration = Duration::from_secs(120);
+
+/// What a server holds: keys of 1 KiB, and of 256 KiB.
+const DATASETS: [(&str, u64, u64); 2] =
+    [("100,000 of 1 KiB", 100_000, 0), ("50,000 of 1 KiB, 100 of 256 KiB", 50_000, 100)];
+
+/// The ways to save.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Kind {
+    /// BGSAVE.
+    Snapshot,
+    /// BGREWRITEAOF, with the append-only file in use before and after.
+    Rewrite,
+    /// A replica that asks for everything.
+    FullSync,
+}
+
+const KINDS: [Kind; 3] = [Kind::Snapshot, Kind::Rewrite, Kind::FullSync];
+
+impl Kind {
+    fn name(self) -> &'static str {
+        match self {
+            Kind::Snapshot => "BGSAVE",
+            Kind::Rewrite => "BGREWRITEAOF",
+            Kind::FullSync => "full sync",
+        }
+    }
+
+    fn options(self) -> &'static [&'static str] {
+        match self {
+            Kind::Rewrite => &["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"],
+            Kind::Snapshot => &["--appendonly", "no"],
+            Kind::FullSync => &["--appendonly", "no", "--repl-diskless-sync-delay", "0"],
+        }
+    }
+}
+
+/// What to measure.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// The servers.
+    pub contestants: Vec<Contestant>,
+    /// Saves of each kind whose latencies are gathered.
+    pub rounds: usize,
+    /// Keep the servers' directories.
+    pub keep: bool,
+}
+
+/// What the client noticed.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Noticed {
+    /// Requests a second.
+    pub per_second: f64,
+    /// The time that one request in a hundred exceeds, in milliseconds.
+    pub p99_ms: f64,
+    /// The longest time, in milliseconds.
+    pub worst_ms: f64,
+}
+
+/// One server, dataset and kind of save.
+#[derive(Debug, Clone, Serialize)]
+pub struct Cost {
+    /// The server.
+    pub server: String,
+    /// What it holds.
+    pub dataset: &'static str,
+    /// How it saves.
+    pub kind: Kind,
+    /// How long a save takes in the middle, in milliseconds.
+    pub save_ms: f64,
+    /// Without a save.
+    pub idle: Noticed,
+    /// While it saves.
+    pub saving: Noticed,
+    /// The most memory that a save took beyond what was in use before, in MiB.
+    pub extra_mib: f64,
+}
+
+/// Measures the servers one after the other, with a line on stderr for each measurement.
+pub async fn run(options: &Options) -> Result<Vec<Cost>> {
+    let scratch = Scratch::new(options.keep)?;
+    let mut costs = Vec::new();
+    for (dataset, small, large) in DATASETS {
+        for kind in KINDS {
+            for contestant in &options.contestants {
+                eprintln!("{}: {}, {dataset} ...", contestant.name, kind.name());
+                let name = format!("{}-{}-{small}", contestant.name, kind.name().replace(' ', "-"));
+                let mut words = vec!["--save", "", "--daemonize", "no"];
+                words.extend(kind.options());
+                let spec = ServerSpec::with_options(&name, &contestant.program, &words);
+                let mut server = spec.start(&scratch).await?;
+                let addr = server.addr();
+                aside(move || {
+                    loadgen::fill(addr, SMALL, small)?;
+                    loadgen::fill(addr, LARGE, large)
+                })
+                .await?;
+                // What filling has left to do must not count.
+                is_idle(&server).await?;
+                costs.push(measure(&server, &contestant.name, dataset, small, kind, options.rounds).await?);
+                server.kill()?;
+            }
+        }
+    }
+    Ok(costs)
+}
+
+async fn is_idle(server: &Server) -> Result<()> {
+    wait::until(&format!("{} saves nothing", server.name()), SAVE_LIMIT, async || {
+        let info = server.info("persistence").await.map_err(|error| error.to_string())?;
+        let busy = ["rdb_bgsave_in_progress", "aof_rewrite_in_progress", "aof_rewrite_scheduled"]
+            .into_iter()
+            .find(|field| info.get(*field).is_some_and(|value| value != "0"));
+        busy.map_or(Ok(()), |field| Err(format!("{field} is set")))
+    })
+    .await
+}
+
+async fn measure(
+    server: &Server,
+    name: &str,
+    dataset: &'static str,
+    keys: u64,
+    kind: Kind,
+    rounds: usize,
+) -> Result<Cost> {
+    let (addr, pid) = (server.addr(), server.pid()?);
+    // The first save may do once what later ones do not.
+    during(addr, keys, move || save(addr, kind)).await?;
+    let (mut idle, mut saving, mut times) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut idle_s, mut saving_s) = (0.0, 0.0);
+    for _ in 0..rounds {
+        let (latencies, time) = during(addr, keys, move || save(addr, kind)).await?;
+        saving.extend(latencies);
+        saving_s += time.as_secs_f64();
+        times.push(time.as_secs_f64() * 1_000.0);
+        // As long without a save, so that the worst of either has had the same chance.
+        let (latencies, time) = during(addr, keys, move || {
+            thread::sleep(time);
+            Ok(())
+        })
+        .await?;
+        idle.extend(latencies);
+        idle_s += time.as_secs_f64();
+    }
+    // What the allocator has kept from the saves so far would hide what the next one takes.
+    server.ask::<()>(&["MEMORY", "PURGE"]).await?;
+    let before = tree_bytes(pid)?;
+    let mut most = before;
+    for _ in 0..rounds.min(3) {
+        let peak = Peak::watch(pid);
+        during(addr, keys, move || save(addr, kind)).await?;
+        most = most.max(peak.end()?);
+    }
+    Ok(Cost {
+        server: name.into(),
+        dataset,
+        kind,
+        save_ms: super::median(times).unwrap_or_default(),
+        idle: noticed(idle, idle_s),
+        saving: noticed(saving, saving_s),
+        extra_mib: (most - before) as f64 / f64::from(1 << 20),
+    })
+}
+
+fn noticed(mut latencies_ns: Vec<u64>, seconds: f64) -> Noticed {
+    latencies_ns.sort_unstable();
+    let last = latencies_ns.len().saturating_sub(1);
+    let ms = |at: usize| latencies_ns.get(at).map_or(0.0, |ns| *ns as f64 / 1_000_000.0);
+    Noticed {
+        per_second: latencies_ns.len() as f64 / seconds,
+        p99_ms: ms(last - last / 100),
+        worst_ms: ms(last),
+    }
+}
+
+/// Overwrites keys while `work` goes on. Returns the latency of each request in nanoseconds, and how long the work took.
+async fn during(
+    addr: SocketAddr,
+    keys: u64,
+    work: impl FnOnce() -> Result<()> + Send + 'static,
+) -> Result<(Vec<u64>, Duration)> {
+    aside(move || {
+        let stop = Arc::new(AtomicBool::new(false));
+        let stopped = stop.clone();
+        let writer = thread::spawn(move || -> Result<Vec<u64>> {
+            let mut client = Client::connect(addr)?;
+            let mut batch = Batch::new(SMALL, 1);
+            let mut latencies = Vec::new();
+            // A stride that shares no factor with the number of keys reaches all of them in no order that a server could know.
+            let mut next = 0;
+            while !stopped.load(Ordering::Relaxed) {
+                next = (next + 7_919) % keys;
+                batch.set_keys(|| next);
+                let sent = Instant::now();
+                client.turn(&mut batch)?;
+                latencies.push(sent.elapsed().as_nanos() as u64);
+            }
+            Ok(latencies)
+        });
+        let started = Instant::now();
+        let outcome = work();
+        let time = started.elapsed();
+        stop.store(true, Ordering::Relaxed);
+        let latencies = writer.join().unwrap_or_else(|_| Err(LabError::Other("the writer panicked".into())));
+        outcome?;
+        Ok((latencies?, time))
+    })
+    .await
+}
+
+/// Has the server save, and returns when it has.
+fn save(addr: SocketAddr, kind: Kind) -> Result<()> {
+    let mut asker = Asker::connect(addr)?;
+    let field = match kind {
+        Kind::FullSync => return asker.synchronise(),
+        Kind::Snapshot => {
+            asker.send("BGSAVE")?;
+            "rdb_bgsave_in_progress:1"
+        }
+        Kind::Rewrite => {
+            asker.send("BGREWRITEAOF")?;
+            "aof_rewrite_in_progress:1"
+        }
+    };
+    let started = Instant::now();
+    asker.line()?;
+    while started.elapsed() < SAVE_LIMIT {
+        if !asker.info()?.contains(field) {
+            return Ok(());
+        }
+        thread::sleep(Duration::from_millis(10));
+    }
+    Err(LabError::Other(format!("{addr} has been saving for {} s", SAVE_LIMIT.as_secs())))
+}
+
+/// A connection for a few questions, without a runtime.
+struct Asker {
+    addr: SocketAddr,
+    stream: std::io::BufReader<TcpStream>,
+}
+
+impl Asker {
+    fn connect(addr: SocketAddr) -> Result<Asker> {
+        let stream = TcpStream::connect(addr).map_err(LabError::io(format!("cannot connect to {addr}")))?;
+        stream.set_read_timeout(Some(SAVE_LIMIT)).map_err(LabError::io("cannot set a time limit"))?;
+        Ok(Asker { addr, stream: std::io::BufReader::with_capacity(1 << 20, stream) })
+    }
+
+    fn lost(&self) -> impl FnOnce(std::io::Error) -> LabError + use<> {
+        LabError::io(format!("lost the connection to {}", self.addr))
+    }
+
+    fn send(&mut self, line: &str) -> Result<()> {
+        let sent = self.stream.get_mut().write_all(format!("{line}\r\n").as_bytes());
+        sent.map_err(self.lost())
+    }
+
+    /// The next line that is not empty: a server that prepares a snapshot sends empty ones.
+    fn line(&mut self) -> Result<String> {
+        loop {
+            let mut line = String::new();
+            let read = std::io::BufRead::read_line(&mut self.stream, &mut line).map_err(self.lost())?;
+            let line = line.trim_end();
+            if line.starts_with('-') || read == 0 {
+                return Err(LabError::Other(format!("{} answered {line:?}", self.addr)));
+            }
+            if !line.is_empty() {
+                return Ok(line.into());
+            }
+        }
+    }
+
+    fn info(&mut self) -> Result<String> {
+        self.send("INFO persistence")?;
+        let length = self.line()?.trim_start_matches('$').parse::<usize>().unwrap_or(0);
+        let mut text = vec![0; length + 2];
+        self.stream.read_exact(&mut text).map_err(self.lost())?;
+        Ok(String::from_utf8_lossy(&text).into_owned())
+    }
+
+    /// Takes in a whole dataset as a replica does, and drops it.
+    fn synchronise(&mut self) -> Result<()> {
+        self.send("REPLCONF capa eof capa psync2")?;
+        self.line()?;
+        self.send("PSYNC ? -1")?;
+        self.line()?;
+        let head = self.line()?;
+        let mut chunk = vec![0; 1 << 20];
+        let Some(mark) = head.strip_prefix("$EOF:") else {
+            let length = head.trim_start_matches('$').parse().unwrap_or(0);
+            let read = std::io::copy(&mut self.stream.by_ref().take(length), &mut std::io::sink());
+            read.map_err(self.lost())?;
+            return Ok(());
+        };
+        // The mark may be cut in two by the end of a chunk.
+        let mut kept = 0;
+        loop {
+            let read = self.stream.read(&mut chunk[kept..]).map_err(self.lost())?;
+            if read == 0 {
+                return Err(LabError::Other(format!("{} ended the transfer", self.addr)));
+            }
+            let end = kept + read;
+            if memchr::memmem::find(&chunk[..end], mark.as_bytes()).is_some() {
+                return Ok(());
+            }
+            kept = end.min(mark.len());
+            chunk.copy_within(end - kept..end, 0);
+        }
+    }
+}
+
+/// The most memory that a server and its children take while somebody looks.
+struct Peak {
+    stop: Arc<AtomicBool>,
+    thread: thread::JoinHandle<Result<u64>>,
+}
+
+impl Peak {
+    fn watch(pid: u32) -> Peak {
+        let stop = Arc::new(AtomicBool::new(false));
+        let stopped = stop.clone();
+        let thread = thread::spawn(move || {
+            let mut most = 0;
+            while !stopped.load(Ordering::Relaxed) {
+                most = most.max(tree_bytes(pid)?);
+                thread::sleep(Duration::from_millis(5));
+            }
+            Ok(most)
+        });
+        Peak { stop, thread }
+    }
+
+    fn end(self) -> Result<u64> {
+        self.stop.store(true, Ordering::Relaxed);
+        self.thread.join().unwrap_or_else(|_| Err(LabError::Other("the look at the memory panicked".into())))
+    }
+}
+
+/// Memory of a process and its children in bytes, with pages that they share counted once.
+fn tree_bytes(pid: u32) -> Result<u64> {
+    let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
+    let own = share_bytes(pid).ok_or_else(|| {
+        LabError::Other(format!("/proc/{pid}/smaps_rollup has no Pss line: the kernel is too old"))
+    })?;
+    // A child may have ended since.
+    let children = children.split_whitespace().filter_map(|child| share_bytes(child.parse().ok()?));
+    Ok(own + children.sum::<u64>())
+}
+
+/// The memory of a process, of shared pages its share.
+fn share_bytes(pid: u32) -> Option<u64> {
+    let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
+    let line = text.lines().find_map(|line| line.strip_prefix("Pss:"))?;
+    line.split_whitespace().next()?.parse::<u64>().ok().map(|kib| kib * 1024)
+}
+
+/// A row for each dataset, kind and server.
+pub fn table(costs: &[Cost]) -> Table {
+    let mut table = Table::new(&[
+        "dataset",
+        "save",
+        "server",
+        "takes ms",
+        "SET/s",
+        "while saving",
+        "p99 ms",
+        "while saving",
+        "worst ms",
+        "while saving",
+        "extra MiB",
+    ]);
+    for cost in costs {
+        table.row(vec![
+            cost.dataset.into(),
+            cost.kind.name().into(),
+            cost.server.clone(),
+            figure(Some(cost.save_ms), 0),
+            figure(Some(cost.idle.per_second), 0),
+            figure(Some(cost.saving.per_second), 0),
+            figure(Some(cost.idle.p99_ms), 3),
+            figure(Some(cost.saving.p99_ms), 3),
+            figure(Some(cost.idle.worst_ms), 2),
+            figure(Some(cost.saving.worst_ms), 2),
+            figure(Some(cost.extra_mib), 1),
+        ]);
+    }
+    table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn latencies_are_summed_up() {
+        let latencies = (1..=200).rev().map(|n| n * 1_000_000).collect();
+        let noticed = noticed(latencies, 2.0);
+        assert_eq!((noticed.per_second, noticed.p99_ms, noticed.worst_ms), (100.0, 199.0, 200.0));
+    }
+
+    #[test]
+    fn our_own_memory_is_known() {
+        assert!(tree_bytes(std::process::id()).unwrap() > 100_000);
+    }
+}

@@ -1,0 +1,217 @@
+//! Sentinel mode against Cluster mode, on the same faults and the same load.
+//!
+//! A `scenario` says what to do. The `runner` starts a process for each [`round`]. A round puts a `stage` on its `hosts`,
+//! measures its `cost`, does the `faults` of a `schedule` under load, and reads the `events`. All ends in [`results`].
+
+mod cost;
+mod events;
+mod faults;
+mod hosts;
+pub mod results;
+pub mod round;
+pub(crate) mod runner;
+pub(crate) mod scenario;
+pub(crate) mod schedule;
+mod spelling;
+mod stage;
+mod system;
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
+use std::time::SystemTime;
+
+use results::{Comparison, Mode, Round, ScenarioText, Series};
+pub use runner::Runner;
+use runner::{Outcomes, Progress};
+use scenario::Scenario;
+pub use system::System;
+
+use crate::error::{LabError, Result};
+
+/// The scenario of a run that names none.
+const DEFAULT: &str = include_str!("../../../configs/lab/kill.yaml");
+
+/// Scenarios that were read and found in order.
+#[derive(Debug)]
+pub struct Scenarios(Vec<(Scenario, ScenarioText)>);
+
+impl Scenarios {
+    /// Reads files, and the YAML files of folders. With `only`, the other mode is left out.
+    pub fn load(paths: &[PathBuf], only: Option<Mode>) -> Result<Scenarios> {
+        let mut all = Vec::new();
+        if paths.is_empty() {
+            all.push(Scenario::parse(DEFAULT).map_err(LabError::Other)?.with_text("kill", DEFAULT));
+        }
+        for path in paths {
+            let is_yaml =
+                |file: &PathBuf| file.extension().is_some_and(|ending| ending == "yaml" || ending == "yml");
+            let mut files = match path.read_dir() {
+                Ok(entries) => entries.flatten().map(|entry| entry.path()).filter(is_yaml).collect(),
+                Err(_) => vec![path.clone()],
+            };
+            if files.is_empty() {
+                return Err(LabError::Other(format!("{} holds no .yaml file", path.display())));
+            }
+            files.sort();
+            for file in files {
+                let (scenario, text) = Scenario::load(&file)?;
+                if all.iter().any(|(_, other)| other.name == text.name) {
+                    return Err(LabError::Other(format!(
+                        "two scenarios are named {}: rename {}",
+                        text.name,
+                        file.display()
+                    )));
+                }
+                all.push((scenario, text));
+            }
+        }
+        all.retain_mut(|(scenario, text)| {
+            scenario.modes.retain(|mode| only.is_none_or(|only| only == *mode));
+            text.directives = scenario.directives();
+            !scenario.modes.is_empty()
+        });
+        if all.is_empty() {
+            return Err(LabError::Other(
+                "no scenario has that mode among its `modes`: leave out --mode".into(),
+            ));
+        }
+        Ok(Scenarios(all))
+    }
+
+    /// Prints what a round with this seed would do.
+    pub fn describe(&self, seed: u64) {
+        for (scenario, text) in &self.0 {
+            println!("{}: {}", text.name, text.description);
+            for mode in &scenario.modes {
+                println!("  {} mode: {}", mode.name(), scenario.deployment(*mode));
+            }
+            text.directives.iter().for_each(|line| println!("  {line}"));
+            println!(
+                "  {}{}",
+                text.load,
+                if scenario.needs_hosts() { "; in network namespaces" } else { "" }
+            );
+            for fault in schedule::draw(scenario, &mut schedule::generator(seed)) {
+                println!("  at {} ms, for {} ms: {}", fault.at_ms, fault.for_ms, fault.name());
+            }
+        }
+    }
+
+    /// Runs so many rounds of each on all systems, writes the reports, and prints the summary. `command` repeats the run.
+    pub async fn compare(&self, runner: &Runner, rounds: usize, command: &str) -> Result<()> {
+        let started_unix_s = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let mut orders = Vec::new();
+        for (scenario, text) in &self.0 {
+            for (system, mode) in pairs(runner, scenario) {
+                let folder = format!("{}{}-{}", self.subfolder(text), system.name, mode.name());
+                orders.push(runner.series(scenario, system, mode, rounds, &folder));
+            }
+        }
+        let mut run = Run { scenarios: self, runner, command, started_unix_s, progress: Progress::default() };
+        runner.run_into("compare", &orders, &mut run.progress).await?;
+        let all_measured = Outcomes::all_measured(&run.progress.outcomes);
+        let comparisons = run.save()?;
+        if !comparisons.is_empty() {
+            println!("\n{}", crate::report::write(&comparisons, &run.progress.folder)?.trim_end());
+        }
+        all_measured
+    }
+
+    /// Whether any of them adds directives.
+    pub fn have_directives(&self) -> bool {
+        self.0.iter().any(|(_, text)| !text.directives.is_empty())
+    }
+
+    fn subfolder(&self, text: &ScenarioText) -> String {
+        if self.0.len() > 1 { format!("{}/", text.name) } else { String::new() }
+    }
+}
+
+/// A comparison under way. If it is dropped, as at Ctrl-C, it saves the rounds that have finished.
+struct Run<'a> {
+    scenarios: &'a Scenarios,
+    runner: &'a Runner,
+    command: &'a str,
+    started_unix_s: u64,
+    progress: Progress,
+}
+
+impl Run<'_> {
+    fn rounds(&self) -> usize {
+        self.progress.outcomes.iter().map(|outcomes| outcomes.measured.len()).sum()
+    }
+
+    /// Moves the outcomes into a `results.json` for each scenario that has some, unless no round was measured.
+    fn save(&mut self) -> Result<Vec<Comparison>> {
+        let Run { scenarios, runner, command, started_unix_s, .. } = *self;
+        let (rounds, mut comparisons) = (self.rounds(), Vec::new());
+        let mut outcomes = std::mem::take(&mut self.progress.outcomes).into_iter();
+        if rounds == 0 {
+            return Ok(comparisons);
+        }
+        for (scenario, text) in &scenarios.0 {
+            let subfolder = scenarios.subfolder(text);
+            let beside_report =
+                |round: Round| Round { folder: round.folder[subfolder.len()..].into(), ..round };
+            let series =
+                pairs(runner, scenario).zip(&mut outcomes).map(|((system, mode), outcomes)| Series {
+                    system: system.name.clone(),
+                    version: system.version.clone(),
+                    mode,
+                    deployment: scenario.deployment(mode),
+                    rounds: outcomes
+                        .measured
+                        .into_iter()
+                        .map(|measured| beside_report(measured.round))
+                        .collect(),
+                    lab_failures: outcomes.lab_failures,
+                });
+            let comparison = Comparison {
+                lab_version: env!("CARGO_PKG_VERSION").into(),
+                started_unix_s,
+                command: command.into(),
+                machine: system::machine(),
+                scenario: text.clone(),
+                seed: runner.seed,
+                netns: runner.netns || scenario.needs_hosts(),
+                jobs: runner.jobs,
+                series: series.collect(),
+            };
+            if comparison
+                .series
+                .iter()
+                .all(|series| series.rounds.is_empty() && series.lab_failures.is_empty())
+            {
+                continue;
+            }
+            let copy = self.progress.folder.join(&subfolder).join(format!("{}.yaml", text.name));
+            std::fs::write(&copy, &text.yaml).map_err(LabError::file("write", &copy))?;
+            round::write_compact(&copy.with_file_name("results.json"), &comparison)?;
+            comparisons.push(comparison);
+        }
+        Ok(comparisons)
+    }
+}
+
+impl Drop for Run<'_> {
+    fn drop(&mut self) {
+        if self.progress.outcomes.is_empty() {
+            return;
+        }
+        match (self.rounds(), self.save()) {
+            (0, _) => eprintln!("\nStopped before any round was measured."),
+            (rounds, Ok(_)) => eprintln!(
+                "\nStopped early. The finished rounds ({rounds}) are kept. For their report:\n  redoubt-lab report {}",
+                self.progress.folder.display()
+            ),
+            (_, Err(error)) => {
+                eprintln!("\nStopped early, and the finished rounds could not be kept: {error}")
+            }
+        }
+    }
+}
+
+fn pairs<'a>(runner: &'a Runner, scenario: &'a Scenario) -> impl Iterator<Item = (&'a System, Mode)> {
+    runner.systems.iter().flat_map(|system| scenario.modes.iter().map(move |mode| (system, *mode)))
+}

@@ -1,0 +1,301 @@
+//! Data nodes that run the real [`Member`], with clients that write and read.
+//!
+//! Where a plan has an in-sync set, these nodes take the place of the straight lines of `replication`. A node's data are a log, and
+//! its offset is the log's length. `links` carries the log to replicas, and `promise` judges every reply that a client gets.
+//! Clients try every node that takes itself for a master, whatever the Sentinels say.
+
+mod links;
+mod promise;
+
+use std::collections::{BTreeMap, VecDeque};
+
+pub use promise::Promise;
+use rand::Rng;
+use redoubt_insync::{CopyId, Facts, Link, Member, Mistake, Ms, Order, Output, Settings, Step, Terms, WAKE};
+
+use super::node::Life;
+use super::time::{Clock, MS, SECOND, Us};
+use super::world::{Event, World};
+
+/// For so long a master that is shut down waits for a successor.
+const HANDOVER: Us = 5 * SECOND;
+
+/// One unit of a stream. No two have the same id, so two logs that share an entry share all before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Entry {
+    id: u64,
+    /// A beat, or else a write.
+    beat: Option<Terms>,
+}
+
+/// What a node finds when it is started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disk {
+    /// All that it had, as with `appendfsync always`.
+    Whole,
+    /// An old snapshot.
+    Older,
+    /// Only its configuration.
+    Empty,
+    /// No data, but its note of the in-sync set: a damaged append-only file was moved away.
+    Moved,
+    /// An old snapshot that a person has declared a restore.
+    Backup,
+}
+
+/// A node's data and its part in the set.
+#[derive(Debug)]
+pub struct Store {
+    /// The real state machine.
+    pub member: Member,
+    /// The directives in its file.
+    pub settings: Settings,
+    /// What its next start finds.
+    pub disk: Disk,
+    /// The next replica that asks finds its place no longer in the backlog.
+    pub lacks_backlog: bool,
+    log: Vec<Entry>,
+    /// Until the node has loaded its files it goes by a new id. This is the id that it takes then.
+    recalled: Option<CopyId>,
+    /// The id that its disk still claims although the data are gone. Only a planted mistake leaves one.
+    false_claim: Option<CopyId>,
+    clock: Clock,
+    uplink: links::Uplink,
+    feeds: BTreeMap<usize, links::Feed>,
+    inbox: BTreeMap<usize, VecDeque<links::Packet>>,
+    kept: u64,
+    /// Replies that wait, with their places.
+    held: Vec<(u64, promise::Reply)>,
+    /// With bounded loss: the acknowledged writes that may still be lost, by their times and the offsets behind them.
+    young: VecDeque<(Ms, usize)>,
+    /// It restarts when it is a replica, or then.
+    restarts_at: Option<Us>,
+}
+
+impl Store {
+    pub(super) fn offset(&self) -> u64 {
+        self.log.len() as u64
+    }
+
+    /// The copy that the node holds, even if it does not know so yet.
+    fn copy(&self) -> CopyId {
+        self.recalled.unwrap_or(self.member.copy())
+    }
+
+    /// The node has loaded its files.
+    fn finish_start(&mut self) {
+        self.false_claim = None;
+        if let Some(copy) = self.recalled.take() {
+            self.member.replace_copy(copy);
+        }
+    }
+
+    /// Notes a write, and returns the offset behind the last one that has become older than `bound_ms` by it; 0 if none has.
+    fn outgrown(&mut self, now: Ms, bound_ms: Ms) -> usize {
+        self.young.push_back((now, self.log.len()));
+        let old = self.young.partition_point(|(at, _)| at + bound_ms < now);
+        self.young.drain(..old).next_back().map_or(0, |(_, offset)| offset)
+    }
+}
+
+impl World {
+    /// Gives each node its store, if the plan asks for that.
+    pub(super) fn make_stores(&mut self) {
+        let Some(settings) = self.plan.insync else { return };
+        assert_eq!(self.plan.masters, 1, "the promise is kept for one master");
+        for n in 0..self.nodes.len() {
+            self.stores.push(Store {
+                member: Member::new(0, CopyId(0), false, settings, Terms::default()),
+                settings,
+                disk: Disk::Empty,
+                lacks_backlog: false,
+                log: Vec::new(),
+                recalled: None,
+                false_claim: None,
+                clock: Clock::new(self.now, self.rng.random_range(-30_000..=30_000)),
+                uplink: links::Uplink::default(),
+                feeds: BTreeMap::new(),
+                inbox: BTreeMap::new(),
+                kept: 0,
+                held: Vec::new(),
+                young: VecDeque::new(),
+                restarts_at: None,
+            });
+            self.start_store(n);
+            self.queue.push(self.now, Event::Tick(n));
+        }
+    }
+
+    fn node_ms(&self, n: usize) -> Ms {
+        self.stores[n].clock.read(self.now)
+    }
+
+    /// A node's process has started in the role of its file.
+    pub(super) fn start_store(&mut self, n: usize) {
+        if self.stores.is_empty() {
+            return;
+        }
+        self.close_links(n);
+        let (now, fresh) = (self.node_ms(n), CopyId(self.promise.fresh_id()));
+        let store = &mut self.stores[n];
+        let (disk, claim) =
+            (std::mem::replace(&mut store.disk, Disk::Whole), store.false_claim.unwrap_or(store.copy()));
+        let (copy, terms, length) = match disk {
+            Disk::Whole => (claim, store.member.terms(), store.log.len()),
+            Disk::Older | Disk::Backup => (fresh, store.member.terms(), store.log.len() / 2),
+            Disk::Moved => (fresh, store.member.terms(), 0),
+            Disk::Empty => (fresh, Terms::default(), 0),
+        };
+        let ends_claim_late = disk == Disk::Moved && self.plan.mistake == Some(Mistake::EndsClaimLate);
+        store.false_claim = ends_claim_late.then_some(claim);
+        // A node that never changes its id would keep the one under which it loads.
+        let first = if self.plan.mistake == Some(Mistake::KeepsItsId) { copy } else { fresh };
+        store.recalled = (copy != first).then_some(copy);
+        store.log.truncate(length);
+        store.young.clear();
+        store.member = Member::new(now, first, self.nodes[n].of.is_none(), store.settings, terms);
+        if disk == Disk::Backup {
+            store.member.declare_restore();
+            self.promise.is_waived = true;
+        }
+        self.plan.mistake.into_iter().for_each(|mistake| store.member.plant(mistake));
+        (store.kept, store.held, store.restarts_at) = (0, Vec::new(), None);
+        self.trace(|w| format!("{} holds copy {copy} up to {length}", w.node_name(n)));
+        self.queue.push(self.nodes[n].loading_until.max(self.now), Event::Work(n));
+    }
+
+    /// Starts a node that needs so long to load its files.
+    pub fn start_slowly(&mut self, n: usize, loading: Us) {
+        self.start_node(n);
+        self.nodes[n].loading_until = self.now + loading;
+        self.queue.push(self.now + loading, Event::Work(n));
+    }
+
+    /// A node has another master, or none.
+    pub(super) fn store_changes_role(&mut self, n: usize) {
+        self.close_links(n);
+        self.stores[n].young.clear();
+        match self.nodes[n].of {
+            Some(_) => self.stores[n].member.demoted(),
+            None => self.stores[n].member.promoted(),
+        }
+    }
+
+    /// `SLAVEOF INSYNC`.
+    pub(super) fn obey(&mut self, n: usize, text: &[u8]) -> Result<(), String> {
+        let order = Order::parse(&String::from_utf8_lossy(text)).expect("Sentinels send sound orders");
+        let (now, store) = (self.node_ms(n), &mut self.stores[n]);
+        let obeyed = store.member.obey(now, store.offset(), &order);
+        self.trace(|w| format!("{} is ordered {order}: {obeyed:?}", w.node_name(n)));
+        obeyed?;
+        match order.step {
+            Step::Tell { settings, .. } => {
+                self.lift_guard(n);
+                if settings.is_on() {
+                    self.check_told(order.epoch);
+                }
+            }
+            _ => self.set_role(n, None),
+        }
+        Ok(())
+    }
+
+    /// `systemctl restart` with `shutdown-on-sigterm failover`.
+    pub fn restart_gently(&mut self, n: usize) {
+        self.trace(|w| format!("{} is to restart", w.node_name(n)));
+        self.stores[n].restarts_at = Some(self.now + HANDOVER);
+        let until = self.nodes[n].of.is_none().then(|| self.node_ms(n) + HANDOVER / MS);
+        self.stores[n].member.hand_over(until);
+        self.settle_store(n);
+    }
+
+    /// A node's timer, a read and a write.
+    pub(super) fn tick(&mut self, n: usize) {
+        let longest = (self.plan.down_after_ms * MS / 16).min(100 * MS);
+        self.queue.push(self.now + self.rng.random_range(1..longest), Event::Tick(n));
+        if self.nodes[n].life != Life::Running {
+            return;
+        }
+        if self.stores[n].restarts_at.is_some_and(|at| self.now >= at || self.nodes[n].of.is_some()) {
+            self.kill_node(n);
+            self.start_node(n);
+        }
+        self.execute(n, false);
+        self.work(n);
+        // In every third second of a storm a node has only readers: no write of its own holds their replies back.
+        let is_quiet = self.plan.rounds > 0 && (self.now / SECOND + n as u64).is_multiple_of(3);
+        if !is_quiet && !self.promise.only_reads.contains(&n) {
+            self.execute(n, true);
+        }
+    }
+
+    /// A client's command reaches a node.
+    pub fn execute(&mut self, n: usize, writes: bool) {
+        let (now, node, store) = (self.node_ms(n), &self.nodes[n], &mut self.stores[n]);
+        let is_paused = self.now < node.paused_until && (writes || store.member.has_yielded());
+        let is_refused =
+            store.member.may_serve().is_err() || (writes && store.member.may_write(|| now).is_err());
+        if node.of.is_some() || node.guarded || self.now < node.loading_until || is_paused || is_refused {
+            return;
+        }
+        if writes {
+            store.log.push(Entry { id: self.promise.fresh_id(), beat: None });
+        }
+        let place =
+            if store.member.replies_wait() { store.member.place_of_reply(now, store.offset()) } else { 0 };
+        let reply = match store.member.terms().settings.max_unacknowledged_ms {
+            0 => self.promise.reply_from(&store.log, writes),
+            bound_ms => promise::Reply::vouching_for(
+                if writes { store.outgrown(now, bound_ms.into()) } else { 0 },
+                writes,
+            ),
+        };
+        store.held.push((place, reply));
+        self.settle_store(n);
+    }
+
+    /// Brings a node's machine up to date and does what it says.
+    pub(super) fn settle_store(&mut self, n: usize) {
+        if self.stores.is_empty() {
+            return;
+        }
+        self.update_member(n);
+        while let Some(output) = self.stores[n].member.poll_output() {
+            match output {
+                Output::Kept(place) => self.stores[n].kept = place,
+                Output::Void => {
+                    self.release(n);
+                    self.promise.uncommitted += std::mem::take(&mut self.stores[n].held).len();
+                    self.stores[n].kept = 0;
+                }
+                Output::Beat(terms) => {
+                    self.stores[n].log.push(Entry { id: self.promise.fresh_id(), beat: Some(terms) });
+                    self.update_member(n);
+                }
+                Output::Wake => {
+                    self.publish(n, &["PUBLISH", "__sentinel__:hello", WAKE].map(Vec::from));
+                }
+                Output::Adopt(_) => {}
+                Output::Notice(text) | Output::Warning(text) => {
+                    self.trace(|w| format!("{}: {text}", w.node_name(n)))
+                }
+            }
+        }
+        self.feed_replicas(n);
+        self.release(n);
+    }
+
+    fn update_member(&mut self, n: usize) {
+        let (now, paused, store) =
+            (self.node_ms(n), self.now < self.nodes[n].paused_until, &mut self.stores[n]);
+        let links: Vec<Link<'_>> = store.feeds.values().filter_map(links::Feed::link).collect();
+        store.member.update(now, &Facts { end: store.log.len() as u64, paused, links: &links });
+    }
+
+    fn release(&mut self, n: usize) {
+        let Store { held, kept, .. } = &mut self.stores[n];
+        for (_, reply) in held.extract_if(.., |(place, _)| place <= kept).collect::<Vec<_>>() {
+            self.check_reply(n, &reply);
+        }
+    }
+}

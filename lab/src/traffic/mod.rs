@@ -1,0 +1,333 @@
+//! Open-loop load on a deployment of either mode, which leaves a [`History`].
+//!
+//! Requests fall due at a fixed rate, whether earlier ones were answered or not, as an application's users arrive.
+//! One thread keeps the pace, since the runtime's timers are a millisecond coarse. Another runs each group of clients, so
+//! that nothing the lab does meanwhile, such as starting a process, shows as latency.
+
+mod client;
+mod directory;
+mod profile;
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use client::Client;
+use directory::Directory;
+use futures_util::future::try_join_all;
+use parking_lot::Mutex;
+use profile::Draw;
+pub use profile::{Distribution, Kind, Profile, VALUE_BYTES};
+use redoubt_wire::slots::{SLOT_COUNT, key_slot};
+use tokio::runtime::{Builder, Handle, Runtime};
+
+use crate::client::PATIENT;
+use crate::cluster::{Cluster, LIMIT};
+use crate::error::{LabError, Result};
+use crate::history::{History, Op, Outcome, Request};
+use crate::netns::Host;
+use crate::wait;
+
+const READ_BACK_BATCH: usize = 200;
+
+/// Clients of one kind in one place. They share what they know of the masters.
+#[derive(Debug)]
+pub struct Group<'a> {
+    /// How they find a master.
+    pub kind: Kind,
+    /// How many they are.
+    pub clients: usize,
+    /// Where they send at first: an address for each key range.
+    pub masters: Vec<SocketAddr>,
+    /// Their host, if it is not that of the lab.
+    pub host: Option<&'a Host>,
+}
+
+/// Running load.
+#[derive(Debug)]
+pub struct Traffic {
+    shared: Arc<Shared>,
+    directories: Vec<Arc<Directory>>,
+    runtimes: Vec<Runtime>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    profile: Profile,
+    prefix: String,
+    ranges: usize,
+    clients: Vec<(Client, Handle)>,
+    start: Instant,
+    stopped: AtomicBool,
+    /// Requests that fall due are left out.
+    idle: AtomicBool,
+    /// Requests under way, and one for the thread that keeps the pace.
+    busy: AtomicUsize,
+    acknowledged: AtomicU64,
+    ended: Mutex<Vec<Request>>,
+}
+
+impl Traffic {
+    /// Starts the load once the cluster has settled. The key ranges are the slots with which the shards started.
+    pub async fn start(cluster: &Cluster, profile: Profile) -> Result<Traffic> {
+        let view = cluster.settled().await?;
+        let nodes: Vec<_> = cluster.nodes.iter().map(|node| node.addr()).collect();
+        let masters = vec![nodes[0]; cluster.shape().shards.len()];
+        let group = Group { kind: Kind::Cluster, clients: profile.clients, masters, host: None };
+        Traffic::begin(&[group], &nodes, profile, |directory| directory.learn(&view))
+    }
+
+    /// Starts the load of at least one group; the history numbers the clients in this order. `guides` are the Sentinels,
+    /// or the nodes of a cluster.
+    pub fn of_groups(groups: &[Group<'_>], guides: &[SocketAddr], profile: Profile) -> Result<Traffic> {
+        Traffic::begin(groups, guides, profile, |_| ())
+    }
+
+    fn begin(
+        groups: &[Group<'_>],
+        guides: &[SocketAddr],
+        profile: Profile,
+        teach: impl Fn(&Directory),
+    ) -> Result<Traffic> {
+        let (mut clients, mut directories, mut runtimes) = (Vec::new(), Vec::new(), Vec::new());
+        for group in groups {
+            let mut builder = Builder::new_multi_thread();
+            if let Some(host) = group.host {
+                builder.on_thread_start(host.door());
+            }
+            let runtime = builder
+                .worker_threads(1)
+                .enable_all()
+                .build()
+                .map_err(LabError::io("cannot start the load's thread"))?;
+            let directory = Directory::new(group.kind, &group.masters);
+            teach(&directory);
+            directory.set_guides(guides);
+            if matches!(group.kind, Kind::Sentinel | Kind::Cluster) {
+                runtime.spawn(directory.clone().follow(Duration::from_micros(1_000_000 / profile.rate)));
+            }
+            clients.extend(
+                (0..group.clients)
+                    .map(|_| (Client::new(&directory, profile.timeout), runtime.handle().clone())),
+            );
+            directories.push(directory);
+            runtimes.push(runtime);
+        }
+        let draws = profile.draws();
+        let shared = Arc::new(Shared {
+            profile,
+            prefix: format!("lab:{:08x}", profile.seed),
+            ranges: groups[0].masters.len(),
+            clients,
+            start: Instant::now(),
+            stopped: false.into(),
+            idle: false.into(),
+            busy: 1.into(),
+            acknowledged: 0.into(),
+            ended: Mutex::default(),
+        });
+        let traffic = Traffic { shared: shared.clone(), directories, runtimes };
+        std::thread::spawn(move || shared.keep_pace(draws));
+        Ok(traffic)
+    }
+
+    /// Tells the clients the new addresses of their guides, as a name server would.
+    pub fn set_guides(&self, guides: &[SocketAddr]) {
+        self.directories.iter().for_each(|directory| directory.set_guides(guides));
+    }
+
+    /// Has the clients send nothing, or go on.
+    pub fn set_idle(&self, idle: bool) {
+        self.shared.idle.store(idle, Ordering::SeqCst);
+    }
+
+    /// The present on the history's clock.
+    pub fn now_us(&self) -> u64 {
+        self.shared.now_us()
+    }
+
+    /// A handle to the count of acknowledged writes, for a view that runs beside.
+    pub fn counter(&self) -> impl Fn() -> u64 + Send + Sync + use<> {
+        let shared = self.shared.clone();
+        move || shared.acknowledged.load(Ordering::Relaxed)
+    }
+
+    /// Waits for the first acknowledged write for which `which` holds.
+    pub async fn acknowledges(&self, what: &str, which: impl Fn(&Request) -> bool) -> Result<Request> {
+        self.acknowledges_within(LIMIT, what, which).await
+    }
+
+    async fn acknowledges_within(
+        &self,
+        limit: Duration,
+        what: &str,
+        which: impl Fn(&Request) -> bool,
+    ) -> Result<Request> {
+        let (mut seen, mut error) = (0, String::from("no error"));
+        wait::until(what, limit, async || {
+            let ended = self.shared.ended.lock();
+            let new = &ended[std::mem::replace(&mut seen, ended.len())..];
+            let found = new.iter().find(|request| request.is_acknowledged() && which(request)).cloned();
+            if let Some(last) = new.iter().rev().find_map(|request| request.error.clone()) {
+                error = last;
+            }
+            found.ok_or_else(|| error.clone())
+        })
+        .await
+    }
+
+    /// Waits until every key range has acknowledged a write that is sent from now on.
+    pub async fn flows(&self) -> Result<()> {
+        self.flows_within(LIMIT, |_| true).await
+    }
+
+    /// The same with another limit, for some of the clients.
+    pub async fn flows_within(&self, limit: Duration, counts: impl Fn(usize) -> bool) -> Result<()> {
+        let (now_us, start) = (self.now_us(), Instant::now());
+        for range in 0..self.shared.ranges {
+            let what = format!("key range {range} takes writes");
+            let which =
+                |write: &Request| write.range == range && write.sent_us >= now_us && counts(write.client);
+            self.acknowledges_within(limit.saturating_sub(start.elapsed()), &what, which).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends no more requests, and waits for those under way. The history lacks the final contents.
+    pub async fn stop(&self) -> Result<History> {
+        self.shared.stopped.store(true, Ordering::SeqCst);
+        wait::until("the last request has ended", LIMIT, async || {
+            match self.shared.busy.load(Ordering::SeqCst) {
+                0 => Ok(()),
+                busy => Err(format!("{busy} are under way; is the rate too high for this machine?")),
+            }
+        })
+        .await?;
+        Ok(History { requests: std::mem::take(&mut self.shared.ended.lock()), ..History::default() })
+    }
+
+    /// Stops, and reads every key that was used back from its master.
+    pub async fn finish(self, cluster: &Cluster) -> Result<History> {
+        let mut history = self.stop().await?;
+        let directory = Directory::new(Kind::Cluster, &[cluster.nodes[0].addr()]);
+        directory.learn(&cluster.settled().await?);
+        self.read_all(&mut history, &directory, LIMIT).await?;
+        Ok(history)
+    }
+
+    /// Completes a history with what the masters of the key ranges hold.
+    pub async fn read_finals(&self, history: &mut History, masters: &[SocketAddr]) -> Result<()> {
+        self.read_all(history, &Directory::new(Kind::Cluster, masters), PATIENT).await
+    }
+
+    async fn read_all(
+        &self,
+        history: &mut History,
+        directory: &Arc<Directory>,
+        limit: Duration,
+    ) -> Result<()> {
+        let reader = Client::new(directory, PATIENT);
+        let keys =
+            Vec::from_iter(history.requests.iter().map(|request| request.key).collect::<BTreeSet<_>>());
+        for batch in keys.chunks(READ_BACK_BATCH) {
+            history
+                .finals
+                .extend(try_join_all(batch.iter().map(|key| self.read_back(&reader, *key, limit))).await?);
+        }
+        Ok(())
+    }
+
+    async fn read_back(&self, reader: &Client, key: u32, limit: Duration) -> Result<(u32, Vec<u64>)> {
+        let name = self.shared.name(key);
+        let content = wait::calmly_until(&format!("{name} is read back"), limit, async || {
+            let answer = reader.send(key_slot(name.as_bytes()), redis::cmd("GET").arg(&name)).await;
+            answer.result.map_err(|(_, error)| error)
+        })
+        .await?;
+        Ok((
+            key,
+            content.split(|byte| *byte == b' ').filter(|word| !word.is_empty()).map(number_in).collect(),
+        ))
+    }
+}
+
+impl Drop for Traffic {
+    fn drop(&mut self) {
+        self.shared.stopped.store(true, Ordering::SeqCst);
+        self.runtimes.drain(..).for_each(Runtime::shutdown_background);
+    }
+}
+
+impl Shared {
+    fn now_us(&self) -> u64 {
+        self.start.elapsed().as_micros() as u64
+    }
+
+    fn name(&self, key: u32) -> String {
+        format!("{}:{key}", self.prefix)
+    }
+
+    fn keep_pace(self: Arc<Self>, draws: impl Iterator<Item = Draw>) {
+        let Profile { rate, pipeline, .. } = self.profile;
+        for (number, draw) in (0u64..).zip(draws).take_while(|_| !self.stopped.load(Ordering::SeqCst)) {
+            let batch = number / pipeline;
+            let due_us = batch * pipeline * 1_000_000 / rate;
+            std::thread::sleep(Duration::from_micros(due_us.saturating_sub(self.now_us())));
+            if self.idle.load(Ordering::SeqCst) {
+                continue;
+            }
+            while self.busy.load(Ordering::SeqCst) > self.profile.window
+                && !self.stopped.load(Ordering::SeqCst)
+            {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            let client = batch as usize % self.clients.len();
+            self.busy.fetch_add(1, Ordering::SeqCst);
+            self.clients[client].1.spawn(self.clone().request(client, draw, number + 1, due_us));
+        }
+        self.busy.fetch_sub(1, Ordering::SeqCst);
+    }
+
+    async fn request(self: Arc<Self>, client: usize, draw: Draw, number: u64, due_us: u64) {
+        let Draw { op, key, bytes } = draw;
+        let name = self.name(key);
+        let mut command = redis::Cmd::new();
+        match op {
+            Op::Write => command
+                .arg("APPEND")
+                .arg(&name)
+                .arg(" ".repeat(bytes - VALUE_BYTES) + &format!("{number:VALUE_BYTES$}")),
+            Op::Read => command.arg("GETRANGE").arg(&name).arg(-(self.profile.value_bytes.0 as i64)).arg(-1),
+        };
+        let (slot, sent_us) = (key_slot(name.as_bytes()), self.now_us());
+        let answer = self.clients[client].0.send(slot, &command).await;
+        let done_us = self.now_us();
+        let (seen, outcome, error) = match answer.result {
+            Ok(bytes) => (number_in(&bytes), Outcome::Ok, None),
+            Err((outcome, error)) => (0, outcome, Some(error)),
+        };
+        self.acknowledged.fetch_add((op == Op::Write && outcome == Outcome::Ok).into(), Ordering::Relaxed);
+        self.ended.lock().push(Request {
+            client,
+            op,
+            key,
+            range: usize::from(slot) * self.ranges / usize::from(SLOT_COUNT),
+            value: if op == Op::Write { number } else { seen },
+            due_us,
+            sent_us,
+            done_us,
+            outcome,
+            node: answer.node,
+            redirected: answer.redirected,
+            error,
+        });
+        self.busy.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+/// The number in one appended value. Garbage becomes a number that nobody wrote, which the checker reports.
+fn number_in(bytes: &[u8]) -> u64 {
+    if bytes.is_empty() { 0 } else { String::from_utf8_lossy(bytes).trim().parse().unwrap_or(u64::MAX) }
+}

@@ -1,0 +1,301 @@
+//! The state machine of the cluster behind its lock, and the way from its outputs to connections, disk and engine.
+//!
+//! The thread that hands something in also passes the outputs on, still under the lock, so they keep their order. Nothing under the
+//! lock waits: each output goes into a queue.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Weak, mpsc};
+
+use parking_lot::Mutex;
+use redoubt_cluster::message::{Body, Message, Text};
+use redoubt_cluster::nodes_conf::NodesConf;
+use redoubt_cluster::{Cluster, ConnId, Input, Ms, NEVER, Now, Output, codec};
+use redoubt_engine::cluster::{Bus, LinkFigures};
+use redoubt_engine::config::Config;
+use redoubt_net::dial;
+use redoubt_wire::warning;
+use tokio::net::TcpStream;
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, watch};
+
+use super::link::{Frame, Link};
+use super::settings::Settings;
+use crate::process::clock;
+use crate::process::fault::Vital;
+
+/// While so many bytes of other nodes' PUBLISH wait for a busy engine, a connection that brings more is not read.
+const MOST_UNDELIVERED: usize = 64 << 20;
+
+/// The cluster's state machine with all that it is connected to.
+#[derive(Debug)]
+pub struct ClusterBus {
+    state: Mutex<State>,
+    me: Weak<ClusterBus>,
+    runtime: Handle,
+    disk: mpsc::Sender<(u64, String)>,
+    /// The number of the last write of `nodes.conf`, and how it ended.
+    written: watch::Sender<(u64, Result<(), String>)>,
+    /// From when on the engine has to ask for orders: 0 if there are some, else when the timers are long overdue. So a master that
+    /// was stopped learns of that before it takes a write, whichever of its threads wakes first.
+    ask_at: AtomicU64,
+    offset: AtomicU64,
+    master_heard_at: AtomicU64,
+    /// A manual failover waits for the offset, so each new one is handed in at once.
+    awaits_offset: AtomicBool,
+    /// There are orders for the engine.
+    pub(super) ordered: Notify,
+    /// The engine has taken its orders.
+    obeyed: Notify,
+    /// The next timer is due sooner than [`ClusterBus::tick`] said.
+    pub(super) due_sooner: Notify,
+}
+
+#[derive(Debug)]
+struct State {
+    machine: Cluster,
+    settings: Settings,
+    links: BTreeMap<ConnId, Link>,
+    accepted: u64,
+    over_limit: u64,
+    dropped_kind: Option<u16>,
+    orders: Vec<Output>,
+    undelivered: usize,
+}
+
+fn now() -> Now {
+    Now { ms: clock::monotonic_ms(), unix_ms: clock::unix_ms() as u64 }
+}
+
+impl ClusterBus {
+    pub(super) fn new(
+        config: &Config,
+        conf: Option<NodesConf>,
+        runtime: Handle,
+        disk: mpsc::Sender<(u64, String)>,
+    ) -> Arc<ClusterBus> {
+        let settings = Settings::of(config);
+        let state = State {
+            machine: Cluster::new(settings.machine.clone(), conf, rand::random(), now()),
+            settings,
+            links: BTreeMap::new(),
+            accepted: 0,
+            over_limit: 0,
+            dropped_kind: None,
+            orders: Vec::new(),
+            undelivered: 0,
+        };
+        Arc::new_cyclic(|me| ClusterBus {
+            state: Mutex::new(state),
+            me: me.clone(),
+            runtime,
+            disk,
+            written: watch::Sender::new((0, Ok(()))),
+            ask_at: AtomicU64::new(0),
+            offset: AtomicU64::new(0),
+            master_heard_at: AtomicU64::new(NEVER),
+            awaits_offset: AtomicBool::new(false),
+            ordered: Notify::new(),
+            obeyed: Notify::new(),
+            due_sooner: Notify::new(),
+        })
+    }
+
+    /// Waits until all that was done so far is in `nodes.conf`, or the write has failed.
+    pub async fn saved(&self) -> Result<(), String> {
+        let Some(wanted) = self.turn(|state, _| state.machine.unsaved()) else { return Ok(()) };
+        let mut written = self.written.subscribe();
+        let last = written.wait_for(|(seq, _)| *seq >= wanted).await;
+        last.map_err(|error| error.to_string())?.1.clone()
+    }
+
+    /// DEBUG SLEEP: the bus stands still until the result is dropped.
+    pub fn freeze(&self) -> impl Sized {
+        self.state.lock()
+    }
+
+    /// Does what is due, and says when to call again.
+    pub(super) fn tick(&self) -> Ms {
+        self.turn(|state, now| {
+            if state.machine.poll_timeout() <= now.ms {
+                state.machine.handle_timeout(now);
+            }
+            state.machine.poll_timeout()
+        })
+    }
+
+    pub(super) fn handle(&self, input: Input) {
+        self.turn(|state, now| state.machine.handle(now, input));
+    }
+
+    pub(super) fn persisted(&self, seq: u64, result: Result<(), String>) {
+        self.handle(Input::Persisted { seq, result: result.clone() });
+        self.written.send_modify(|last| *last = (seq, result));
+    }
+
+    pub(super) fn accepted(&self, socket: TcpStream) {
+        let (Ok(local), Ok(peer)) = (socket.local_addr(), socket.peer_addr()) else { return };
+        let ip = |address: SocketAddr| Text::from(address.ip().to_canonical().to_string());
+        self.turn(|state, now| {
+            state.accepted += 1;
+            let conn = ConnId::In(state.accepted);
+            self.start_link(state, conn, async { Ok(socket) });
+            state.machine.handle(now, Input::Accepted { conn, local_ip: ip(local), peer_ip: ip(peer) });
+        });
+    }
+
+    pub(super) fn disconnected(&self, conn: ConnId) {
+        self.turn(|state, now| state.lose(now, conn));
+    }
+
+    pub(super) fn longest_message(&self) -> usize {
+        self.state.lock().settings.longest_message
+    }
+
+    /// Hands in a message of `len` bytes. Returns when the connection may be read on.
+    pub(super) async fn received(&self, conn: ConnId, message: Message, len: usize) {
+        let obeyed = self.obeyed.notified();
+        let is_publish = matches!(message.body, Body::Publish { .. });
+        let is_full = self.turn(|state, now| {
+            if state.dropped_kind != Some(codec::kind_of(&message.body)) {
+                state.machine.handle(now, Input::Message { conn, message: Arc::new(message) });
+            }
+            let waits = is_publish && !state.orders.is_empty();
+            state.undelivered += if waits { len } else { 0 };
+            waits && state.undelivered > MOST_UNDELIVERED
+        });
+        if is_full {
+            obeyed.await;
+        }
+    }
+
+    /// Brings the machine up to date, lets `act` work on it, and passes its outputs on.
+    fn turn<R>(&self, act: impl FnOnce(&mut State, Now) -> R) -> R {
+        let state = &mut *self.state.lock();
+        let _vital = Vital::new("a change under the cluster's lock");
+        let (now, due) = (now(), state.machine.poll_timeout());
+        let (offset, master_heard_at) = (self.offset.load(Relaxed), self.master_heard_at.load(Relaxed));
+        state.machine.handle(now, Input::Replication { offset, master_heard_at });
+        self.pass_on(state, now);
+        let result = act(state, now);
+        self.pass_on(state, now);
+        let next = state.machine.poll_timeout();
+        if next < due {
+            self.due_sooner.notify_one();
+        }
+        let overdue = next.max(now.ms) + state.settings.machine.node_timeout_ms / 2;
+        self.ask_at.store(if state.orders.is_empty() { overdue } else { 0 }, Relaxed);
+        self.awaits_offset.store(state.machine.awaits_offset(), Relaxed);
+        result
+    }
+
+    fn pass_on(&self, state: &mut State, now: Now) {
+        // A message for many is encoded once.
+        let mut last: Option<(Arc<Message>, Frame)> = None;
+        while let Some(output) = state.machine.poll_output() {
+            match output {
+                Output::Connect { conn, ip, port } => {
+                    let source = state.settings.source;
+                    self.start_link(state, conn, async move { dial::to_host(&ip, port, source).await });
+                }
+                Output::Close { conn } => drop(state.links.remove(&conn)),
+                Output::Send { conn, message } => {
+                    last.take_if(|(encoded, _)| !Arc::ptr_eq(encoded, &message));
+                    let (_, frame) = last.get_or_insert_with(|| {
+                        let mut bytes = Vec::new();
+                        codec::encode(&message, &mut bytes);
+                        (message, Arc::new(bytes))
+                    });
+                    state.send(now, conn, frame.clone());
+                }
+                // The thread that writes lives as long as the process.
+                Output::Persist { seq, text } => drop(self.disk.send((seq, text))),
+                Output::Log(line) => line.write(),
+                order => {
+                    state.orders.push(order);
+                    self.ask_at.store(0, Relaxed);
+                    self.ordered.notify_one();
+                }
+            }
+        }
+    }
+
+    fn start_link(
+        &self,
+        state: &mut State,
+        conn: ConnId,
+        socket: impl Future<Output = std::io::Result<TcpStream>> + Send + 'static,
+    ) {
+        let bus = self.me.upgrade().expect("a bus is only made inside an Arc");
+        state.links.insert(conn, Link::start(bus, &self.runtime, conn, socket));
+    }
+}
+
+impl State {
+    fn send(&mut self, now: Now, conn: ConnId, frame: Frame) {
+        let Some(link) = self.links.get(&conn) else { return };
+        link.send(frame);
+        let (waiting, most) = (link.waiting(), self.settings.most_waiting);
+        if most > 0 && waiting > most && link.is_stalled() {
+            let peer = self.machine.describe_link(conn);
+            warning!(
+                "Freeing cluster link({peer}, used memory: {waiting}) due to exceeding send buffer memory limit."
+            );
+            self.over_limit += 1;
+            self.lose(now, conn);
+        }
+    }
+
+    fn lose(&mut self, now: Now, conn: ConnId) {
+        self.links.remove(&conn);
+        self.machine.handle(now, Input::Disconnected { conn });
+    }
+}
+
+impl Bus for ClusterBus {
+    fn visit(&self, act: &mut dyn FnMut(&mut Cluster, Now)) {
+        self.turn(|state, now| act(&mut state.machine, now));
+    }
+
+    fn has_orders(&self, now_ms: Ms) -> bool {
+        now_ms >= self.ask_at.load(Relaxed)
+    }
+
+    fn take_orders(&self) -> Vec<Output> {
+        self.turn(|state, _| {
+            state.undelivered = 0;
+            self.obeyed.notify_waiters();
+            std::mem::take(&mut state.orders)
+        })
+    }
+
+    fn set_progress(&self, offset: u64, master_heard_at: Ms) {
+        self.offset.store(offset, Relaxed);
+        self.master_heard_at.store(master_heard_at, Relaxed);
+        if self.awaits_offset.load(Relaxed) {
+            self.turn(|_, _| ());
+        }
+    }
+
+    fn configure(&self, config: &Config) {
+        let settings = Settings::of(config);
+        self.turn(|state, now| {
+            if settings.machine != state.settings.machine {
+                state.machine.configure(now, settings.machine.clone());
+            }
+            state.settings = settings;
+        });
+    }
+
+    fn links(&self) -> LinkFigures {
+        let state = self.state.lock();
+        let waiting = state.links.iter().map(|(conn, link)| (*conn, link.waiting())).collect();
+        LinkFigures { waiting, over_limit: state.over_limit }
+    }
+
+    fn drop_messages(&self, kind: Option<u16>) {
+        self.state.lock().dropped_kind = kind;
+    }
+}

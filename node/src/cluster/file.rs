@@ -1,0 +1,117 @@
+//! `nodes.conf` on disk: one node's alone, and replaced as a whole.
+//!
+//! A node that mistakes an unreadable file for none takes a new id, and its cluster loses a member. So only a file that is not
+//! found, or is empty as Redis leaves it before its first write, makes a new node.
+
+use std::fs::{self, File, TryLockError};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use redoubt_cluster::nodes_conf::NodesConf;
+use redoubt_wire::replace::{recover, refuse_devices, replace};
+
+#[derive(Debug)]
+pub(super) struct NodesFile {
+    path: PathBuf,
+    /// A file beside it: a lock on `nodes.conf` itself would go with the first replacement.
+    _lock: File,
+}
+
+impl NodesFile {
+    /// Locks the file and reads it.
+    pub fn open(named: &Path) -> Result<(NodesFile, Option<NodesConf>), String> {
+        let unreadable = |error: std::io::Error| {
+            format!(
+                "Loading the cluster node config from {}: {error}. Mend the file, or the directive 'cluster-config-file'.",
+                named.display()
+            )
+        };
+        // What is replaced is the file behind a link. A link that leads nowhere may be a volume that is not mounted.
+        let path =
+            if named.is_symlink() { fs::canonicalize(named).map_err(unreadable)? } else { named.into() };
+        refuse_devices(&path).map_err(unreadable)?;
+        let lock = lock(&path)?;
+        recover(&path).map_err(unreadable)?;
+        let bytes = match fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            other => other.map_err(unreadable)?,
+        };
+        // Redis takes a node's name in any encoding. Elsewhere in the file such bytes are refused by the parser.
+        let text = String::from_utf8_lossy(&bytes);
+        let conf = (!text.is_empty()).then(|| NodesConf::parse(text.trim_start_matches('\u{feff}'), false));
+        let conf = conf.transpose().map_err(|error| {
+            format!(
+                "{error}. Mend {}, or remove it to start as a new node that knows no cluster.",
+                path.display()
+            )
+        })?;
+        Ok((NodesFile { path, _lock: lock }, conf))
+    }
+
+    /// Replaces the text; it is on disk when this returns.
+    pub fn write(&self, text: &str) -> Result<(), String> {
+        replace(&self.path, text.as_bytes())
+            .map(drop)
+            .map_err(|error| format!("{}: {error}", self.path.display()))
+    }
+}
+
+fn lock(path: &Path) -> Result<File, String> {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let beside = path.with_file_name(format!(".{name}.lock"));
+    let failed = |error| {
+        format!(
+            "Can't open {} in order to acquire a lock: {error}. Check that its folder exists and is writable.",
+            beside.display()
+        )
+    };
+    let file = File::options().create(true).append(true).open(&beside).map_err(failed)?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::Error(error)) => Err(failed(error)),
+        Err(TryLockError::WouldBlock) => Err(format!(
+            "Sorry, the cluster configuration file {} is already used by a different Redis Cluster node. Give each node its own 'dir' or 'cluster-config-file'.",
+            path.display()
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STORED: &str = include_str!("../../tests/stored/30b9606/nodes.conf");
+
+    #[test]
+    fn a_stored_file_opens_whole_and_for_one_node_only() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("nodes.conf");
+        fs::write(&path, STORED).unwrap();
+        let (file, conf) = NodesFile::open(&path).unwrap();
+        assert_eq!(
+            conf.unwrap().to_text(),
+            STORED.replace(" connected", " disconnected"),
+            "all but the links"
+        );
+        file.write(STORED).unwrap();
+        assert!(NodesFile::open(&path).unwrap_err().contains("already used by a different"));
+    }
+
+    #[test]
+    fn only_a_missing_or_empty_file_makes_a_new_node() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name);
+        for (name, text) in [("empty", &b""[..]), ("cut", &STORED.as_bytes()[..60]), ("binary", b"\xff\0")] {
+            fs::write(path(name), text).unwrap();
+        }
+        fs::create_dir(path("folder")).unwrap();
+        std::os::unix::fs::symlink(path("unmounted"), path("link")).unwrap();
+        for name in ["missing", "empty"] {
+            assert!(NodesFile::open(&path(name)).unwrap().1.is_none(), "{name}");
+        }
+        for name in ["cut", "binary", "folder", "link"] {
+            let error = NodesFile::open(&path(name)).unwrap_err();
+            assert!(error.contains(path(name).to_str().unwrap()), "{error}");
+        }
+    }
+}

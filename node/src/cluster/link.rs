@@ -1,0 +1,170 @@
+//! One connection of the bus: a task that hands in the messages that arrive, and writes those that wait.
+
+use std::io::{self, ErrorKind, IoSlice};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::time::Duration;
+
+use redoubt_cluster::{ConnId, Input, codec};
+use redoubt_net::listen;
+use redoubt_wire::{debug, warning};
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
+use tokio::net::tcp::{ReadHalf, WriteHalf};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::task::JoinHandle;
+
+use super::bus::ClusterBus;
+use crate::connection::workspace::KEEP_BYTES;
+
+/// The least room that a read offers: a heartbeat of a small cluster fits.
+const READ_BYTES: usize = 4096;
+/// So many messages leave in one write.
+const PER_WRITE: usize = 64;
+/// Nodes speak as soon as they have connected. Something else does not keep its connection for longer than this.
+const FIRST_MESSAGE: Duration = Duration::from_secs(30);
+/// The kernel finds out after so long that the host of a silent peer is gone.
+const KEEPALIVE_S: u64 = 30;
+
+/// An encoded message, which all connections share that send it.
+pub(super) type Frame = Arc<Vec<u8>>;
+
+/// A connection, seen from the state machine's side. Dropping it closes the connection.
+#[derive(Debug)]
+pub(super) struct Link {
+    frames: UnboundedSender<Frame>,
+    backlog: Arc<Backlog>,
+    task: JoinHandle<()>,
+}
+
+#[derive(Debug, Default)]
+struct Backlog {
+    bytes: AtomicUsize,
+    /// The socket takes no more.
+    stalled: AtomicBool,
+}
+
+impl Link {
+    /// Serves the connection that `socket` gives, on the bus's thread.
+    pub fn start(
+        bus: Arc<ClusterBus>,
+        runtime: &Handle,
+        conn: ConnId,
+        socket: impl Future<Output = io::Result<TcpStream>> + Send + 'static,
+    ) -> Link {
+        let (frames, queue) = unbounded_channel();
+        let backlog = Arc::new(Backlog::default());
+        let counted = backlog.clone();
+        let task = runtime.spawn(async move {
+            let served = async {
+                let mut socket = socket.await?;
+                listen::tune(&socket, KEEPALIVE_S);
+                if let ConnId::Out(_) = conn {
+                    bus.handle(Input::Connected { conn });
+                }
+                let (from, to) = socket.split();
+                tokio::select! {
+                    ended = read(&bus, conn, from) => ended,
+                    ended = write(queue, &counted, to) => ended,
+                }
+            };
+            if let Err(error) = served.await {
+                debug!("I/O error on a node link: {error}");
+            }
+            bus.disconnected(conn);
+        });
+        Link { frames, backlog, task }
+    }
+
+    pub fn send(&self, frame: Frame) {
+        self.backlog.bytes.fetch_add(frame.len(), Relaxed);
+        // A task that has ended is about to say so.
+        let _ = self.frames.send(frame);
+    }
+
+    /// Bytes that are not written yet.
+    pub fn waiting(&self) -> usize {
+        self.backlog.bytes.load(Relaxed)
+    }
+
+    /// Whether they wait for the peer, and not for our own thread.
+    pub fn is_stalled(&self) -> bool {
+        self.backlog.stalled.load(Relaxed)
+    }
+}
+
+impl Drop for Link {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+async fn read(bus: &ClusterBus, conn: ConnId, mut socket: ReadHalf<'_>) -> io::Result<()> {
+    let mut input = Vec::new();
+    let mut deadline = matches!(conn, ConnId::In(_)).then(|| tokio::time::Instant::now() + FIRST_MESSAGE);
+    loop {
+        input.reserve(READ_BYTES);
+        let count = match deadline {
+            Some(deadline) => tokio::time::timeout_at(deadline, socket.read_buf(&mut input)).await??,
+            None => socket.read_buf(&mut input).await?,
+        };
+        if count == 0 {
+            return Ok(());
+        }
+        let (mut taken, longest) = (0, bus.longest_message());
+        loop {
+            let rest = &input[taken..];
+            let frame = match codec::frame_len(rest, longest) {
+                Ok(Some(len)) if len <= rest.len() => &rest[..len],
+                Ok(_) => break,
+                Err(error) => {
+                    warning!(
+                        "{error}. Closing the link with {}: only nodes belong on this port.",
+                        socket.peer_addr()?
+                    );
+                    return Ok(());
+                }
+            };
+            (taken, deadline) = (taken + frame.len(), None);
+            match codec::decode(frame) {
+                Ok(message) => bus.received(conn, message, frame.len()).await,
+                Err(error) => debug!("Dropping a message of the cluster bus: {error}"),
+            }
+        }
+        input.drain(..taken);
+        if input.is_empty() && input.capacity() > KEEP_BYTES {
+            input = Vec::new();
+        }
+    }
+}
+
+async fn write(
+    mut queue: UnboundedReceiver<Frame>,
+    backlog: &Backlog,
+    socket: WriteHalf<'_>,
+) -> io::Result<()> {
+    let mut frames = Vec::new();
+    socket.writable().await?;
+    while queue.recv_many(&mut frames, PER_WRITE).await > 0 {
+        let mut slices: Vec<IoSlice<'_>> = frames.iter().map(|frame| IoSlice::new(frame)).collect();
+        let mut left = &mut slices[..];
+        while !left.is_empty() {
+            match socket.try_write_vectored(left) {
+                Ok(count) => {
+                    backlog.bytes.fetch_sub(count, Relaxed);
+                    IoSlice::advance_slices(&mut left, count);
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    backlog.stalled.store(true, Relaxed);
+                    socket.writable().await?;
+                    backlog.stalled.store(false, Relaxed);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        frames.clear();
+    }
+    Ok(())
+}

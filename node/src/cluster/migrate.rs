@@ -1,0 +1,161 @@
+//! The outside of MIGRATE: sends keys to another server, over connections that are kept for the next call.
+//!
+//! A connection is used again only with the same login, so that nobody gets the rights of an earlier caller.
+
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use redoubt_engine::commands::migrate::{Courier, Destination, Parcel, Receipt, UNREACHABLE};
+use redoubt_engine::session::ClientId;
+use redoubt_persist::rdb::dump_payload;
+use redoubt_wire::resp::reply::Reply;
+
+use super::peer::Peer;
+use crate::connection::tasks::blocking;
+use crate::process::clock;
+use crate::shared::Shared;
+
+/// How many connections are kept, and for how long: Redis's numbers.
+const KEPT: usize = 64;
+const KEPT_FOR: Duration = Duration::from_secs(10);
+
+/// The connections that nobody uses at the moment, the oldest first.
+#[derive(Debug, Default)]
+pub struct Connections(Mutex<Vec<Connection>>);
+
+#[derive(Debug)]
+struct Connection {
+    to: Destination,
+    peer: Peer,
+    db: i64,
+    used: Instant,
+}
+
+impl Shared {
+    /// Carries out the MIGRATE of `client`.
+    pub(crate) async fn migrate(
+        &self,
+        client: ClientId,
+        courier: Arc<dyn Courier>,
+        parcel: Arc<Parcel>,
+        reply: &mut Reply,
+    ) {
+        let sent = parcel.clone();
+        let receipt = blocking(move || courier.carry(&sent)).await;
+        let delivered = loop {
+            {
+                let mut core = self.lock();
+                core.engine.now_ms = clock::unix_ms();
+                // A failover counts on the stream standing still.
+                if core.engine.pauses.holds(core.engine.now_ms).is_none() {
+                    core.engine.end_migrate(client, &parcel, receipt, reply);
+                    // The parcel may be the last to hold a large value.
+                    for object in Arc::into_inner(parcel).into_iter().flat_map(|parcel| parcel.objects) {
+                        core.engine.free_object(object);
+                    }
+                    break self.deliver(&mut core);
+                }
+            }
+            self.pause_over(client).await;
+        };
+        self.flush_replicas();
+        if let Some(place) = delivered.on_disk_at {
+            let mut waiting = self.on_disk.wait_for(place);
+            std::future::poll_fn(|cx| waiting.poll(cx)).await;
+        }
+    }
+}
+
+impl Courier for Connections {
+    fn carry(&self, parcel: &Parcel) -> Receipt {
+        let timeout = Duration::from_millis(parcel.timeout_ms);
+        let mut kept = self.take(&parcel.to);
+        loop {
+            let was_kept = kept.is_some();
+            let Ok(mut connection) = kept.take().map_or_else(|| Connection::open(&parcel.to, timeout), Ok)
+            else {
+                return Receipt { confirmed: Vec::new(), error: Some(UNREACHABLE.into()) };
+            };
+            let mut receipt = Receipt::default();
+            let Err((doing, error)) = connection.send(parcel, timeout, &mut receipt) else {
+                self.keep(connection);
+                return receipt;
+            };
+            // The other side may have closed a kept connection long ago: a new one is tried once.
+            let answered = !receipt.confirmed.is_empty() || receipt.error.is_some();
+            if !was_kept || answered || error.kind() == ErrorKind::TimedOut {
+                receipt.error.get_or_insert(format!("IOERR error or timeout {doing} to target instance"));
+                return receipt;
+            }
+        }
+    }
+
+    fn cached(&self) -> usize {
+        self.0.lock().len()
+    }
+
+    fn close_idle(&self) {
+        self.0.lock().retain(|connection| connection.used.elapsed() < KEPT_FOR);
+    }
+}
+
+impl Connections {
+    fn take(&self, to: &Destination) -> Option<Connection> {
+        let mut all = self.0.lock();
+        let at = all.iter().rposition(|connection| connection.to == *to)?;
+        Some(all.remove(at))
+    }
+
+    fn keep(&self, connection: Connection) {
+        let mut all = self.0.lock();
+        if all.len() == KEPT {
+            all.remove(0);
+        }
+        all.push(Connection { used: Instant::now(), ..connection });
+    }
+}
+
+impl Connection {
+    fn open(to: &Destination, timeout: Duration) -> io::Result<Connection> {
+        let peer = Peer::connect(&to.host, to.port, timeout)?;
+        Ok(Connection { to: to.clone(), peer, db: 0, used: Instant::now() })
+    }
+
+    /// Notes the target's answers in `receipt`. An error says what was being done when the connection failed.
+    fn send(
+        &mut self,
+        parcel: &Parcel,
+        timeout: Duration,
+        receipt: &mut Receipt,
+    ) -> Result<(), (&'static str, io::Error)> {
+        let (reading, writing) = (|error| ("reading", error), |error| ("writing", error));
+        let refusal = |text| format!("ERR Target instance replied with error: {text}");
+        self.peer.set_timeout(timeout).map_err(writing)?;
+        // No key leaves before these two have worked: it would arrive in the wrong database.
+        let mut ready = self.peer.log_in(&parcel.to.login).map_err(reading)?;
+        if ready.is_ok() && self.db != parcel.to_db {
+            ready = self.peer.call(&[b"SELECT", parcel.to_db.to_string().as_bytes()]).map_err(reading)?;
+        }
+        if let Err(text) = ready {
+            receipt.error = Some(refusal(text));
+            return Ok(());
+        }
+        self.db = parcel.to_db;
+        for object in &parcel.objects {
+            let ttl_ms = object.expiry_ms().map_or(0, |at| (at - parcel.now_ms).max(1)).to_string();
+            let payload = dump_payload(object.value(), &parcel.encode);
+            let args = [parcel.verb, object.key(), ttl_ms.as_bytes(), &payload, b"REPLACE"];
+            self.peer.queue(&args[..4 + usize::from(parcel.replace)]).map_err(writing)?;
+        }
+        self.peer.flush().map_err(writing)?;
+        for at in 0..parcel.objects.len() {
+            match self.peer.reply().map_err(reading)? {
+                Ok(_) => receipt.confirmed.push(at),
+                Err(text) => _ = receipt.error.get_or_insert(refusal(text)),
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,67 @@
+//! The target writes imported keys to its disk before the handover, because the source deletes its copy afterwards.
+//!
+//! The target's own settings decide how: it syncs its append-only file, or takes a snapshot if it has save points, or does nothing.
+
+use redoubt_engine::facts::FileMode;
+
+use crate::persistence::save::SaveError;
+use crate::shared::Shared;
+
+/// Brings the dataset to disk for one job.
+#[derive(Default)]
+pub(super) struct Saver {
+    /// The count of saves at which one has ended that began after the first turn. So migrations that end together share snapshots.
+    enough_saves: Option<u64>,
+}
+
+impl Saver {
+    /// Says whether the dataset is on disk, or has to be called again. Blocks.
+    ///
+    /// # Errors
+    /// Why the migration has to end.
+    pub fn turn(&mut self, shared: &Shared) -> Result<bool, String> {
+        let core = shared.lock();
+        let (config, persistence) = (&core.engine.config, &core.engine.facts.persistence);
+        if config.appendonly {
+            return match persistence.file.mode {
+                FileMode::On if !persistence.file.stale => {
+                    drop(core);
+                    shared.sync_imports().map(|()| true)
+                }
+                _ if persistence.file.rewrite_failed => {
+                    Err("The target cannot create its append-only file: its log says why".into())
+                }
+                _ => Ok(false),
+            };
+        }
+        if config.save.is_empty()
+            || persistence.saves >= *self.enough_saves.get_or_insert(persistence.saves + 2)
+        {
+            return Ok(true);
+        }
+        if core.engine.facts.process.shutdown.is_some() {
+            return Err("The target is shutting down".into());
+        }
+        drop(core);
+        // The migration reports a failure. One in the background would also stop the writes of the target's clients.
+        match shared.save(false) {
+            Ok(()) => Ok(true),
+            Err(SaveError::Busy) => Ok(false),
+            Err(error) => Err(format!("The target cannot save the keys ({error}): see its log and its disk")),
+        }
+    }
+}
+
+impl Shared {
+    /// Syncs the append-only file, if one is in force. Blocks.
+    ///
+    /// # Errors
+    /// Why the migration has to end.
+    pub(crate) fn sync_imports(&self) -> Result<(), String> {
+        let is_in_force = || self.lock().engine.facts.persistence.file.mode == FileMode::On;
+        match is_in_force() && !self.sync_file(false) {
+            true => Err("The target cannot sync its append-only file: see its log and its disk".into()),
+            false => Ok(()),
+        }
+    }
+}

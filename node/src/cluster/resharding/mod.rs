@@ -1,0 +1,116 @@
+//! Drives atomic slot migrations. Each job has a thread (`driver.rs`, `copy.rs`) with a connection to the other node (`link.rs`).
+//! What arrives from the other node is a client's command, and is answered here. `disk.rs` brings imported keys to disk.
+
+mod copy;
+mod disk;
+mod driver;
+mod link;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+pub use driver::drive_all;
+use redoubt_cluster::migration::{Answer, Host, Migrations, Pending, Request, Verb};
+use redoubt_engine::Engine;
+use redoubt_engine::resharding::import::Piece;
+use redoubt_engine::session::ClientId;
+use redoubt_wire::resp::reply::Reply;
+
+use crate::connection::tasks::blocking;
+use crate::process::clock;
+use crate::shared::Shared;
+
+/// The pause before another look at something that has been awaited since `since`.
+fn growing_pause(since: Instant) -> Duration {
+    (since.elapsed() / 4).clamp(Duration::from_millis(1), Duration::from_millis(20))
+}
+
+/// Calls the state machine.
+fn decide<R>(engine: &mut Engine, act: impl FnOnce(&mut Migrations, &mut Host<'_>) -> R) -> R {
+    engine.with_migrations(act).expect("only a member of a cluster has migrations")
+}
+
+/// How long an answer is put off at most: the other node is to hear the reason before it gives up.
+fn patience(engine: &Engine) -> Duration {
+    Duration::from_secs(engine.config.repl_timeout_secs.into()) / 2
+}
+
+fn write(answer: &Answer, reply: &mut Reply) {
+    match answer.line() {
+        Ok(word) => reply.simple(word),
+        Err(text) => reply.error(&text),
+    }
+}
+
+impl Shared {
+    /// One turn with the engine. What it has written is on its way to file and replicas when this returns.
+    fn migration_turn<R>(&self, act: impl FnOnce(&mut Engine) -> R) -> R {
+        let mut core = self.lock();
+        core.engine.now_ms = clock::unix_ms();
+        core.engine.take_orders();
+        let result = act(&mut core.engine);
+        let delivered = self.deliver(&mut core);
+        drop(core);
+        if delivered.fed {
+            self.flush_replicas();
+        }
+        result
+    }
+
+    /// Answers a request of the other node of a migration.
+    pub(crate) async fn answer_handover(
+        self: &Arc<Self>,
+        client: ClientId,
+        request: Request,
+        reply: &mut Reply,
+    ) {
+        let (Request { verb, name, .. }, since) = (request.clone(), Instant::now());
+        if verb == Verb::Sync && self.lock().engine.config.appendonly {
+            // Old keys must not depend on the next second of power, as new writes may.
+            let shared = self.clone();
+            if let Err(why) = blocking(move || shared.sync_imports()).await {
+                self.migration_turn(|engine| engine.fail_migration(name, &why));
+            }
+        }
+        let mut pending = Pending::from(request);
+        loop {
+            let acknowledged = self.acknowledged.notified();
+            let answer = self.migration_turn(|engine| {
+                // The system reports a failed sync once, and the file's own thread may have been the one to hear it.
+                if let Some(why) = engine.facts.persistence.file.refusal().filter(|_| verb == Verb::Take) {
+                    engine.fail_migration(name, &why);
+                }
+                let answer = decide(engine, |all, host| all.answer(host, &mut pending));
+                if verb == Verb::Begin && pending.is_accepted() {
+                    engine.begin_import(name, client);
+                }
+                answer.map_or_else(
+                    |delay| (since.elapsed() > patience(engine)).then(|| Answer::Refused(delay.into())),
+                    Some,
+                )
+            });
+            if let Some(answer) = answer {
+                return write(&answer, reply);
+            }
+            let _ = tokio::time::timeout(growing_pause(since), acknowledged).await;
+        }
+    }
+
+    /// Stores a piece of a migration's data, when writes are not paused.
+    pub(crate) async fn import(&self, client: ClientId, piece: Piece, reply: &mut Reply) {
+        let (mut piece, since) = (Some(piece), Instant::now());
+        // Clients go first, however fast the pieces come.
+        tokio::task::yield_now().await;
+        loop {
+            let answer = self.migration_turn(|engine| {
+                let piece =
+                    piece.take_if(|_| !engine.writes_paused() || since.elapsed() > patience(engine))?;
+                Some(engine.import_piece(client, piece))
+            });
+            if let Some(answer) = answer {
+                return write(&answer, reply);
+            }
+            tokio::time::sleep(growing_pause(since)).await;
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! The lobby: where connections reach the engine while a script holds its lock for longer than `busy-reply-threshold`.
+//!
+//! The lock stays taken, so the timer, snapshots and the master's stream never see half a script. Every few milliseconds the script
+//! moves the engine into a second [`Core`] with a lock of its own, and takes it back when those who waited there have had a turn.
+//!
+//! ```text
+//! script's thread                            another connection
+//! Outside::lend   engine -> lobby            Shared::visit   the lock is taken and the lobby open: waits there
+//!                 its worker's event loop                    a batch as any other; the engine answers BUSY, or notes SCRIPT KILL
+//!                 moves to a new thread      Shared::deliver nothing leaves: outputs stay in the engine
+//!                 lobby -> engine
+//! Shared::deliver the lobby closes; clients that came or went there are entered in the real core
+//! ```
+//!
+//! All of this begins behind a failed try of the lock, so it costs nothing while no script is slow.
+
+use std::mem::{swap, take};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{OnceLock, Weak, mpsc};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use redoubt_engine::Engine;
+use redoubt_engine::config::Config;
+use redoubt_engine::scripts::{Outside, STACK_BYTES};
+use redoubt_engine::session::ClientId;
+use redoubt_wire::log::Level;
+use redoubt_wire::notice;
+
+use super::outbox::{Close, Verdict};
+use super::worker;
+use crate::process::clock;
+use crate::shared::{Core, Shared};
+
+/// Who waits for the lock looks so often whether the lobby has opened.
+const GLANCE: Duration = Duration::from_millis(10);
+/// The script waits so long at most for the others to take their turn.
+const TURN: Duration = Duration::from_millis(20);
+
+/// The second place of the engine.
+#[derive(Debug, Default)]
+pub struct BusyScript {
+    is_open: AtomicBool,
+    /// Holds an empty engine while the script has the real one.
+    room: OnceLock<Box<Mutex<Core>>>,
+    /// The engine has come, or the lobby has closed.
+    changed: Condvar,
+    waiting: AtomicUsize,
+    /// Clients whose connections have ended here.
+    pub(crate) gone: Mutex<Vec<ClientId>>,
+}
+
+impl BusyScript {
+    /// Whether a script has taken too long, and its batch is not over.
+    pub fn is_open(&self) -> bool {
+        self.is_open.load(SeqCst)
+    }
+
+    /// Waits for `core`, which is taken. A worker that has to wait for a script lets its other connections go on.
+    #[cold]
+    pub(crate) fn wait_outside<'c>(&self, core: &'c Mutex<Core>) -> MutexGuard<'c, Core> {
+        while !self.is_open() {
+            if let Some(core) = core.try_lock_for(GLANCE) {
+                return core;
+            }
+        }
+        worker::step_aside(|| core.lock())
+    }
+
+    /// Waits for `core`, which is taken, or for the engine to come here.
+    #[cold]
+    pub(crate) fn wait_inside<'c>(&'c self, core: &'c Mutex<Core>) -> MutexGuard<'c, Core> {
+        loop {
+            let is_open = self.is_open();
+            if is_open {
+                self.waiting.fetch_add(1, SeqCst);
+                let mut room = self.room();
+                // The replay of a file delivers nothing, so it leaves the lobby open for the next batch to close.
+                let is_empty = |room: &mut Core| self.is_open() && !room.engine.scripts.is_busy();
+                self.changed.wait_while_for(&mut room, is_empty, GLANCE);
+                self.waiting.fetch_sub(1, SeqCst);
+                if room.engine.scripts.is_busy() {
+                    return room;
+                }
+            }
+            if let Some(core) = if is_open { core.try_lock() } else { core.try_lock_for(GLANCE) } {
+                return core;
+            }
+        }
+    }
+
+    fn room(&self) -> MutexGuard<'_, Core> {
+        let empty = || Engine::new(Config { databases: 1, ..Config::default() }, 0, || 0);
+        self.room.get_or_init(|| Box::new(Mutex::new(Core::new(empty())))).lock()
+    }
+
+    /// Returns when the script's worker has gone round once, and nobody waits here.
+    fn let_others_in(&self) {
+        let end = Instant::now() + TURN;
+        self.changed.notify_all();
+        if let Some(worker) = worker::current() {
+            let (went_round, round) = mpsc::channel();
+            worker::step_aside(|| {
+                worker.spawn(async move { went_round.send(()) });
+                // A worker with much to do goes on at the next turn.
+                let _ = round.recv_timeout(TURN);
+            });
+        }
+        while self.waiting.load(SeqCst) > 0 && Instant::now() < end {
+            sleep(TURN / 200);
+        }
+    }
+}
+
+impl Shared {
+    /// Runs a client's script in the debugger, whose answers go straight to the client's outbox.
+    fn debug_script(&self, client: ClientId) {
+        let mut core = self.lock();
+        let Some(outbox) = core.outboxes.get(&client).cloned() else { return };
+        let limit = core.engine.config.client_output_buffer_limit.normal;
+        let send = move |bytes: &[u8]| {
+            if outbox.push(bytes, &limit, clock::unix_ms()) == Verdict::TooMuch {
+                outbox.close(Close::Now);
+            }
+        };
+        core.engine.debug_script(client, clock::unix_ms(), Box::new(send));
+        let _ = self.deliver(&mut core);
+        drop(core);
+        self.flush_replicas();
+    }
+
+    /// The batch of the slow script is over.
+    pub(crate) fn end_busy_script(&self, core: &mut Core) {
+        let mut room = self.busy_script.room();
+        room.outboxes.retain(|client, _| core.engine.clients.get(*client).is_some());
+        core.outboxes.extend(take(&mut room.outboxes));
+        for client in take(&mut *self.busy_script.gone.lock()) {
+            self.stop_feeding(core, client);
+            core.disconnect(client);
+        }
+        self.busy_script.is_open.store(false, SeqCst);
+        self.busy_script.changed.notify_all();
+    }
+}
+
+/// The node as a running script reaches it.
+#[derive(Debug)]
+pub(crate) struct ScriptHost(pub Weak<Shared>);
+
+impl Outside for ScriptHost {
+    fn lend(&self, engine: &mut Engine) {
+        let Some(shared) = self.0.upgrade() else { return };
+        let busy_script = &shared.busy_script;
+        swap(engine, &mut busy_script.room().engine);
+        busy_script.is_open.store(true, SeqCst);
+        busy_script.let_others_in();
+        let mut room = busy_script.room();
+        if room.engine.must_end_amid_script() {
+            drop(room);
+            // The script's effects have not entered the stream, so neither the file nor a replica gets any of them.
+            notice!("User requested shutdown...");
+            shared.sync_file(true);
+            shared.exit();
+        }
+        swap(engine, &mut room.engine);
+    }
+
+    fn start_debugger(&self, client: ClientId) -> std::io::Result<()> {
+        let Some(shared) = self.0.upgrade() else { return Ok(()) };
+        let thread = std::thread::Builder::new().name("debugger".into()).stack_size(STACK_BYTES);
+        thread.spawn(move || shared.debug_script(client)).map(drop)
+    }
+
+    fn log(&self, level: Level, text: &str) {
+        redoubt_wire::log::write(level, text);
+    }
+
+    fn sleep(&self, us: u64) {
+        sleep(Duration::from_micros(us));
+    }
+}

@@ -1,0 +1,193 @@
+//! `maxmemory-clients`: when all clients together hold more, those that hold most are closed, so that they cost no keys.
+//!
+//! A client is weighed wherever its buffers grow: after its turn, when its socket takes no more, and when others send to it. Nobody
+//! tells when they shrink, so the sum is an upper bound. All clients are weighed again before any is closed.
+
+use std::collections::HashMap;
+
+use redoubt_engine::commands::client;
+use redoubt_engine::session::{Class, ClientId, Session};
+use redoubt_wire::notice;
+
+use super::outbox::Close;
+use crate::process::clock;
+use crate::shared::Core;
+
+/// The last weights of the clients that hold anything.
+#[derive(Debug, Default)]
+pub struct ClientMemory {
+    weights: HashMap<ClientId, usize, ahash::RandomState>,
+    total: usize,
+    /// Clients that were closed, and the bytes of their buffers.
+    leaving: Vec<(ClientId, usize)>,
+}
+
+impl ClientMemory {
+    /// The client holds so many bytes now.
+    pub(crate) fn set(&mut self, id: ClientId, bytes: usize) {
+        let before = if bytes > 0 { self.weights.insert(id, bytes) } else { self.weights.remove(&id) };
+        self.total = self.total - before.unwrap_or(0) + bytes;
+    }
+}
+
+impl Core {
+    /// The buffers of a client may have grown.
+    #[inline]
+    pub(crate) fn weigh_client(&mut self, id: ClientId) {
+        let Some(limit) = self.room_for_clients() else { return };
+        let bytes = self.engine.clients.get(id).map_or(0, |session| self.weight(session));
+        self.client_memory.set(id, bytes);
+        if self.client_memory.total > limit {
+            self.evict_clients();
+        }
+    }
+
+    /// Weighs all clients, and closes the heaviest until the rest is within the limit.
+    pub(crate) fn evict_clients(&mut self) {
+        // Amid a script the outboxes are out of reach.
+        if self.engine.scripts.is_busy() {
+            return;
+        }
+        if let Some(limit) = self.room_for_clients() {
+            self.close_heaviest(limit);
+        }
+        let leaving = &mut self.client_memory.leaving;
+        leaving.retain(|(id, _)| self.outboxes.contains_key(id));
+        self.engine.clients.leaving_bytes = leaving.iter().map(|(_, bytes)| bytes).sum();
+    }
+
+    /// The bytes of the limit that the table of tracked keys leaves to clients, if a limit applies.
+    #[inline]
+    fn room_for_clients(&self) -> Option<usize> {
+        self.engine.clients_limit().map(|limit| limit - self.engine.cached_bytes(limit).0)
+    }
+
+    fn close_heaviest(&mut self, limit: usize) {
+        let weights = self.engine.clients.iter().map(|session| (self.weight(session), session.id));
+        let mut weights = Vec::from_iter(weights.filter(|(bytes, _)| *bytes > 0));
+        weights.sort_unstable();
+        let leaving = std::mem::take(&mut self.client_memory.leaving);
+        let mut kept = ClientMemory { leaving, ..ClientMemory::default() };
+        for (bytes, id) in weights {
+            if kept.total + bytes <= limit {
+                kept.set(id, bytes);
+            } else if let (Some(session), Some(outbox)) =
+                (self.engine.clients.get(id), self.outboxes.get(&id))
+            {
+                notice!("Evicting client: {}", client::line(session, clock::unix_ms()));
+                notice!(
+                    "It held {bytes} bytes, and maxmemory-clients leaves {limit} to all clients together. Raise that, or set it to 0 for no limit."
+                );
+                kept.leaving.push((id, bytes - session.held_bytes()));
+                outbox.close(Close::Now);
+                self.engine.disconnect(id);
+                self.engine.stats.evicted_clients += 1;
+            }
+        }
+        self.client_memory = kept;
+    }
+
+    /// A client's bytes that count. Replicas, our master, the source of a slot migration, and clients with NO-EVICT are never
+    /// closed, and do not count.
+    fn weight(&self, session: &Session) -> usize {
+        let hands_over = session.last_command.is_some_and(|command| command.spec.name == "handover");
+        if session.no_evict || hands_over || matches!(session.class, Class::Master | Class::Replica) {
+            return 0;
+        }
+        let buffers = &session.buffers;
+        let mail = self.outboxes.get(&session.id).map_or(0, |outbox| outbox.memory_usage());
+        buffers.input + buffers.input_free + buffers.unsent_capacity + session.held_bytes() + mail
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use redoubt_engine::config::Config;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::UnixStream;
+
+    use crate::testing::Stage;
+
+    /// A client that sends `text`, and waits for the first byte of its answer.
+    async fn client(stage: &Stage, text: &str) -> UnixStream {
+        let (mut connection, _, mut client) = stage.connect();
+        tokio::spawn(async move { connection.serve().await });
+        // The node may close it meanwhile.
+        let _ = client.write_all(text.as_bytes()).await;
+        let _ = client.read(&mut [0]).await;
+        client
+    }
+
+    async fn evicts(stage: &Stage, count: u64) {
+        let evicted = || stage.shared.lock().engine.stats.evicted_clients;
+        let reached = async {
+            while evicted() < count {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(20), reached).await.expect("a client is closed");
+        assert_eq!(evicted(), count);
+    }
+
+    #[tokio::test]
+    async fn whoever_holds_most_is_closed_for_input_replies_messages_or_a_transaction() {
+        let stage = Stage::new(Config::default());
+        let long = "x".repeat(50_000);
+        stage.run(&format!("SET k {long}"));
+        stage.run("CONFIG SET maxmemory 100mb maxmemory-clients 1%");
+        let gets = "GET k\r\n".repeat(100);
+        let _spared = client(&stage, &format!("CLIENT NO-EVICT on\r\n{gets}")).await;
+        let _small = client(&stage, "CLIENT SETNAME small\r\nMULTI\r\nPING\r\n").await;
+        let _deaf = client(&stage, &gets).await;
+        evicts(&stage, 1).await;
+        let _endless = client(&stage, &format!("*2\r\n$4\r\nECHO\r\n$9000000\r\n{}", long.repeat(40))).await;
+        evicts(&stage, 2).await;
+        let _queueing = client(&stage, &format!("MULTI\r\n{}", format!("ECHO {long}\r\n").repeat(40))).await;
+        evicts(&stage, 3).await;
+        let _subscriber = client(&stage, "SUBSCRIBE news\r\n").await;
+        (0..40).for_each(|_| drop(stage.run(&format!("PUBLISH news {long}"))));
+        evicts(&stage, 4).await;
+        let left = stage.run("CLIENT LIST");
+        assert!(left.contains("name=small") && left.contains("flags=Ue"), "{left}");
+    }
+
+    #[tokio::test]
+    async fn subscriptions_watched_keys_prefixes_and_waits_count() {
+        let stage = Stage::new(Config::default());
+        stage.run("CONFIG SET maxmemory-clients 200kb");
+        let names = |before: &str| (0..2000).map(|n| format!(" {before}{n}:")).collect::<String>();
+        let mut lines = ["SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE", "WATCH"]
+            .map(|verb| verb.to_owned() + &names(""))
+            .to_vec();
+        lines.extend([
+            format!("CLIENT TRACKING ON BCAST{}", names("PREFIX ")),
+            format!("BLPOP{} 0", names("")),
+        ]);
+        for (line, count) in lines.iter().zip(1..) {
+            let _client = client(&stage, &format!("{line}\r\n")).await;
+            evicts(&stage, count).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn without_a_setting_a_slow_reader_is_closed_when_memory_is_short_and_not_before() {
+        let stage = Stage::new(Config::default());
+        stage.run(&format!("SET k {}", "x".repeat(50_000)));
+        stage.run("CONFIG SET maxmemory 20000000 maxmemory-policy allkeys-lru");
+        let _slow = client(&stage, &format!("MGET{}\r\n", " k".repeat(100))).await;
+        let closed_at = |used: fn() -> usize| {
+            let mut core = stage.shared.lock();
+            core.engine.memory_used = used;
+            core.evict_clients();
+            core.engine.stats.evicted_clients
+        };
+        assert_eq!(closed_at(|| 10_000_000), 0);
+        stage.run("CONFIG SET maxmemory-clients 0");
+        assert_eq!(closed_at(|| 19_000_000), 0, "0 is no limit");
+        stage.run("CONFIG SET maxmemory-clients auto");
+        assert_eq!(closed_at(|| 23_000_000), 1);
+        assert_eq!(stage.run("EXISTS k"), ":1\r\n", "no key goes for a buffer that is about to be freed");
+    }
+}

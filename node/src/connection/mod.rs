@@ -1,0 +1,557 @@
+//! One client's connection: a read, every complete command under one lock, a write.
+//!
+//! The loop waits for three things at once: bytes from the client, room for bytes to it, and
+//! its outbox. A turn is bounded in commands, so that no pipeline holds the others up. When a
+//! command leaves a hole in its replies, nothing behind the hole is sent and nothing more is
+//! executed until the task behind it is done.
+//!
+//! Replies that have to wait for the disk (`appendfsync always`) or for the in-sync set hold up nobody: the connection goes on with the client's next
+//! commands, until [`HELD_BYTES`] of replies wait.
+//!
+//! What a client has sent is carried out also if it does not stay to read the answers: the end of its input comes behind
+//! its last command, and a socket that takes no more bytes ends the writing, not the reading. Only who waits in WAIT, for a key or
+//! for the end of a pause is forgotten when it goes, as in Redis.
+
+pub(crate) mod busy_script;
+pub(crate) mod client_memory;
+pub(crate) mod input;
+pub mod listener;
+pub mod outbox;
+pub mod replies;
+pub mod tasks;
+pub(crate) mod together;
+pub mod traffic;
+pub mod wait;
+pub mod worker;
+pub mod workspace;
+
+use std::future::poll_fn;
+use std::io;
+use std::os::fd::AsFd;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use redoubt_engine::commands::client;
+use redoubt_engine::config::OutputLimit;
+use redoubt_engine::execute::Executed;
+use redoubt_engine::request::{Hole, Unblock};
+use redoubt_engine::session::{Buffers, Session};
+use redoubt_values::memory::LOOK_AHEAD;
+use redoubt_wire::quoting::quote_always;
+use redoubt_wire::resp::request::Limits;
+use redoubt_wire::warning;
+use socket2::SockRef;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::{Sleep, sleep};
+
+use super::replication::writer::ReplicaWriter;
+use super::shared::{Place, warn_of_output};
+use crate::connection::outbox::{Close, Mail, Outbox, Overrun, Verdict};
+use crate::connection::traffic::Traffic;
+use crate::connection::workspace::{READ_BYTES, Workspace};
+use crate::process::clock;
+
+/// A turn ends after this many commands, so that others get theirs.
+const COMMANDS_PER_TURN: usize = 256;
+/// So much input is taken in while a client waits for anything but keys; what exceeds it waits in the socket.
+const AHEAD_BYTES: usize = 1024 * 1024;
+/// So many bytes of replies wait for the disk at most: then the client's next commands do as well.
+const HELD_BYTES: usize = 1024 * 1024;
+/// More than this never waits for a client that has yet to authenticate.
+const UNAUTHENTICATED_BYTES: usize = 64 * 1024;
+
+/// A socket of any kind.
+pub trait Socket: AsyncRead + AsyncWrite + AsFd + Unpin + Send + 'static {}
+impl<T: AsyncRead + AsyncWrite + AsFd + Unpin + Send + 'static> Socket for T {}
+
+/// Why the loop woke up.
+enum Event {
+    /// Bytes arrived.
+    Read,
+    /// The outbox had bytes, or output went out.
+    Progress,
+    /// The client sends nothing more.
+    InputEnded,
+    /// CLIENT UNBLOCK.
+    Unblock(Unblock),
+    /// The reply has come that ends a wait for keys.
+    Answer,
+    /// The outbox says so.
+    Close(Close),
+}
+
+/// How a turn ended.
+enum Turn {
+    /// All that was complete is executed. The next read needs so much room.
+    Idle(usize),
+    /// There is more to execute; others go first.
+    More,
+    /// These holes have to be filled first. In a box, since the task of every connection has room for a turn.
+    Holes(Box<Holes>),
+    /// A pause holds the next command back.
+    Paused,
+    /// The last command waits for keys, up to this Unix time in ms if it has a limit.
+    Waits(Option<i64>),
+    /// Close when the replies are out.
+    Close,
+    /// Close without them.
+    Kill,
+}
+
+/// The holes that one command left.
+struct Holes {
+    list: Vec<Hole>,
+    /// The command's reply has begun before the first one.
+    in_reply: bool,
+    /// The command is not answered: the tasks are carried out, and that is all.
+    silent: bool,
+    /// What the tasks find out about keys waits for the in-sync set.
+    is_held: bool,
+}
+
+/// A connection between its socket and the engine.
+#[derive(Debug)]
+pub struct Connection<S> {
+    place: Place,
+    socket: S,
+    outbox: Arc<Outbox>,
+    /// Absent while there is nothing to do.
+    work: Option<Box<Workspace>>,
+    traffic: Traffic,
+    /// What may wait for the client, as of its last turn.
+    limit: OutputLimit,
+    overrun: Overrun,
+    /// Runs out when too much has waited for too long.
+    patience: Option<Pin<Box<Sleep>>>,
+    /// What the outbox was told of bytes that the socket does not take.
+    unsent: usize,
+    /// Since SYNC or PSYNC: what the client is sent now, instead of replies.
+    replica: Option<Arc<ReplicaWriter>>,
+    /// The client sends nothing more.
+    input_ended: bool,
+    /// The socket takes nothing more.
+    output_ended: bool,
+    /// To be closed when the replies are out.
+    closing: bool,
+    /// The last turn had one command, on a large database.
+    looks_up_singly: bool,
+    /// It has given up room for input that it did not use, and owns no buffer again until much comes at once.
+    is_slow: bool,
+}
+
+impl<S> Drop for Connection<S> {
+    fn drop(&mut self) {
+        if let Some(work) = &mut self.work {
+            self.place.shared.on_disk.leave(&mut work.disk);
+        }
+        self.traffic.count(&mut self.place.shared.visit().engine.stats);
+    }
+}
+
+impl<S: Socket> Connection<S> {
+    /// A connection of the client with this place, whose outbox is `outbox`.
+    pub fn new(place: Place, socket: S, outbox: Arc<Outbox>) -> Self {
+        Connection {
+            place,
+            socket,
+            outbox,
+            work: None,
+            traffic: Traffic::default(),
+            limit: OutputLimit::default(),
+            overrun: Overrun::default(),
+            patience: None,
+            unsent: 0,
+            replica: None,
+            input_ended: false,
+            output_ended: false,
+            closing: false,
+            looks_up_singly: false,
+            is_slow: false,
+        }
+    }
+
+    /// Serves the client until either side closes. The connection is to be dropped then.
+    pub async fn serve(&mut self) {
+        let mut wanted = READ_BYTES;
+        while !self.input_ended && !self.closing {
+            match self.wait(wanted, usize::MAX).await {
+                Event::Read => {
+                    let pending = self.work.as_ref().map_or(&[][..], |work| work.input.pending());
+                    let input = pending.len();
+                    if together::join(self.looks_up_singly.then_some(pending)) {
+                        worker::queue_again().await;
+                    }
+                    let Some(missing) = self.execute().await else { return };
+                    wanted = missing;
+                    if input >= READ_BYTES {
+                        // The next read may not have to wait either, nor a hundred after it: others go first.
+                        tokio::task::yield_now().await;
+                    }
+                }
+                Event::Close(Close::Now) => return,
+                Event::Close(Close::AfterReplies) => self.closing = true,
+                Event::Progress | Event::InputEnded | Event::Unblock(_) | Event::Answer => {}
+            }
+        }
+        Box::pin(self.finish()).await;
+    }
+
+    /// Executes all that has arrived, in turns. Returns how much room the next read needs, and `None` if the connection is to
+    /// end at once.
+    async fn execute(&mut self) -> Option<usize> {
+        loop {
+            while self.behind_barrier() > HELD_BYTES {
+                if !Box::pin(self.wait_for_barrier()).await {
+                    return None;
+                }
+                self.send();
+            }
+            if self.has_failed() {
+                return None;
+            }
+            let (turn, fed) = self.turn();
+            if fed {
+                // Others that are ready execute first, so that one write to each replica
+                // serves all; what is acknowledged below is in the replicas' sockets by then.
+                tokio::task::yield_now().await;
+                self.place.shared.flush_replicas();
+                if let (Some(delay), None) = (self.place.shared.write_delay(self.place.id), &self.replica) {
+                    Box::pin(sleep(delay)).await;
+                }
+            }
+            if self.replica.is_some() && self.waiting() > 0 {
+                self.replica_was_answered();
+                return None;
+            }
+            match turn {
+                Turn::Idle(missing) => {
+                    if !fed && together::answers_later() {
+                        worker::queue_again().await;
+                    }
+                    self.send();
+                    return Some(missing.max(READ_BYTES));
+                }
+                Turn::More => {
+                    self.send();
+                    tokio::task::yield_now().await;
+                }
+                Turn::Holes(holes) => {
+                    if !Box::pin(self.fill(*holes)).await {
+                        return None;
+                    }
+                    if self.closing {
+                        return Some(READ_BYTES);
+                    }
+                }
+                Turn::Paused => {
+                    self.send();
+                    if !Box::pin(self.sit_out_pause()).await {
+                        return None;
+                    }
+                }
+                Turn::Waits(deadline_ms) => {
+                    self.send();
+                    if !Box::pin(self.wait_for_answer(deadline_ms)).await {
+                        return None;
+                    }
+                    if self.closing {
+                        return Some(READ_BYTES);
+                    }
+                }
+                Turn::Close => {
+                    self.closing = true;
+                    return Some(READ_BYTES);
+                }
+                Turn::Kill => return None,
+            }
+        }
+    }
+
+    /// Waits for input, the outbox, or room for pending output. A read offers room for `wanted` bytes, and there is none while
+    /// `most` bytes wait to be executed.
+    async fn wait(&mut self, wanted: usize, most: usize) -> Event {
+        poll_fn(|cx| {
+            let event = self.poll(cx, wanted, most);
+            if event.is_pending() {
+                self.poll_rest(cx);
+            }
+            event
+        })
+        .await
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>, wanted: usize, most: usize) -> Poll<Event> {
+        let work = self.work.get_or_insert_with(Workspace::take);
+        let is_full = work.replies.behind_barrier() > HELD_BYTES;
+        let end = work.replies.position();
+        let mail = match work.replies.pushes() {
+            Some(into) if !self.closing && !is_full => self.outbox.poll(cx, into),
+            _ => self.outbox.poll_kill(cx).map(|()| Mail::Close(Close::Now)),
+        };
+        match mail {
+            Poll::Ready(Mail::Bytes) => {
+                self.outbox.bar(&mut work.replies, end, 0, self.place.shared.on_disk.reached());
+                if self.replica.is_some() {
+                    self.replica_was_answered();
+                    return Poll::Ready(Event::Close(Close::Now));
+                }
+                self.send();
+                if self.traffic.is_overdue() {
+                    self.traffic.count(&mut self.place.shared.visit().engine.stats);
+                }
+                return Poll::Ready(Event::Progress);
+            }
+            Poll::Ready(Mail::Answer) => {
+                self.outbox.bar(&mut work.replies, end, 1, self.place.shared.on_disk.reached());
+                // As any other reply, it leaves when the replicas have been sent what it tells of.
+                self.place.shared.flush_replicas();
+                return Poll::Ready(Event::Answer);
+            }
+            Poll::Ready(Mail::Unblock(how)) => return Poll::Ready(Event::Unblock(how)),
+            Poll::Ready(Mail::Close(close)) => {
+                if work.replies.is_barred() {
+                    // A Sentinel closes all clients as it demotes the node. They still learn what became of their commands.
+                    self.send();
+                }
+                return Poll::Ready(Event::Close(close));
+            }
+            Poll::Pending => {}
+        }
+        if let Some(replica) = &self.replica
+            && replica.poll(&mut self.socket, cx).is_ready()
+        {
+            return Poll::Ready(Event::Close(Close::Now));
+        }
+        self.poll_barriers(cx);
+        if self.has_failed() {
+            // One attempt: a client that does not take the errors learns the same from the end of its connection.
+            self.send();
+            return Poll::Ready(Event::Close(Close::Now));
+        }
+        if self.has_output() {
+            if self.poll_write(cx).is_ready() {
+                return Poll::Ready(Event::Progress);
+            }
+            if self.poll_patience(cx).is_ready() {
+                if let Some(session) = self.place.shared.visit().engine.clients.get(self.place.id) {
+                    warn_of_output(&client::line(session, clock::unix_ms()));
+                }
+                return Poll::Ready(Event::Close(Close::Now));
+            }
+        }
+        self.poll_read(cx, wanted, most)
+    }
+
+    fn poll_read(&mut self, cx: &mut Context<'_>, wanted: usize, most: usize) -> Poll<Event> {
+        let work = self.work.get_or_insert_with(Workspace::take);
+        if most == 0 || work.input.pending().len() >= most && !self.input_ended {
+            return Poll::Pending;
+        }
+        if self.input_ended {
+            // Whoever begins to wait now has to know as well.
+            return Poll::Ready(Event::InputEnded);
+        }
+        match work.input.poll_read(wanted, &mut self.socket, cx) {
+            Poll::Ready(Ok(n)) if n > 0 => {
+                self.traffic.read(n);
+                Poll::Ready(Event::Read)
+            }
+            // Nobody is left to send more, if nobody reads.
+            Poll::Pending if !self.output_ended => Poll::Pending,
+            Poll::Ready(_) | Poll::Pending => {
+                self.input_ended = true;
+                Poll::Ready(Event::InputEnded)
+            }
+        }
+    }
+
+    /// Executes what is complete, under one lock. Returns whether the stream of the replicas has become longer, too.
+    fn turn(&mut self) -> (Turn, bool) {
+        let Workspace { input, pipeline, replies, .. } = &mut **self.work.get_or_insert_with(Workspace::take);
+        let mut core = self.place.shared.visit();
+        // Only now: the wait for the lock may have been long.
+        let now_us = clock::unix_us();
+        let now_ms = now_us / 1000;
+        self.traffic.count(&mut core.engine.stats);
+        let config = &core.engine.config;
+        let max_bulk_len = config.proto_max_bulk_len as usize;
+        let most_input = config.client_query_buffer_limit;
+        // One turn must not take what all clients may.
+        let most_output = config.clients_limit().map_or(usize::MAX, |limit| limit / 8);
+        self.is_slow &= input.pending().len() < READ_BYTES;
+        // Where memory is limited, none is spent on speed.
+        let may_own = !self.is_slow && config.maxmemory == 0 && config.clients_limit().is_none();
+        let owners = &self.place.shared.owners;
+        if may_own != input.is_owned() && (!may_own || owners.available_permits() > 0) {
+            input.set_ownership(may_own.then(|| owners.clone().try_acquire_owned().ok()).flatten());
+        }
+        let Some(mut batch) = core.engine.begin_at_us(self.place.id, now_us) else {
+            return (Turn::Kill, false);
+        };
+        if input.pending().len() as u64 > most_input {
+            warn_of_input(batch.session(), input.pending());
+            return (Turn::Kill, false);
+        }
+        let mut limits = Limits { max_bulk_len, authenticated: true, ..Limits::default() };
+        batch.session().buffers = Buffers {
+            input: input.pending().len(),
+            input_free: input.free(),
+            ..replies.buffers(self.unsent)
+        };
+        batch.session().blocked = false;
+        self.limit = *batch.output_limit();
+        let mut turn = Turn::More;
+        let first = replies.position();
+        let mut answered = 0;
+        together::load(&mut batch);
+        let mut done = 0;
+        while done < COMMANDS_PER_TURN {
+            if pipeline.is_empty() {
+                limits.authenticated = batch.may_command();
+                // What a client may send can change when it authenticates.
+                let most = if limits.authenticated { LOOK_AHEAD.min(COMMANDS_PER_TURN - done) } else { 1 };
+                let missing = match pipeline.fill(input.pending(), &limits, most) {
+                    Ok(wanted) => wanted,
+                    Err(error) => {
+                        replies.writer().error(&format!("ERR {error}"));
+                        batch.engine.stats.count_error("ERR");
+                        turn = Turn::Close;
+                        break;
+                    }
+                };
+                if pipeline.is_empty() {
+                    self.looks_up_singly = done == 1 && batch.database_len() >= together::LEAST_KEYS;
+                    turn = Turn::Idle(missing);
+                    break;
+                }
+                batch.look_ahead(pipeline, input.pending());
+            }
+            let room = most_output.min(self.limit.least_bytes()).saturating_sub(replies.charged());
+            let mut start = replies.position();
+            if let Some(streak) = batch.execute_streak(pipeline, input.pending(), replies.writer(), room) {
+                input.consume(pipeline.pop(streak.commands));
+                (start, done) = (streak.last_reply, done + streak.commands);
+                answered += streak.commands - 1;
+            } else {
+                let args = pipeline.args(input.pending());
+                let executed = if args.is_empty() {
+                    batch.keep_alive();
+                    Executed::Done
+                } else {
+                    batch.execute(&args, replies.writer())
+                };
+                drop(args);
+                if executed != Executed::Paused {
+                    input.consume(pipeline.pop(1));
+                }
+                if executed != Executed::Done {
+                    turn = match &batch.session().wait {
+                        Some(wait) => Turn::Waits(wait.deadline_ms),
+                        None => Turn::Paused,
+                    };
+                    break;
+                }
+                done += 1;
+            }
+            answered += usize::from(replies.position() > start);
+            // A client that is to be closed still gets what its last command answers.
+            if batch.engine.has_holes() {
+                let list = batch.engine.take_holes();
+                let in_reply = list.first().is_some_and(|hole| hole.at > start);
+                turn = Turn::Holes(Box::new(Holes {
+                    list,
+                    in_reply,
+                    silent: batch.silent,
+                    is_held: batch.engine.saw_keys,
+                }));
+                break;
+            }
+            let waiting = replies.charged();
+            let is_stranger = !limits.authenticated && waiting > UNAUTHENTICATED_BYTES;
+            if is_stranger || self.overrun.judge(waiting, &self.limit, now_ms) == Verdict::TooMuch {
+                warn_of_output(&client::line(batch.session(), now_ms));
+                turn = Turn::Kill;
+                break;
+            }
+            if batch.session().close_asap {
+                turn = Turn::Close;
+                break;
+            }
+            if waiting > most_output {
+                break;
+            }
+        }
+        self.limit = *batch.output_limit();
+        let buffers = &mut batch.session().buffers;
+        buffers.input = input.pending().len();
+        buffers.input_free = match turn {
+            // The workspace goes to others unless there is more to do.
+            _ if buffers.input == 0 && !input.is_owned() => 0,
+            // The next read takes its room at once.
+            Turn::Idle(missing) => input.free().max(missing).max(READ_BYTES),
+            _ => input.free(),
+        };
+        let replica = batch.session().replica;
+        drop(batch);
+        let delivered = self.place.shared.deliver(&mut core);
+        if answered > 0 {
+            replies.hold_until_kept(first, delivered.hold, answered);
+        }
+        if let Some(place) = delivered.on_disk_at {
+            replies.hold_until(first, place);
+        }
+        core.weigh_client(self.place.id);
+        if let (Some(replica), None) = (replica, &self.replica) {
+            self.replica = core.feeding.writer(replica);
+            drop(core);
+            if self.join_replicas().is_err() {
+                return (Turn::Kill, false);
+            }
+        }
+        (turn, delivered.fed)
+    }
+
+    /// What the feed puts out for this connection goes to its socket from now on.
+    fn join_replicas(&self) -> io::Result<()> {
+        let Some(writer) = &self.replica else { return Err(io::ErrorKind::NotConnected.into()) };
+        let shared = &self.place.shared;
+        if shared.visit().engine.config.repl_disable_tcp_nodelay {
+            // It fails on a socket that is not TCP, where there is nothing to gather.
+            let _ = SockRef::from(&self.socket.as_fd()).set_tcp_nodelay(false);
+        }
+        writer.join(self.socket.as_fd().try_clone_to_owned()?);
+        shared.writers.write().push(writer.clone());
+        Ok(())
+    }
+
+    /// A replica is sent the stream and nothing else: a reply in it would be taken for a command.
+    fn replica_was_answered(&self) {
+        let core = self.place.shared.visit();
+        let Some(session) = core.engine.clients.get(self.place.id) else { return };
+        let command = session.last_command.map_or("<unknown>", |command| &command.full_name);
+        let reply = self.work.as_ref().map_or(&[][..], |work| work.replies.sendable());
+        if reply.first() == Some(&b'-') {
+            let error = String::from_utf8_lossy(reply);
+            let error = error.trim_end();
+            warning!(
+                "== CRITICAL == This master is sending an error to its replica: '{error}' after processing the command '{command}'"
+            );
+        }
+        let client = client::line(session, clock::unix_ms());
+        warning!("Replica generated a reply to command '{command}', disconnecting it: {client}");
+    }
+}
+
+/// Logs that a client is closed since too much of its `input` waits.
+fn warn_of_input(session: &Session, input: &[u8]) {
+    let client = client::line(session, clock::unix_ms());
+    let start = quote_always(&input[..64.min(input.len())]);
+    warning!("Closing client that reached max query buffer length: {client} (qbuf initial bytes: {start})");
+}
+
+mod resting;
+mod sending;
+#[cfg(test)]
+mod tests;
+mod waiting;

@@ -1,0 +1,132 @@
+//! A connection's way to its socket: barriers are lifted, what may leave is written, and a client that does not read is judged.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use redoubt_engine::session::Buffers;
+use tokio::time::{sleep, timeout};
+
+use super::{Connection, Event, Socket};
+use crate::connection::outbox::{Close, Overrun, Verdict};
+use crate::connection::workspace::READ_BYTES;
+use crate::process::clock;
+
+/// A client that is to be closed may take so long for the next bytes of its last replies.
+const LAST_REPLIES: Duration = Duration::from_secs(10);
+
+impl<S: Socket> Connection<S> {
+    /// Lets go the replies whose writes are safe, and asks to be woken for the next.
+    pub(super) fn poll_barriers(&mut self, cx: &mut Context<'_>) {
+        let Some(work) = &mut self.work else { return };
+        let on_disk = &self.place.shared.on_disk;
+        loop {
+            let is_over = match work.replies.barrier() {
+                Some(place) => on_disk.poll(place, &mut work.disk, cx).is_ready(),
+                None => work.replies.hold().is_some_and(|hold| hold.poll(cx).is_ready()),
+            };
+            if !is_over {
+                return;
+            }
+            work.replies.lift(on_disk.reached());
+        }
+    }
+
+    /// Whether the in-sync set has failed to confirm a reply.
+    pub(super) fn has_failed(&self) -> bool {
+        self.work.as_ref().is_some_and(|work| work.replies.has_failed())
+    }
+
+    /// Sends what is left, for as long as the client goes on taking it.
+    pub(super) async fn finish(&mut self) {
+        self.closing = true;
+        self.input_ended = true;
+        while self.waiting() > 0 {
+            let before = self.waiting();
+            match timeout(LAST_REPLIES, self.wait(READ_BYTES, 0)).await {
+                Ok(Event::Close(Close::Now)) => return,
+                Err(_) if self.waiting() == before && self.has_output() => return,
+                Ok(_) | Err(_) => {}
+            }
+        }
+    }
+
+    /// Bytes that wait to be sent.
+    pub(super) fn waiting(&self) -> usize {
+        self.work.as_ref().map_or(0, |work| work.replies.waiting())
+    }
+
+    /// Bytes among them that a barrier holds back.
+    pub(super) fn behind_barrier(&self) -> usize {
+        self.work.as_ref().map_or(0, |work| work.replies.behind_barrier())
+    }
+
+    /// Whether there are bytes that may leave now.
+    pub(super) fn has_output(&self) -> bool {
+        self.work.as_ref().is_some_and(|work| !work.replies.sendable().is_empty())
+    }
+
+    /// Writes what it can without waiting.
+    pub(super) fn send(&mut self) {
+        // `wait` polls again with the task's own waker.
+        let _ = self.poll_write(&mut Context::from_waker(std::task::Waker::noop()));
+    }
+
+    /// Writes what may leave; pending while there is more of it than the socket takes.
+    pub(super) fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(work) = &mut self.work else { return Poll::Ready(()) };
+        let replies = &mut work.replies;
+        if replies.is_barred() {
+            replies.lift(self.place.shared.on_disk.reached());
+        }
+        let mut result = Poll::Ready(());
+        while !replies.sendable().is_empty() {
+            if self.output_ended {
+                replies.discard();
+                break;
+            }
+            match Pin::new(&mut self.socket).poll_write(cx, replies.sendable()) {
+                Poll::Ready(Ok(n)) if n > 0 => {
+                    self.traffic.written(n);
+                    replies.advance(n);
+                }
+                Poll::Ready(_) => self.output_ended = true,
+                Poll::Pending => {
+                    result = Poll::Pending;
+                    break;
+                }
+            }
+        }
+        let unsent = if result.is_pending() { replies.charged() } else { 0 };
+        if unsent == 0 {
+            self.overrun = Overrun::default();
+            self.patience = None;
+        }
+        if unsent != self.unsent {
+            self.unsent = unsent;
+            self.outbox.set_unsent(unsent);
+            // CLIENT LIST and INFO would show the old figure until the client's next command.
+            let mut core = self.place.shared.visit();
+            if let Some(session) = core.engine.clients.get_mut(self.place.id) {
+                let Buffers { input, input_free, .. } = session.buffers;
+                session.buffers = Buffers { input, input_free, ..replies.buffers(unsent) };
+            }
+            core.weigh_client(self.place.id);
+        }
+        result
+    }
+
+    /// Ready when more has waited, or for longer, than `client-output-buffer-limit` allows.
+    pub(super) fn poll_patience(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let now_ms = clock::unix_ms();
+        if self.overrun.judge(self.unsent, &self.limit, now_ms) == Verdict::TooMuch {
+            return Poll::Ready(());
+        }
+        let Some(left_ms) = self.overrun.left_ms(&self.limit, now_ms) else {
+            self.patience = None;
+            return Poll::Pending;
+        };
+        let left = Duration::from_millis(left_ms as u64 + 1);
+        self.patience.get_or_insert_with(|| Box::pin(sleep(left))).as_mut().poll(cx)
+    }
+}

@@ -1,0 +1,155 @@
+//! Carries out what a command asked of the outside, and answers in its place.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use redoubt_engine::config::ChangeError;
+use redoubt_engine::request::Task;
+use redoubt_engine::session::ClientId;
+use redoubt_wire::resp::reply::{Protocol, Reply};
+use redoubt_wire::warning;
+
+use crate::persistence::save::SaveError;
+use crate::process::{acl, clock};
+use crate::shared::Shared;
+
+impl Shared {
+    /// Carries `task` out for `client` and returns the encoded reply.
+    pub async fn perform(self: &Arc<Self>, client: ClientId, task: Task, protocol: Protocol) -> Vec<u8> {
+        let mut reply = Reply::new(protocol);
+        match task {
+            Task::Crash => {
+                let outcome = nix::sys::signal::raise(nix::sys::signal::SIGSEGV);
+                reply.error(&format!("ERR SIGSEGV did not end the process: {outcome:?}"));
+            }
+            Task::Freeze { us } => {
+                // Everything stands still: the lock keeps the commands away, and the control
+                // thread waits for the lock as soon as it looks at the engine.
+                let _core = self.lock();
+                let _bus = self.cluster.as_ref().map(|bus| bus.freeze());
+                std::thread::sleep(Duration::from_micros(us));
+                reply.ok();
+            }
+            Task::Save => match self.save_blocking().await {
+                Ok(()) => reply.ok(),
+                Err(SaveError::Busy) => reply.error("ERR Background save already in progress"),
+                Err(error) => reply.error(&format!("ERR {error}")),
+            },
+            Task::SaveFlushed => {
+                let shared = self.clone();
+                // If this one fails, or finds a cut in progress, the save stays scheduled.
+                let _ = blocking(move || shared.save(true)).await;
+            }
+            Task::Bgsave { schedule } => match self.background_save() {
+                Ok(()) => reply.simple("Background saving started"),
+                Err(SaveError::Busy) if schedule => {
+                    self.lock().snapshot_points.save_waits = true;
+                    reply.simple("Background saving scheduled");
+                }
+                Err(_) => reply.error("ERR Background save already in progress"),
+            },
+            Task::SaveCluster { answer } => {
+                let bus = self.cluster.as_ref().expect("only a member of a cluster asks for it");
+                match bus.saved().await {
+                    Ok(()) => reply.simple(&answer),
+                    Err(error) => reply.error(&format!("ERR error saving the cluster node config: {error}")),
+                }
+            }
+            Task::ConfigRewrite => {
+                let shared = self.clone();
+                match blocking(move || shared.rewrite_config()).await {
+                    Ok(()) => reply.ok(),
+                    Err(text) => reply.error(&text),
+                }
+            }
+            Task::ConfigApply { changed, previous } => match self.apply_config(&changed) {
+                Ok(()) => reply.ok(),
+                Err((name, reason)) => {
+                    self.undo_config(&changed, &previous);
+                    reply.error(&ChangeError::failed(name, reason).to_string());
+                }
+            },
+            Task::Genpass { digits } => reply.bulk(acl::new_password(digits).as_bytes()),
+            Task::AclLoad { file } => {
+                let shared = self.clone();
+                match blocking(move || shared.load_users(client, &file)).await {
+                    Ok(()) => reply.ok(),
+                    Err(text) => reply.error(&format!("ERR {text}")),
+                }
+            }
+            Task::AclSave { file } => {
+                let shared = self.clone();
+                match blocking(move || shared.save_users(&file)).await {
+                    Ok(()) => reply.ok(),
+                    Err(text) => reply.error(text),
+                }
+            }
+            Task::Shutdown(options) => {
+                let text = self.shutdown(options).await;
+                reply.error(&text);
+            }
+            Task::Reload { no_flush, no_save } => {
+                let shared = self.clone();
+                match blocking(move || shared.reload(no_flush, no_save)).await {
+                    Ok(()) => reply.ok(),
+                    Err(error) => {
+                        warning!("DEBUG RELOAD: {error}");
+                        reply.error("ERR Error trying to load the RDB dump, check server logs.");
+                    }
+                }
+            }
+            Task::LoadFile => {
+                let shared = self.clone();
+                match blocking(move || shared.reload_append_only_file()).await {
+                    Ok(()) => reply.ok(),
+                    Err(error) => {
+                        warning!("DEBUG LOADAOF: {error}");
+                        reply.error("ERR Error trying to load the AOF files, check server logs.");
+                    }
+                }
+            }
+            Task::Work(mut work) => {
+                while work.turn(&self.lock().engine) {
+                    tokio::task::yield_now().await;
+                }
+                let answer = move || {
+                    work.answer(&mut reply);
+                    reply
+                };
+                reply = blocking(answer).await;
+            }
+            Task::Migrate(courier, parcel) => self.migrate(client, courier, parcel, &mut reply).await,
+            Task::Handover(request) => self.answer_handover(client, *request, &mut reply).await,
+            Task::Import(piece) => self.import(client, *piece, &mut reply).await,
+            Task::Wait(wait) => self.wait_for_replicas(wait, &mut reply).await,
+        }
+        reply.buf
+    }
+
+    async fn save_blocking(self: &Arc<Self>) -> Result<(), SaveError> {
+        let shared = self.clone();
+        blocking(move || shared.save(false)).await
+    }
+
+    /// Waits until a pause or a hold ends: the command of `client` may be let through then.
+    pub async fn pause_over(&self, client: ClientId) {
+        let ended = self.unpaused.notified();
+        let now_ms = clock::unix_ms();
+        let end_ms = {
+            let engine = &self.lock().engine;
+            engine.pauses.next_end_ms(now_ms).or(engine.holds.keeps(client).then_some(i64::MAX))
+        };
+        let Some(end_ms) = end_ms else { return };
+        let left = Duration::from_millis((end_ms - now_ms) as u64);
+        // A pause without end is ended by somebody.
+        let _ = tokio::time::timeout(left, ended).await;
+    }
+}
+
+/// Carries out on a thread of the pool what may block.
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(result) => result,
+        Err(fault) => std::panic::resume_unwind(fault.into_panic()),
+    }
+}

@@ -1,0 +1,49 @@
+//! What a connection has read and written since it last had the engine's lock.
+//!
+//! INFO's counters are the engine's. Each connection adds to them when it takes the lock for its commands anyway, so that
+//! counting costs a request neither a lock nor an atomic operation.
+
+use redoubt_engine::stats::Stats;
+
+/// A subscriber runs no commands: it takes the lock for this alone, once it was sent so much.
+const UNCOUNTED_BYTES: u64 = 64 * 1024;
+
+/// One connection's traffic that is not counted yet.
+#[derive(Debug, Default)]
+pub struct Traffic {
+    input_bytes: u64,
+    output_bytes: u64,
+    reads: u32,
+    writes: u32,
+}
+
+impl Traffic {
+    /// A read brought `n` bytes.
+    #[inline]
+    pub fn read(&mut self, n: usize) {
+        self.input_bytes += n as u64;
+        self.reads += 1;
+    }
+
+    /// A write took `n` bytes.
+    #[inline]
+    pub fn written(&mut self, n: usize) {
+        self.output_bytes += n as u64;
+        self.writes += 1;
+    }
+
+    /// Whether so much has been sent that the counters should know.
+    pub fn is_overdue(&self) -> bool {
+        self.output_bytes >= UNCOUNTED_BYTES
+    }
+
+    /// Adds it to the counters.
+    #[inline]
+    pub fn count(&mut self, stats: &mut Stats) {
+        stats.net_input_bytes += self.input_bytes;
+        stats.net_output_bytes += self.output_bytes;
+        stats.reads_processed += u64::from(self.reads);
+        stats.writes_processed += u64::from(self.writes);
+        *self = Traffic::default();
+    }
+}

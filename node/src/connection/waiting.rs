@@ -1,0 +1,213 @@
+//! What a connection waits for besides its client: tasks that fill holes in replies, the end of a pause, keys, the disk.
+//!
+//! All of it goes through `while_waiting`: meanwhile the connection takes what the client sends, sends what it is to get, and
+//! notices its end.
+
+use std::future::{Future, poll_fn};
+use std::pin::Pin;
+use std::time::Duration;
+
+use redoubt_engine::request::{Task, Unblock};
+use redoubt_engine::wait::Wait;
+use redoubt_wire::resp::reply::Reply;
+use socket2::SockRef;
+use tokio::time::sleep;
+
+use super::{AHEAD_BYTES, Connection, Event, Holes, Socket, warn_of_input};
+use crate::connection::outbox::Close;
+use crate::connection::workspace::READ_BYTES;
+use crate::process::clock;
+
+/// What ended the wait for something else than the client.
+enum Interrupt {
+    /// The client is gone, or sends nothing more.
+    InputEnded,
+    /// CLIENT KILL and the like.
+    Killed,
+    /// CLIENT UNBLOCK.
+    Unblock(Unblock),
+    /// The reply has come that ends a wait for keys.
+    Answer,
+}
+
+/// Lets so many ms pass, or never ends.
+async fn pass(ms: Option<u64>) {
+    match ms {
+        Some(ms) => sleep(Duration::from_millis(ms)).await,
+        None => std::future::pending().await,
+    }
+}
+
+impl<S: Socket> Connection<S> {
+    /// Carries the tasks out in order, and puts what they answer into their places. What stands
+    /// before a hole is final and goes out first. Returns whether the connection goes on.
+    pub(super) async fn fill(&mut self, holes: Holes) -> bool {
+        let Holes { list, in_reply, silent, is_held } = holes;
+        let mut killed = false;
+        if let (Some(work), Some(first)) = (&mut self.work, list.first()) {
+            work.replies.hold_back(first.at, in_reply);
+        }
+        for hole in list {
+            let Some(work) = &mut self.work else { return false };
+            work.replies.release_until(hole.at);
+            let protocol = work.replies.protocol();
+            self.send();
+            let shared = self.place.shared.clone();
+            let ends_early = match &hole.task {
+                Task::Wait(wait) => Some(*wait),
+                _ => None,
+            };
+            let sees_keys = is_held && matches!(hole.task, Task::Work(_) | Task::Migrate(..));
+            let mut done = Box::pin(shared.perform(self.place.id, hole.task, protocol));
+            let bytes = match (self.while_waiting(done.as_mut(), AHEAD_BYTES).await, ends_early) {
+                (Ok(bytes), _) => bytes,
+                (Err(Interrupt::Unblock(Unblock::Timeout)), Some(wait)) => {
+                    // Its time is over in the next moment.
+                    let task = Task::Wait(Wait { timeout_ms: 1, ..wait });
+                    shared.perform(self.place.id, task, protocol).await
+                }
+                (Err(Interrupt::Unblock(Unblock::Error)), Some(_)) => {
+                    let mut reply = Reply::new(protocol);
+                    reply.error("UNBLOCKED client unblocked via CLIENT UNBLOCK");
+                    reply.buf
+                }
+                (Err(_), Some(_)) => return false,
+                (Err(interrupt), None) => {
+                    if matches!(interrupt, Interrupt::Killed) && !killed {
+                        killed = true;
+                        // The client sees its end now, although the work goes on.
+                        let _ = SockRef::from(&self.socket.as_fd()).shutdown(std::net::Shutdown::Both);
+                    }
+                    done.await
+                }
+            };
+            if let (Some(work), false) = (&mut self.work, silent) {
+                let hold = sees_keys.then(|| shared.hold_late_answer()).flatten();
+                let count = usize::from(!in_reply && !bytes.is_empty());
+                work.replies.hold_until_kept(work.replies.position(), hold, count);
+                work.replies.fill(&bytes);
+            }
+        }
+        if let Some(work) = &mut self.work {
+            work.replies.release();
+        }
+        self.send();
+        !killed && self.wait_is_over()
+    }
+
+    /// Waits until what holds the client's next command back may let it go. Returns whether the client is still there.
+    pub(super) async fn sit_out_pause(&mut self) -> bool {
+        let shared = self.place.shared.clone();
+        let client = self.place.id;
+        let mut over = Box::pin(async {
+            // A slow script has the lock, and the command may be answered BUSY soon.
+            if shared.busy_script.is_open() { pass(Some(20)).await } else { shared.pause_over(client).await }
+        });
+        loop {
+            match self.while_waiting(over.as_mut(), AHEAD_BYTES).await {
+                Ok(()) => return true,
+                Err(Interrupt::Unblock(_) | Interrupt::Answer) => {}
+                Err(Interrupt::InputEnded | Interrupt::Killed) => return false,
+            }
+        }
+    }
+
+    /// Waits until the engine has answered a command that waits for keys: since there was something for it, its time was over, or
+    /// somebody ended its wait. Returns whether the client is still there.
+    pub(super) async fn wait_for_answer(&mut self, deadline_ms: Option<i64>) -> bool {
+        let left_ms = deadline_ms.map(|deadline_ms| (deadline_ms - clock::unix_ms()).max(0) as u64);
+        let mut over = Box::pin(pass(left_ms));
+        loop {
+            // The client's end comes behind all that it has sent. Unless that is noticed, an element goes to nobody.
+            match self.while_waiting(over.as_mut(), usize::MAX).await {
+                // The script may still push to the key.
+                Ok(()) if self.place.shared.busy_script.is_open() => over.set(pass(Some(100))),
+                Ok(()) => {
+                    let mut core = self.place.shared.lock();
+                    core.engine.end_wait(self.place.id, Unblock::Timeout);
+                    let _ = self.place.shared.deliver(&mut core);
+                    // Its answer is on the way now, whoever was first.
+                    over.set(pass(None));
+                }
+                Err(Interrupt::Answer) => return self.wait_is_over(),
+                Err(Interrupt::Unblock(_)) => {}
+                Err(Interrupt::InputEnded | Interrupt::Killed) => return false,
+            }
+        }
+    }
+
+    /// Waits until the first barrier may be lifted. Returns whether the connection goes on.
+    pub(super) async fn wait_for_barrier(&mut self) -> bool {
+        let Some(work) = &mut self.work else { return true };
+        let shared = self.place.shared.clone();
+        let mut on_disk = shared.on_disk.wait_for(work.replies.barrier().unwrap_or(0));
+        let mut hold = work.replies.hold().cloned();
+        let mut over = std::pin::pin!(poll_fn(|cx| match &mut hold {
+            Some(hold) => hold.poll(cx),
+            None => on_disk.poll(cx),
+        }));
+        loop {
+            match self.while_waiting(over.as_mut(), AHEAD_BYTES).await {
+                Ok(()) => return true,
+                Err(Interrupt::Unblock(_) | Interrupt::Answer) => {}
+                Err(Interrupt::Killed) => return false,
+                // What was sent is carried out all the same, when there is room for its replies.
+                Err(Interrupt::InputEnded) => {
+                    over.await;
+                    return true;
+                }
+            }
+        }
+    }
+
+    /// Waits for something else than this client, and meanwhile takes what it sends, sends what it is to get, and notices its end.
+    async fn while_waiting<T>(
+        &mut self,
+        mut what: Pin<&mut impl Future<Output = T>>,
+        ahead_bytes: usize,
+    ) -> Result<T, Interrupt> {
+        loop {
+            tokio::select! {
+                // What was asked for begins in any case.
+                biased;
+                value = &mut what => return Ok(value),
+                event = self.wait(READ_BYTES, ahead_bytes) => match event {
+                    Event::InputEnded => return Err(Interrupt::InputEnded),
+                    Event::Close(Close::Now) => return Err(Interrupt::Killed),
+                    Event::Close(Close::AfterReplies) => self.closing = true,
+                    Event::Unblock(how) => return Err(Interrupt::Unblock(how)),
+                    Event::Answer => return Err(Interrupt::Answer),
+                    Event::Read if self.has_sent_too_much() => return Err(Interrupt::Killed),
+                    Event::Read | Event::Progress => {}
+                },
+            }
+        }
+    }
+
+    /// Whether more input waits than `client-query-buffer-limit` allows, which is logged.
+    fn has_sent_too_much(&self) -> bool {
+        let input = self.work.as_ref().map_or(&[][..], |work| work.input.pending());
+        if input.len() <= AHEAD_BYTES {
+            return false;
+        }
+        let engine = &self.place.shared.visit().engine;
+        let is_over = input.len() as u64 > engine.config.client_query_buffer_limit;
+        if is_over && let Some(session) = engine.clients.get(self.place.id) {
+            warn_of_input(session, input);
+        }
+        is_over
+    }
+
+    /// The client waits no longer, and is not idle since it did. Returns whether it still has its place.
+    fn wait_is_over(&mut self) -> bool {
+        let mut core = self.place.shared.visit();
+        let Some(session) = core.engine.clients.get_mut(self.place.id) else { return false };
+        session.active_ms = clock::unix_ms();
+        session.blocked = false;
+        self.closing |= session.close_asap;
+        if std::mem::take(&mut session.in_wait) {
+            self.outbox.forget_unblock();
+        }
+        true
+    }
+}

@@ -1,0 +1,147 @@
+//! Workers: threads that serve connections, each with a readiness loop of its own.
+//!
+//! Each is a runtime with one thread. It is of tokio's multi-thread kind, since only that can move its loop to another thread when a
+//! slow script holds this one ([`step_aside`]).
+
+use std::cell::Cell;
+use std::future::{Future, poll_fn};
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+
+use redoubt_engine::scripts::STACK_BYTES;
+use tokio::runtime::{Builder, Handle, RuntimeFlavor};
+
+use crate::process::fault;
+
+/// The threads that serve connections. They live as long as the process.
+#[derive(Debug)]
+pub struct Workers {
+    handles: Vec<Handle>,
+    next: AtomicUsize,
+}
+
+impl Workers {
+    /// Starts `count` threads. What goes wrong on any thread is in the log from then on.
+    pub fn start(count: usize) -> io::Result<Workers> {
+        fault::log_panics();
+        let mut handles = Vec::with_capacity(count);
+        for number in 0..count {
+            let runtime = Builder::new_multi_thread()
+                .worker_threads(1)
+                .thread_name(format!("io-{number}"))
+                .thread_stack_size(STACK_BYTES)
+                .on_thread_park(|| READY.set(0))
+                .enable_all()
+                .build()?;
+            handles.push(runtime.handle().clone());
+            std::mem::forget(runtime);
+        }
+        Ok(Workers { handles, next: AtomicUsize::new(0) })
+    }
+
+    /// The first worker.
+    pub fn first(&self) -> &Handle {
+        &self.handles[0]
+    }
+
+    /// Runs `connection` on the next worker in turn. It must register its socket itself, since
+    /// a socket belongs to the loop of the thread that first polls it.
+    pub fn spawn(&self, connection: impl Future<Output = ()> + Send + 'static) {
+        let turn = self.next.fetch_add(1, Ordering::Relaxed);
+        self.handles[turn % self.handles.len()].spawn(connection);
+    }
+}
+
+/// The worker that this thread belongs to.
+pub fn current() -> Option<Handle> {
+    Handle::try_current().ok().filter(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
+}
+
+/// Does what may take long. On a worker, its other connections go on meanwhile on another thread.
+pub fn step_aside<T>(work: impl FnOnce() -> T) -> T {
+    if current().is_some() { tokio::task::block_in_place(work) } else { work() }
+}
+
+thread_local! {
+    /// The address of the [`Noting`] that this thread has woken last, until its task has run.
+    static LAST_WOKEN: Cell<usize> = const { Cell::new(0) };
+    /// About how many tasks this thread has woken that have not run yet.
+    static READY: Cell<usize> = const { Cell::new(0) };
+}
+
+/// A task's waker that notes its use.
+struct Noting(Waker);
+
+impl Wake for Noting {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        LAST_WOKEN.set(Arc::as_ptr(self).addr());
+        READY.set(READY.get() + 1);
+        self.0.wake_by_ref();
+    }
+}
+
+/// Has the whole `work` of a task run in the order in which tasks are woken, so that commands of different clients run as they
+/// arrived. A multi-thread runtime lets the task that was woken last go first; that task goes to the end of the queue here.
+pub fn in_order<F: Future>(mut work: Pin<&mut F>) -> impl Future<Output = F::Output> {
+    let mut own = None;
+    poll_fn(move |cx| {
+        let (address, waker) = own.get_or_insert_with(|| {
+            let noting = Arc::new(Noting(cx.waker().clone()));
+            (Arc::as_ptr(&noting).addr(), Waker::from(noting))
+        });
+        if LAST_WOKEN.replace(0) == *address && READY.get() > 1 {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        READY.set(READY.get().saturating_sub(1));
+        work.as_mut().poll(&mut Context::from_waker(waker))
+    })
+}
+
+/// About how many other connections of this worker have something to do.
+pub fn others_ready() -> usize {
+    READY.get()
+}
+
+/// Lets the tasks go first that are ready now. Unlike `yield_now` it does not ask the kernel for more.
+pub async fn queue_again() {
+    let mut has_queued = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut has_queued, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_task_that_is_woken_last_does_not_overtake_the_others() {
+        let runtime = Builder::new_multi_thread().worker_threads(1).build().unwrap();
+        let (tell, told) = std::sync::mpsc::channel();
+        let wakers = [0, 1, 2].map(|number| {
+            let ((wake, woken), tell) = (tokio::sync::oneshot::channel::<()>(), tell.clone());
+            runtime.spawn(async move {
+                tell.send(number).unwrap();
+                in_order(std::pin::pin!(woken)).await.unwrap();
+                tell.send(number).unwrap();
+            });
+            told.recv().unwrap();
+            wake
+        });
+        runtime.spawn(async { wakers.map(|wake| wake.send(())) });
+        assert_eq!(told.iter().take(3).collect::<Vec<i32>>(), [0, 1, 2]);
+    }
+}

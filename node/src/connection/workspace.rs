@@ -1,0 +1,72 @@
+//! What a connection works with while it has something to do: input, the parser, and output.
+//!
+//! Thousands of connections are idle most of the time. Each takes a workspace when it looks for something to do, and gives
+//! it back when there is nothing: a worker's connections share a few, whose memory the processor still has in its cache. A
+//! connection keeps its workspace for as long as anything is left in it, or it owns the buffer for input (`input.rs`).
+
+use std::cell::RefCell;
+use std::pin::Pin;
+
+use redoubt_wire::resp::pipeline::Pipeline;
+use tokio::time::Sleep;
+
+use super::input::Input;
+use super::replies::Replies;
+use crate::persistence::watermark::Ticket;
+
+/// The least room a read offers.
+pub const READ_BYTES: usize = 16 * 1024;
+/// Buffers above this are given back when they are empty.
+pub const KEEP_BYTES: usize = 64 * 1024;
+/// So many unused workspaces a thread keeps: of any size, and of those that have served little.
+const KEPT: usize = 16;
+const KEPT_SMALL: usize = 128;
+const SMALL_BYTES: usize = 8 * 1024;
+
+thread_local! {
+    // A pool of boxes: what moves between it and the connections is a pointer.
+    #[expect(clippy::vec_box)]
+    static UNUSED: RefCell<Vec<Box<Workspace>>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Input, parser and output of one connection.
+#[derive(Debug, Default)]
+pub struct Workspace {
+    /// What arrived and is not executed.
+    pub input: Input,
+    /// Requests that are parsed and not executed.
+    pub pipeline: Pipeline,
+    /// What is to be sent.
+    pub replies: Replies,
+    /// The connection's place among those who wait for the disk, while replies do.
+    pub disk: Ticket,
+    /// Runs out when it is time to look whether the client still uses its room for input.
+    pub rest: Option<Pin<Box<Sleep>>>,
+}
+
+impl Workspace {
+    /// An empty one, used before if possible.
+    pub fn take() -> Box<Workspace> {
+        UNUSED.with_borrow_mut(Vec::pop).unwrap_or_default()
+    }
+
+    /// Whether its connection can do without it.
+    pub fn is_idle(&self) -> bool {
+        self.input.pending().is_empty()
+            && !self.input.is_owned()
+            && self.pipeline.is_empty()
+            && self.replies.is_empty()
+    }
+
+    /// Gives it to the next connection of this thread that needs one.
+    pub fn give_back(self: Box<Self>) {
+        debug_assert!(self.is_idle(), "what is left belongs to its connection");
+        let is_small =
+            self.input.capacity() + self.replies.capacity() + self.pipeline.memory_usage() <= SMALL_BYTES;
+        UNUSED.with_borrow_mut(|unused| {
+            if unused.len() < if is_small { KEPT_SMALL } else { KEPT } {
+                unused.push(self);
+            }
+        });
+    }
+}

@@ -1,0 +1,424 @@
+//! The append-only file while the node runs: who writes it, when it is on disk, and how it follows the configuration.
+//!
+//! The file is a reader of the stream, as a replica is (`stream/mod.rs`), and needs nothing of the engine. Two write it:
+//!
+//! - With `appendfsync always` a thread writes and syncs in groups. While it syncs, connections go on executing commands and
+//!   hold their replies back ([`Shared::on_disk`]), so that one sync serves all that was written meanwhile.
+//! - Otherwise a connection writes what is new before it answers, for all connections that were ready with it. So what a client was
+//!   told is written outlives the process. The thread syncs once a second. While it does, writes wait, since the disk would have
+//!   them wait all the same, with a client's connection held up; after two seconds they wait no longer.
+//!
+//! The file changes only at *turns*: positions in the stream from which on another increment is written, or none. A rewrite
+//! and a stop set one under the engine's lock; the thread carries it out when all before it is on disk. Writes behind a turn
+//! wait for that. So do their replies: with `appendfsync no` at once, with `everysec` after two seconds.
+//!
+//! ```text
+//! position   … 700              900              1200 …
+//! stream       SET a  INCR b  |  SET c            |  SET d
+//! file         appendonly.aof.1.incr.aof          appendonly.aof.2.incr.aof
+//!                             on disk             ^ turn: the cut of a rewrite
+//! ```
+
+#[cfg(test)]
+mod moments_tests;
+mod rewrite;
+mod start;
+#[cfg(test)]
+mod tests;
+mod thread;
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::thread::Thread;
+
+use parking_lot::{Condvar, Mutex};
+use redoubt_engine::config::{AppendFsync, Config};
+use redoubt_engine::facts::{FileFigures, FileMode, Purpose};
+use redoubt_engine::load::Loading;
+use redoubt_persist::aof::writer::{Beginning, IncrementWriter};
+use redoubt_persist::aof::{FolderError, manifest_name};
+use redoubt_replication::lineage::ReplId;
+use redoubt_wire::{notice, warning};
+pub use thread::start as start_thread;
+
+use crate::process::clock;
+use crate::shared::{Core, Shared};
+
+/// Writes wait no longer than this for a sync to end.
+const PATIENCE_MS: u64 = 2_000;
+/// A file that cannot be written is logged no more often.
+const LOG_EVERY_MS: u64 = 30_000;
+
+/// The driver's part of the append-only file.
+#[derive(Debug)]
+pub struct Aof {
+    /// There is none while no file is written.
+    writer: Mutex<Option<IncrementWriter>>,
+    /// The folder of the file that is written.
+    folder: Mutex<PathBuf>,
+    /// Told when the writer has gone.
+    closed: Condvar,
+    /// Whether there is a writer, to be known without its lock.
+    open: AtomicBool,
+    turns: Mutex<VecDeque<(u64, Turn)>>,
+    /// The position of the first turn; as far as one can count if there is none.
+    next_turn: AtomicU64,
+    /// When the last turn was set, in monotonic ms.
+    turn_ms: AtomicU64,
+    thread: OnceLock<Thread>,
+    /// A rewrite has the cut and is to be begun.
+    rewrite: AtomicBool,
+    /// `appendfsync`, by its place in the enumeration.
+    policy: AtomicU8,
+    /// `aof-timestamp-enabled`.
+    stamps: AtomicBool,
+    /// Nothing is synced for now (`no-appendfsync-on-rewrite`).
+    spared: AtomicBool,
+    /// The link to the master acknowledges what is on disk, and has to hear of each sync.
+    pub(crate) wakes_link: AtomicBool,
+    /// Since when writes have waited for a sync to end, in monotonic ms; 0 if none does.
+    postponed_ms: AtomicU64,
+    /// The thread knows that there is something to be synced.
+    unsynced: AtomicBool,
+    /// Bytes of the parts that are not written any more.
+    other_bytes: AtomicU64,
+    write_error: AtomicI32,
+    sync_error: AtomicI32,
+    /// A sync has failed: what stands before this position may be lost until a new base holds it. 0 if none has.
+    suspect: AtomicU64,
+    /// When an error was logged last, in monotonic ms.
+    logged_ms: AtomicU64,
+    pause: Mutex<rewrite::Pause>,
+    figures: Arc<FileFigures>,
+}
+
+/// What happens at a position in the stream.
+#[derive(Debug)]
+enum Turn {
+    /// What follows goes into this file.
+    Increment(File, Beginning),
+    /// What follows is not written.
+    End,
+}
+
+impl Aof {
+    /// No file is written yet. INFO shows `figures`.
+    pub fn new(figures: Arc<FileFigures>) -> Aof {
+        Aof {
+            writer: Mutex::default(),
+            folder: Mutex::default(),
+            closed: Condvar::new(),
+            open: AtomicBool::new(false),
+            turns: Mutex::default(),
+            next_turn: AtomicU64::new(u64::MAX),
+            turn_ms: AtomicU64::new(0),
+            thread: OnceLock::new(),
+            rewrite: AtomicBool::new(false),
+            policy: AtomicU8::new(AppendFsync::EverySec as u8),
+            stamps: AtomicBool::new(false),
+            spared: AtomicBool::new(false),
+            wakes_link: AtomicBool::new(false),
+            postponed_ms: AtomicU64::new(0),
+            unsynced: AtomicBool::new(false),
+            other_bytes: AtomicU64::new(0),
+            write_error: AtomicI32::new(0),
+            sync_error: AtomicI32::new(0),
+            suspect: AtomicU64::new(0),
+            logged_ms: AtomicU64::new(0),
+            pause: Mutex::default(),
+            figures,
+        }
+    }
+
+    fn is_always(&self) -> bool {
+        self.policy.load(Ordering::Relaxed) == AppendFsync::Always as u8
+    }
+
+    /// Whether writes wait for a sync under way. With `appendfsync no` nothing does: what was answered is with the system.
+    fn may_postpone(&self) -> bool {
+        self.policy.load(Ordering::Relaxed) == AppendFsync::EverySec as u8
+    }
+
+    fn is_open(&self) -> bool {
+        self.open.load(Ordering::Acquire)
+    }
+
+    /// Whether the last write has failed.
+    fn has_failed(&self) -> bool {
+        self.write_error.load(Ordering::Relaxed) != 0
+    }
+
+    /// Whether a turn keeps the stream up to `end` from being written for longer than `appendfsync` allows.
+    fn is_held_up(&self, end: u64) -> bool {
+        let waited_ms = || clock::monotonic_ms().saturating_sub(self.turn_ms.load(Ordering::Relaxed));
+        self.next_turn.load(Ordering::Acquire) < end && (!self.may_postpone() || waited_ms() >= PATIENCE_MS)
+    }
+
+    pub(crate) fn wake(&self) {
+        if let Some(thread) = self.thread.get() {
+            thread.unpark();
+        }
+    }
+
+    /// Sees to it that what is in the stream is written before it is told, as far as `appendfsync` asks for that.
+    pub fn flush(&self) {
+        if !self.is_open() {
+            return;
+        }
+        if self.is_always() {
+            // Replies wait for the thread.
+            return self.wake();
+        }
+        if self.figures.syncing.load(Ordering::Acquire) && self.may_postpone() && self.postpones() {
+            return;
+        }
+        let mut slot = self.writer.lock();
+        if let Some(writer) = slot.as_mut() {
+            self.write(writer);
+            let at_turn = writer.written() == self.next_turn.load(Ordering::Acquire);
+            if at_turn || self.has_failed() || !self.unsynced.swap(true, Ordering::AcqRel) {
+                self.wake();
+            }
+        }
+    }
+
+    /// Whether a write goes on waiting for the sync under way.
+    fn postpones(&self) -> bool {
+        let now_ms = clock::monotonic_ms().max(1);
+        let first = self.postponed_ms.compare_exchange(0, now_ms, Ordering::AcqRel, Ordering::Acquire);
+        let Err(since_ms) = first else { return true };
+        if now_ms.saturating_sub(since_ms) < PATIENCE_MS {
+            return true;
+        }
+        self.figures.delayed.fetch_add(1, Ordering::Relaxed);
+        notice!(
+            "Asynchronous AOF fsync is taking too long (disk is busy?). Writing the AOF buffer without waiting for fsync to complete, this may slow down Redis."
+        );
+        false
+    }
+
+    /// Writes what the stream has for the present increment.
+    fn write(&self, writer: &mut IncrementWriter) {
+        // The end comes first: a turn is set before anything behind it is appended.
+        let end = writer.end();
+        let until = end.min(self.next_turn.load(Ordering::Acquire));
+        let sleep_us = self.figures.flush_sleep_us.load(Ordering::Relaxed);
+        if sleep_us > 0 && writer.written() < until {
+            std::thread::sleep(std::time::Duration::from_micros(sleep_us));
+        }
+        let now_s = self.stamps.load(Ordering::Relaxed).then(|| clock::unix_ms() / 1000);
+        let result = writer.write(until, now_s);
+        self.postponed_ms.store(0, Ordering::Release);
+        self.figures.size.store(self.other_bytes.load(Ordering::Relaxed) + writer.size(), Ordering::Relaxed);
+        self.figures.pending.store(end - writer.written(), Ordering::Relaxed);
+        match result {
+            Ok(()) if !self.has_failed() => {}
+            Ok(()) => {
+                notice!("AOF write error looks solved, Redis can write again.");
+                self.set_error(&self.write_error, None);
+            }
+            Err(error) => {
+                let now_ms = clock::monotonic_ms();
+                let first = !self.has_failed();
+                if first || now_ms - self.logged_ms.load(Ordering::Relaxed) > LOG_EVERY_MS {
+                    self.logged_ms.store(now_ms, Ordering::Relaxed);
+                    warning!("Error writing to the AOF file: {error}");
+                }
+                self.set_error(&self.write_error, Some(&error));
+            }
+        }
+    }
+
+    fn set_error(&self, which: &AtomicI32, error: Option<&io::Error>) {
+        let number = error.map_or(0, |error| error.raw_os_error().unwrap_or(libc::EIO));
+        which.store(number, Ordering::Relaxed);
+        let (write, sync) = (&self.write_error, &self.sync_error);
+        let present = [write, sync].map(|error| error.load(Ordering::Relaxed)).into_iter().find(|e| *e != 0);
+        self.figures.error.store(present.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    /// Something happens when the stream is written up to `position`. To be called under the engine's lock, before anything is
+    /// appended behind it.
+    fn set_turn(&self, position: u64, turn: Turn) {
+        let mut turns = self.turns.lock();
+        debug_assert!(turns.back().is_none_or(|(last, _)| *last <= position));
+        self.turn_ms.store(clock::monotonic_ms(), Ordering::Relaxed);
+        turns.push_back((position, turn));
+        self.next_turn.store(turns[0].0, Ordering::Release);
+        drop(turns);
+        self.wake();
+    }
+
+    /// Begins to write a file. To be called under the engine's lock, after [`Aof::wait_closed`].
+    fn open(&self, writer: IncrementWriter, folder: &Path, other_bytes: u64) {
+        *self.folder.lock() = folder.to_path_buf();
+        self.other_bytes.store(other_bytes, Ordering::Relaxed);
+        self.figures.size.store(other_bytes + writer.size(), Ordering::Relaxed);
+        *self.writer.lock() = Some(writer);
+        self.open.store(true, Ordering::Release);
+        self.wake();
+    }
+
+    /// The dataset at `position`, which is at `offset` in the history of writes, is on disk in a file that is in force.
+    fn is_held(&self, position: u64, offset: u64) {
+        if self.figures.synced.fetch_max(position, Ordering::AcqRel) <= position {
+            self.figures.synced_offset.store(offset, Ordering::Release);
+        }
+    }
+
+    /// Waits until the file that was written before is closed.
+    fn wait_closed(&self) {
+        let mut slot = self.writer.lock();
+        while slot.is_some() && !self.turns.lock().is_empty() {
+            self.wake();
+            self.closed.wait(&mut slot);
+        }
+    }
+}
+
+impl Shared {
+    /// The place that the file has to reach before the replies of this batch may leave.
+    pub(crate) fn wait_for_disk(&self, core: &Core) -> Option<u64> {
+        let feed = &core.engine.replication.feed;
+        // A file that was turned off may still be open, and will never get this far.
+        if !feed.is_filed() {
+            return None;
+        }
+        // Who reads what another has written must not be told of it earlier than that client.
+        let end = feed.stream().end();
+        if core.engine.config.appendfsync != AppendFsync::Always {
+            if !self.aof.is_held_up(end) {
+                return None;
+            }
+            self.aof.wake();
+        }
+        (self.on_disk.reached() < end).then_some(end)
+    }
+
+    /// Brings the file into line with the configuration and with what became of the dataset. Called after each batch.
+    pub(crate) fn follow_file(&self, core: &mut Core) {
+        let engine = &mut core.engine;
+        let file = &engine.facts.persistence.file;
+        if !engine.config.appendonly && file.mode == FileMode::Off && !file.rewrite_claimed {
+            return;
+        }
+        if self.aof.thread.get().is_none() {
+            // The node has not come that far yet.
+            return;
+        }
+        self.take_directives(core);
+        let engine = &mut core.engine;
+        let (appendonly, loads) = (engine.config.appendonly, engine.loading != Loading::No);
+        let file = &mut engine.facts.persistence.file;
+        match file.mode {
+            FileMode::Off if appendonly && !loads => {
+                file.stale = false;
+                // What a node holds that gave its data up for a master's is less than what the file has.
+                if engine.replication.link().is_none_or(|link| link.is_resumable()) {
+                    self.start_file(core);
+                }
+            }
+            FileMode::Starting | FileMode::On if !appendonly || file.stale => self.stop_file(core),
+            _ => {}
+        }
+        if std::mem::take(&mut core.engine.facts.persistence.file.rewrite_claimed) {
+            let now_ms = clock::unix_ms();
+            let _ = core.take_snapshot_point(Purpose::Rewrite, now_ms);
+            notice!("Background append only file rewriting started by pid {}", std::process::id());
+            self.aof.rewrite.store(true, Ordering::Release);
+            self.aof.wake();
+        }
+    }
+
+    fn take_directives(&self, core: &Core) {
+        let config = &core.engine.config;
+        let aof = &self.aof;
+        aof.stamps.store(config.aof_timestamp_enabled, Ordering::Relaxed);
+        aof.spared.store(config.no_appendfsync_on_rewrite && core.is_cut(), Ordering::Relaxed);
+        let policy = config.appendfsync as u8;
+        if aof.policy.swap(policy, Ordering::Relaxed) != policy {
+            // Somebody may wait for a sync that would come later now, or not at all.
+            aof.wake();
+        }
+    }
+
+    /// The file is to hold what the node does from now on: it begins with a base of the present dataset.
+    fn start_file(&self, core: &mut Core) {
+        let keys = core.engine.keyspace().len() as u64;
+        let persistence = &mut core.engine.facts.persistence;
+        persistence.file.mode = FileMode::Starting;
+        if !persistence.claim_rewrite(clock::unix_ms(), keys) {
+            persistence.file.rewrite_waits = true;
+            notice!(
+                "AOF was enabled but there is already another background operation. An AOF background was scheduled to start when possible."
+            );
+        }
+    }
+
+    /// Makes the folder that the configuration names, if it is not there.
+    ///
+    /// # Errors
+    /// It cannot be made, or what is in it cannot be gone on with.
+    pub(crate) fn check_file_folder(&self, config: &Config) -> Result<(), FolderError> {
+        config.aof_folder()?.create()
+    }
+
+    /// The directory of the node's files has changed: the file goes on there, with a new base.
+    pub(crate) fn move_file(&self, core: &mut Core) {
+        let config = &core.engine.config;
+        if self.aof.is_open() && *self.aof.folder.lock() != config.dir.join(&config.appenddirname) {
+            core.engine.facts.persistence.file.stale = true;
+        }
+    }
+
+    /// What follows in the stream is not written any more. The file stays as it is.
+    fn stop_file(&self, core: &mut Core) {
+        if core.engine.facts.persistence.file.mode == FileMode::On {
+            let manifest = manifest_name(&core.engine.config.appendfilename);
+            self.aside.note_own(&self.aof.folder.lock().join(manifest));
+        }
+        let persistence = &mut core.engine.facts.persistence;
+        persistence.file.mode = FileMode::Off;
+        persistence.file.rewrite_waits = false;
+        if persistence.cuts_for(Purpose::Rewrite) && core.call_off_save() {
+            notice!("Killing running AOF rewrite child: {}", std::process::id());
+        }
+        self.close_file(core);
+        // Who waits for the file waits for nothing now.
+        self.acknowledged.notify_waiters();
+    }
+
+    fn close_file(&self, core: &mut Core) {
+        let feed = &mut core.engine.replication.feed;
+        if feed.is_filed() {
+            feed.close_file();
+            self.aof.set_turn(feed.stream().end(), Turn::End);
+            core.engine.settle_stream();
+        }
+    }
+}
+
+impl Core {
+    /// The replication offset up to which the file is on disk; `None` without a file that is in force.
+    pub(crate) fn fsynced(&self) -> Option<u64> {
+        let file = &self.engine.facts.persistence.file;
+        (file.mode == FileMode::On).then(|| file.figures.synced_offset.load(Ordering::Acquire))
+    }
+
+    /// How an increment begins that follows what is in the stream now.
+    fn beginning(&self) -> Beginning {
+        let engine = &self.engine;
+        let db = match engine.is_master() {
+            true => engine.effects.selected().map(|db| db as u32),
+            false => Some(engine.replication.stream_db()),
+        };
+        let place = self
+            .replication_place()
+            .and_then(|place| Some((ReplId::parse(place.id.as_bytes())?, place.offset.try_into().ok()?)));
+        Beginning { db, place }
+    }
+}

@@ -1,0 +1,256 @@
+//! The moments between two steps of the file's thread. No thread runs here: each test takes its steps by hand.
+
+use std::os::fd::OwnedFd;
+use std::task::{Context, Waker};
+
+use super::tests::{files, run};
+use super::thread::State;
+use super::*;
+use crate::persistence::load::Dataset;
+use crate::testing::Stage;
+
+struct Node {
+    stage: Stage,
+    thread: State,
+    dir: tempfile::TempDir,
+}
+
+impl Node {
+    fn new(appendfsync: AppendFsync) -> Node {
+        let dir = tempfile::tempdir().expect("a folder");
+        let config = Config { dir: dir.path().into(), appendonly: true, appendfsync, ..Config::default() };
+        let stage =
+            Stage::new(Config { replica_read_only: false, repl_diskless_sync_delay_secs: 0, ..config });
+        stage.shared.aof.thread.set(std::thread::current()).expect("there is none yet");
+        stage.shared.open_file_at_start().expect("the folder can be written");
+        Node { stage, thread: State::new(), dir }
+    }
+
+    fn run(&self, line: &str) -> String {
+        run(&self.stage, line)
+    }
+
+    /// The thread does all that is due.
+    fn step(&mut self) {
+        while self.thread.round(&self.stage.shared).is_some_and(|pause| pause.is_zero()) {}
+    }
+
+    fn rewrite(&self) {
+        self.run("BGREWRITEAOF");
+        assert!(rewrite::run(&self.stage.shared));
+    }
+
+    /// A rewrite comes as far as its cut.
+    fn cut(&self) {
+        self.run("BGREWRITEAOF");
+        self.stage.shared.lock().call_off_save();
+        assert!(!rewrite::run(&self.stage.shared));
+    }
+
+    fn set_appendonly(&self, on: bool) {
+        self.stage.shared.lock().engine.config.appendonly = on;
+        self.run("PING");
+    }
+
+    /// The place that a reply would wait for now.
+    fn barrier(&self) -> Option<u64> {
+        self.stage.shared.wait_for_disk(&self.stage.shared.lock())
+    }
+
+    fn write_to(&self, file: File) {
+        self.stage.shared.aof.writer.lock().as_mut().expect("it is open").exchange_file(Arc::new(file));
+    }
+
+    fn break_file(&self) {
+        self.write_to(File::open(self.dir.path()).expect("it is there"));
+    }
+
+    /// What a node answers that is started from the files as they are.
+    fn restarted(&self, line: &str) -> String {
+        let stage = Stage::new(Config { dir: self.dir.path().into(), ..Config::default() });
+        stage.shared.lock().engine.loading = Loading::Exclusive;
+        stage.shared.load_append_only_file(false).expect("it is whole");
+        stage.shared.lock().engine.loading = Loading::No;
+        stage.run(line)
+    }
+}
+
+#[test]
+fn a_shutdown_right_after_a_cut_keeps_what_was_written_since() {
+    let node = Node::new(AppendFsync::EverySec);
+    node.run("INCR n");
+    node.cut();
+    node.run("INCR n");
+    node.stage.shared.sync_file(true);
+    assert_eq!(node.restarted("GET n"), "$1\r\n2\r\n");
+}
+
+#[test]
+fn without_syncs_a_reply_behind_a_cut_waits_until_its_write_is_in_the_file() {
+    let mut node = Node::new(AppendFsync::No);
+    node.cut();
+    node.run("INCR n");
+    let place = node.barrier().expect("a kill would lose the write");
+    node.step();
+    assert!(node.stage.shared.on_disk.reached() >= place);
+    assert_eq!(node.restarted("GET n"), "$1\r\n1\r\n");
+    node.run("INCR n");
+    assert_eq!(node.barrier(), None);
+}
+
+#[test]
+fn no_reply_waits_for_a_file_that_was_turned_off() {
+    let node = Node::new(AppendFsync::Always);
+    // With a backlog the stream goes on without the file.
+    node.run("PSYNC ? -1");
+    node.set_appendonly(false);
+    node.run("SET k v");
+    assert_eq!(node.barrier(), None);
+}
+
+#[test]
+fn a_base_that_is_ready_before_the_turn_is_not_counted_with_the_old_increment() {
+    let mut node = Node::new(AppendFsync::EverySec);
+    node.run("SET k v");
+    node.rewrite();
+    node.step();
+    let size = |name| node.dir.path().join("appendonlydir").join(name).metadata().expect("it is there").len();
+    let on_disk: u64 = files(&node.stage).0.into_iter().map(size).sum();
+    assert_eq!(node.stage.shared.aof.figures.size.load(Ordering::Relaxed), on_disk);
+}
+
+#[test]
+fn a_rewrite_leads_away_from_an_increment_that_takes_no_more() {
+    let mut node = Node::new(AppendFsync::EverySec);
+    node.break_file();
+    node.run("INCR n");
+    assert!(node.run("INCR n").starts_with("-MISCONF"));
+    node.rewrite();
+    node.step();
+    assert_eq!(node.run("INCR n"), ":2\r\n");
+    assert_eq!(node.restarted("GET n"), "$1\r\n2\r\n");
+}
+
+#[test]
+fn after_a_failed_sync_a_new_base_lets_clients_write_again() {
+    let mut node = Node::new(AppendFsync::EverySec);
+    // A pipe can be written, and not synced.
+    let (_reader, pipe) = io::pipe().expect("a pipe");
+    node.write_to(OwnedFd::from(pipe).into());
+    node.run("INCR n");
+    node.cut();
+    node.step();
+    assert!(node.run("INCR n").starts_with("-MISCONF"));
+    node.rewrite();
+    node.step();
+    assert_eq!(node.run("INCR n"), ":2\r\n");
+    assert_eq!(node.restarted("GET n"), "$1\r\n2\r\n");
+}
+
+#[test]
+fn a_sync_that_fails_for_an_import_ends_it_and_has_the_file_rewritten() {
+    let mut node = Node::new(AppendFsync::No);
+    let (_reader, pipe) = io::pipe().expect("a pipe");
+    node.write_to(OwnedFd::from(pipe).into());
+    node.run("INCR n");
+    assert!(node.stage.shared.sync_imports().is_err());
+    assert!(node.run("INCR n").starts_with("-MISCONF"));
+    assert!(node.run("INFO persistence").contains("aof_rewrite_scheduled:1"));
+    // A later sync succeeds, but does not write what the first one has lost.
+    node.write_to(tempfile::tempfile().expect("a file"));
+    assert!(node.stage.shared.sync_imports().is_err());
+    node.rewrite();
+    node.step();
+    assert_eq!(node.stage.shared.sync_imports(), Ok(()));
+    assert_eq!(node.restarted("GET n"), "$1\r\n1\r\n");
+}
+
+#[test]
+fn waitaof_is_woken_when_the_first_base_is_in_force() {
+    let mut node = Node::new(AppendFsync::EverySec);
+    node.set_appendonly(false);
+    node.step();
+    node.set_appendonly(true);
+    let woken = std::pin::pin!(node.stage.shared.acknowledged.notified());
+    assert!(rewrite::run(&node.stage.shared));
+    assert!(woken.poll(&mut Context::from_waker(Waker::noop())).is_ready());
+}
+
+#[test]
+fn writes_on_a_replica_keep_their_database_across_a_cut() {
+    let mut node = Node::new(AppendFsync::EverySec);
+    // Nothing connects.
+    node.run("REPLICAOF 127.0.0.1 1");
+    let write_to_5 = |node: &Node, key: &[u8]| {
+        let mut core = node.stage.shared.lock();
+        core.engine.effects.append(5, &[b"SET", key, b"v"]);
+        core.engine.effects.end_unit();
+        core.engine.settle_stream();
+    };
+    write_to_5(&node, b"before");
+    node.cut();
+    write_to_5(&node, b"after");
+    node.step();
+    let keyspace = node.restarted("INFO keyspace");
+    assert!(keyspace.contains("db5:keys=2,"), "{keyspace}");
+}
+
+#[test]
+fn replicas_do_not_wait_for_a_rewrite_that_keeps_failing() {
+    let node = Node::new(AppendFsync::EverySec);
+    {
+        let file = &mut node.stage.shared.lock().engine.facts.persistence.file;
+        (file.rewrite_waits, file.rewrite_failures) = (true, 3);
+    }
+    node.run("PING");
+    node.run("PSYNC ? -1");
+    let is_cut = node.stage.shared.lock().is_cut();
+    assert!(is_cut, "the snapshot for the replica has begun");
+}
+
+#[test]
+fn a_file_that_is_turned_on_during_the_start_does_not_continue_an_old_one() {
+    let mut node = Node::new(AppendFsync::EverySec);
+    node.run("SET old 1");
+    node.set_appendonly(false);
+    node.step();
+    let next = Stage::new(Config { dir: node.dir.path().into(), ..Config::default() });
+    next.shared.load_dataset(Dataset::None).expect("there is nothing to load");
+    next.shared.lock().engine.config.appendonly = true;
+    next.shared.open_file_at_start().expect("the folder can be written");
+    assert_eq!(node.restarted("EXISTS old"), ":0\r\n");
+}
+
+#[test]
+fn a_thread_that_waits_for_its_second_is_not_woken_by_each_write() {
+    let mut node = Node::new(AppendFsync::EverySec);
+    node.run("INCR n");
+    assert!(node.thread.round(&node.stage.shared).is_some(), "it comes back by itself");
+    assert!(node.stage.shared.aof.unsynced.load(Ordering::Acquire));
+}
+
+#[test]
+fn rewrites_that_keep_failing_pause_ever_longer_and_lose_nothing() {
+    let mut node = Node::new(AppendFsync::EverySec);
+    let shared = node.stage.shared.clone();
+    shared.lock().engine.config.auto_aof_rewrite_min_size = 1;
+    node.run(&format!("SET grown {}", "x".repeat(1_000)));
+    // A folder in the place of the base's temporary file.
+    let obstacle = node.dir.path().join(format!("appendonlydir/temp-{}.rdb", std::process::id()));
+    std::fs::create_dir(&obstacle).expect("there is room");
+    let mut tries = Vec::new();
+    for second in 0..200 {
+        shared.rewrite_if_due(&mut shared.lock(), second * 1_000);
+        node.run("INCR n");
+        if shared.aof.rewrite.swap(false, Ordering::AcqRel) {
+            assert!(!rewrite::run(&shared));
+            tries.push(second);
+        }
+        node.step();
+    }
+    assert_eq!(tries, [0, 1, 2, 63, 184]);
+    assert_eq!(node.restarted("GET n"), "$3\r\n200\r\n");
+    std::fs::remove_dir(&obstacle).expect("it is ours");
+    node.rewrite();
+    assert_eq!(files(&node.stage).0, ["appendonly.aof.2.base.rdb", "appendonly.aof.7.incr.aof"]);
+}

@@ -1,0 +1,400 @@
+//! A rewrite: a new base from a snapshot of the dataset, and the increment that begins at its cut.
+//!
+//! ```text
+//! manifest    base 1, increment 1
+//!             base 1, increments 1 and 2     increment 2 is there, and empty
+//! cut         what the stream has from here on goes to increment 2
+//!             the snapshot is written beside the other files
+//! manifest    base 2, increment 2            in one write; the others are deleted
+//! ```
+//!
+//! Whenever the process ends, the manifest names files that together hold the dataset. A file that is turned on at run time has
+//! nothing to begin with: its increment keeps a temporary name until the base is complete, and the manifest that an
+//! earlier time has left stays in force until then.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use redoubt_engine::config::{AppendFsync, Config};
+use redoubt_engine::facts::FileMode;
+use redoubt_engine::snapshot::Snapshot;
+use redoubt_persist::aof::writer::IncrementWriter;
+use redoubt_persist::aof::{Annotation, BaseFormat, Folder, FolderError, lock};
+use redoubt_persist::rdb::{FileOptions, RdbError, RdbFileWriter};
+use redoubt_wire::{notice, warning};
+
+use super::super::pace::Cancel;
+use super::super::save::{self, Cancelled};
+use super::Turn;
+use crate::process::clock;
+use crate::process::fault::Vital;
+use crate::shared::{Core, Shared};
+
+/// After so many failures in a row a rewrite is not tried again at once.
+const FAILURES: u32 = 3;
+/// The longest pause then, in minutes.
+const MOST_MINUTES: u32 = 60;
+
+/// Why there is no new base.
+#[derive(Debug, thiserror::Error)]
+enum Failed {
+    #[error("it was called off")]
+    Cancelled,
+    #[error(transparent)]
+    Folder(#[from] FolderError),
+    #[error(transparent)]
+    Base(#[from] RdbError),
+    #[error("Can't open the append-only file {}: {source}", path.display())]
+    Increment { path: PathBuf, source: io::Error },
+}
+
+impl From<Cancelled> for Failed {
+    fn from(_: Cancelled) -> Self {
+        Failed::Cancelled
+    }
+}
+
+/// Rewrites the file in a thread of its own. The cut is claimed for it.
+pub(super) fn start(shared: &Arc<Shared>) {
+    let of_thread = shared.clone();
+    let started = std::thread::Builder::new().name("aof-rewrite".into()).spawn(move || run(&of_thread));
+    if let Err(error) = started {
+        warning!("Can't rewrite append only file in background: {error}");
+        let mode = shared.lock().engine.facts.persistence.file.mode;
+        end(shared, mode, Instant::now(), Err(Failed::Cancelled));
+    }
+}
+
+/// Rewrites the file. The cut is claimed for it. Blocks. Returns whether there is a new base.
+pub(super) fn run(shared: &Shared) -> bool {
+    let _vital = Vital::new("a rewrite of the append-only file");
+    let begun = Instant::now();
+    let (config, mode, cancel) = {
+        let mut core = shared.lock();
+        let file = &mut core.engine.facts.persistence.file;
+        file.rewrites += 1;
+        let mode = file.mode;
+        (core.engine.config.clone(), mode, core.snapshot_points.cancel())
+    };
+    let result = rewrite(shared, &config, mode, &cancel);
+    end(shared, mode, begun, result)
+}
+
+/// A rewrite that was begun in this `mode` is over.
+fn end(shared: &Shared, mode: FileMode, begun: Instant, result: Result<(), Failed>) -> bool {
+    let mut core = shared.lock();
+    core.release_snapshot_point();
+    let is_written = core.engine.replication.feed.is_filed();
+    let file = &mut core.engine.facts.persistence.file;
+    file.last_rewrite_secs = Some(begun.elapsed().as_secs());
+    // Another directive may have come meanwhile, and another again.
+    let starting = (mode, file.mode) == (FileMode::Starting, FileMode::Starting);
+    let succeeded = result.is_ok();
+    match result {
+        Ok(()) => {
+            file.rewrite_failed = false;
+            file.rewrite_failures = 0;
+            if starting && is_written {
+                file.mode = FileMode::On;
+            }
+            notice!("Background AOF rewrite finished successfully");
+        }
+        Err(error) => {
+            if !matches!(error, Failed::Cancelled) {
+                file.rewrite_failed = true;
+                file.rewrite_failures += 1;
+            }
+            warning!("Background AOF rewrite terminated with error: {error}");
+            if starting {
+                // Without a base the increment is worth nothing.
+                file.rewrite_waits = true;
+                shared.close_file(&mut core);
+            }
+        }
+    }
+    core.engine.now_ms = clock::unix_ms();
+    let _ = shared.deliver(&mut core);
+    // WAITAOF may have waited for this base.
+    shared.acknowledged.notify_waiters();
+    succeeded
+}
+
+fn rewrite(shared: &Shared, config: &Config, mode: FileMode, cancel: &Cancel) -> Result<(), Failed> {
+    let mut folder = config.aof_folder()?;
+    folder.create()?;
+    if mode == FileMode::On && folder.manifest().is_empty() {
+        // A manifest of the next increment alone would pass for the whole dataset.
+        warning!(
+            "The manifest {} is gone: the append-only file begins anew",
+            folder.manifest_path().display()
+        );
+        shared.lock().engine.facts.persistence.file.stale = true;
+        return Err(Failed::Cancelled);
+    }
+    // Until data that were given up are on disk, the files that this replaces are their only copy there.
+    shared.prepare_to_replace_files();
+    shared.aside.clear_folder(config, &folder, mode == FileMode::On);
+    let result = write_files(shared, config, mode, cancel, &mut folder);
+    shared.aside.note_own(&folder.manifest_path());
+    result
+}
+
+fn write_files(
+    shared: &Shared,
+    config: &Config,
+    mode: FileMode,
+    cancel: &Cancel,
+    folder: &mut Folder,
+) -> Result<(), Failed> {
+    let format = if config.aof_use_rdb_preamble { BaseFormat::Rdb } else { BaseFormat::Commands };
+    match mode {
+        FileMode::Off => {
+            let cut = cut(shared, cancel, format, |_| {})?;
+            replace(shared, config, cancel, folder, cut, 0)
+        }
+        FileMode::On => {
+            if config.appendfsync == AppendFsync::No {
+                // Replies will wait for the sync at the turn: this one leaves it little to do.
+                shared.sync_file(false);
+            }
+            let listed = folder.manifest().with_new_increment();
+            let name = listed.increments().last().map(|part| folder.path_of(part)).unwrap_or_default();
+            let increment = create(&name)?;
+            folder.replace(listed)?;
+            notice!("Creating AOF incr file {} on background rewrite", file_name(&name));
+            let cut = cut(shared, cancel, format, |core| shared.change_increment(core, increment))?;
+            replace(shared, config, cancel, folder, cut, 1)
+        }
+        FileMode::Starting => {
+            shared.aof.wait_closed();
+            let temporary = folder.path().join(format!("temp-{}.incr", config.appendfilename));
+            let increment = create(&temporary)?;
+            notice!("Creating AOF incr file {} on background rewrite", file_name(&temporary));
+            let cut = cut(shared, cancel, format, |core| {
+                shared.open_increment(core, increment, folder.path());
+            });
+            let result = cut.and_then(|cut| replace_all(shared, config, cancel, folder, cut, &temporary));
+            if result.is_err() && temporary.exists() {
+                notice!("Removing the temp incr aof file {} in the background", file_name(&temporary));
+                let _ = fs::remove_file(&temporary);
+            }
+            result
+        }
+    }
+}
+
+fn file_name(path: &Path) -> String {
+    path.file_name().map_or_else(String::new, |name| name.to_string_lossy().into_owned())
+}
+
+fn create(path: &Path) -> Result<File, Failed> {
+    let failed = |source| Failed::Increment { path: path.to_path_buf(), source };
+    let file = File::options().append(true).create(true).open(path).and_then(lock).map_err(failed)?;
+    // One of that name may be left from a try that failed.
+    file.set_len(0).map_err(failed)?;
+    Ok(file)
+}
+
+/// A snapshot of the dataset, and where in the stream it was taken.
+struct SnapshotPoint {
+    snapshot: Snapshot,
+    format: BaseFormat,
+    position: u64,
+    /// The replication offset there.
+    offset: u64,
+}
+
+/// Cuts the dataset. `turn` has the file go on with another increment from there; it is called as well if the rewrite was
+/// called off meanwhile, since the increment may be in the manifest.
+fn cut(
+    shared: &Shared,
+    cancel: &Cancel,
+    format: BaseFormat,
+    turn: impl FnOnce(&mut Core),
+) -> Result<SnapshotPoint, Failed> {
+    let mut core = shared.lock();
+    core.engine.settle_stream();
+    let feed = &core.engine.replication.feed;
+    let (position, offset) = (feed.stream().end(), feed.lineage().offset());
+    turn(&mut core);
+    if cancel.is_ordered() {
+        return Err(Failed::Cancelled);
+    }
+    let snapshot = save::begin_base(&mut core, format, clock::unix_ms()).ok_or(Failed::Cancelled)?;
+    Ok(SnapshotPoint { snapshot, format, position, offset })
+}
+
+/// Writes the base beside the other files, under a name that no manifest has yet.
+fn write_base(
+    shared: &Shared,
+    config: &Config,
+    cancel: &Cancel,
+    dir: &Path,
+    format: BaseFormat,
+    mut snapshot: Snapshot,
+) -> Result<RdbFileWriter, Failed> {
+    let options = FileOptions { incremental_fsync: config.aof_rewrite_incremental_fsync };
+    let mut file = RdbFileWriter::create(dir, &options).inspect_err(|_| shared.abandon_snapshot())?;
+    let mut stamp = Vec::new();
+    Annotation::Time(clock::unix_ms() / 1000).write(&mut stamp);
+    let mut begun = format == BaseFormat::Rdb || !config.aof_timestamp_enabled;
+    let mut write = |chunk: &[u8]| {
+        if !std::mem::replace(&mut begun, true) {
+            file.write(&stamp)?;
+        }
+        file.write(chunk).map_err(Failed::from)
+    };
+    shared.walk(&mut snapshot, cancel, &mut write)?;
+    file.write(&snapshot.finish())?;
+    notice!("Background AOF rewrite terminated with success");
+    Ok(file)
+}
+
+/// Puts a new base into force, and behind it the last `following` increments of the manifest.
+fn replace(
+    shared: &Shared,
+    config: &Config,
+    cancel: &Cancel,
+    folder: &mut Folder,
+    cut: SnapshotPoint,
+    following: usize,
+) -> Result<(), Failed> {
+    let base = write_base(shared, config, cancel, folder.path(), cut.format, cut.snapshot)?;
+    let manifest = folder.manifest().with_new_base(cut.format, following);
+    let name = manifest.base().map(|part| part.name.to_string_lossy().into_owned()).unwrap_or_default();
+    folder.announce(&manifest)?;
+    let bytes = base.finish(&name)?;
+    folder.replace(manifest)?;
+    shared.aof.rewritten(bytes, cut.position, cut.offset);
+    Ok(())
+}
+
+/// Puts a new base and the increment behind it into force, which no manifest names yet.
+fn replace_all(
+    shared: &Shared,
+    config: &Config,
+    cancel: &Cancel,
+    folder: &mut Folder,
+    cut: SnapshotPoint,
+    temporary: &Path,
+) -> Result<(), Failed> {
+    let base = write_base(shared, config, cancel, folder.path(), cut.format, cut.snapshot)?;
+    let manifest = folder.manifest().with_new_increment().with_new_base(cut.format, 1);
+    let name = manifest.base().map(|part| part.name.to_string_lossy().into_owned()).unwrap_or_default();
+    folder.announce(&manifest)?;
+    let bytes = base.finish(&name)?;
+    let increment = manifest.increments().last().map(|part| folder.path_of(part)).unwrap_or_default();
+    let moved = File::open(temporary)
+        .and_then(|file| file.sync_all())
+        .and_then(|()| fs::rename(temporary, &increment));
+    moved.map_err(|source| Failed::Increment { path: increment, source })?;
+    folder.replace(manifest)?;
+    shared.aof.rewritten(bytes, cut.position, cut.offset);
+    Ok(())
+}
+
+impl super::Aof {
+    /// A base of so many bytes is in force. It holds the dataset at `position`, which is at `offset` in the history of writes.
+    fn rewritten(&self, bytes: u64, position: u64, offset: u64) {
+        let mut slot = self.writer.lock();
+        if let Some(writer) = slot.as_mut() {
+            self.leave_replaced(writer, position);
+        }
+        let increment = slot.as_ref().map_or(0, IncrementWriter::size);
+        self.other_bytes.store(bytes, Ordering::Relaxed);
+        self.figures.size.store(bytes + increment, Ordering::Relaxed);
+        self.figures.base_size.store(bytes + increment, Ordering::Relaxed);
+        if self.suspect.load(Ordering::Acquire) <= position {
+            // What a failed sync may have lost is in the base.
+            self.suspect.store(0, Ordering::Release);
+            self.set_error(&self.sync_error, None);
+        }
+        self.is_held(position, offset);
+    }
+}
+
+impl Shared {
+    /// What follows goes into `file`, if the append-only file is still written.
+    fn change_increment(&self, core: &mut Core, file: File) {
+        if core.engine.replication.feed.is_filed() {
+            let beginning = core.beginning();
+            let stream = core.engine.replication.feed.stream();
+            stream.end_stretch();
+            self.aof.set_turn(stream.end(), Turn::Increment(file, beginning));
+        }
+    }
+
+    /// What follows goes into `file`; nothing was written before.
+    fn open_increment(&self, core: &mut Core, file: File, folder: &Path) {
+        if core.engine.facts.persistence.file.mode != FileMode::Starting {
+            return;
+        }
+        let beginning = core.beginning();
+        let reader = core.engine.replication.feed.open_file();
+        let mut writer = IncrementWriter::new(reader, file, 0);
+        writer.begin(beginning);
+        self.aof.open(writer, folder, 0);
+        // Effects are wanted from now on.
+        core.engine.settle_stream();
+    }
+
+    /// Begins a rewrite that waits for the cut, or that is due since the file has grown.
+    pub fn rewrite_if_due(&self, core: &mut Core, now_ms: i64) {
+        if core.is_cut() || core.engine.loading != redoubt_engine::load::Loading::No {
+            return;
+        }
+        let keys = core.engine.keyspace().len() as u64;
+        let percentage = u64::from(core.engine.config.auto_aof_rewrite_percentage);
+        let min_size = core.engine.config.auto_aof_rewrite_min_size;
+        let persistence = &mut core.engine.facts.persistence;
+        let file = &persistence.file;
+        let size = file.figures.size.load(Ordering::Relaxed);
+        let base = file.figures.base_size.load(Ordering::Relaxed).max(1);
+        let growth = (size * 100 / base).saturating_sub(100);
+        let grown = file.mode == FileMode::On && percentage > 0 && size > min_size && growth >= percentage;
+        if !(file.rewrite_waits || grown) || self.aof.is_rewrite_limited(file.rewrite_failures, now_ms) {
+            return;
+        }
+        if !file.rewrite_waits {
+            notice!("Starting automatic rewriting of AOF on {growth}% growth");
+        }
+        persistence.claim_rewrite(now_ms, keys);
+    }
+}
+
+impl super::Aof {
+    /// Whether so many failures in a row ask for a pause, which doubles each time it was in vain.
+    fn is_rewrite_limited(&self, failures: u32, now_ms: i64) -> bool {
+        let mut pause = self.pause.lock();
+        if failures < FAILURES {
+            *pause = Pause::default();
+            return false;
+        }
+        if pause.until_ms != 0 {
+            let over = now_ms >= pause.until_ms;
+            if over {
+                pause.until_ms = 0;
+            }
+            return !over;
+        }
+        pause.minutes = (pause.minutes * 2).clamp(1, MOST_MINUTES);
+        pause.until_ms = now_ms + i64::from(pause.minutes) * 60_000;
+        warning!(
+            "Background AOF rewrite has repeatedly failed and triggered the limit, will retry in {} minutes",
+            pause.minutes
+        );
+        true
+    }
+}
+
+/// The pause after rewrites that failed.
+#[derive(Debug, Default)]
+pub(super) struct Pause {
+    minutes: u32,
+    /// Unix time in ms; 0 if there is none.
+    until_ms: i64,
+}

@@ -1,0 +1,128 @@
+//! The append-only file at the node's start, and at its end.
+
+use std::fs::{self, File};
+use std::sync::atomic::Ordering;
+
+use redoubt_engine::facts::FileMode;
+use redoubt_persist::aof::Part;
+use redoubt_persist::aof::writer::{Beginning, IncrementWriter};
+use redoubt_wire::{notice, warning};
+
+use super::rewrite;
+use crate::process::clock;
+use crate::shared::Shared;
+
+impl Shared {
+    /// Goes on with the append-only file, if the configuration asks for one. To be called when the dataset is loaded and before
+    /// any client may write. Blocks.
+    ///
+    /// # Errors
+    /// The file cannot be written: the node must not take writes that it would not keep.
+    pub fn open_file_at_start(&self) -> Result<(), String> {
+        let config = self.lock().engine.config.clone();
+        if !config.appendonly {
+            return Ok(());
+        }
+        let mut folder = config.aof_folder().map_err(|error| error.to_string())?;
+        let is_stale = std::mem::take(&mut self.lock().engine.facts.persistence.file.stale);
+        if is_stale || folder.manifest().is_empty() {
+            return self.begin_file_at_start();
+        }
+        folder.delete_history();
+        // What a killed node has written may not be on disk yet, and from now on counts as if it were.
+        for path in folder.manifest().increments().iter().map(|part| folder.path_of(part)) {
+            let synced = File::open(&path).and_then(|file| file.sync_data());
+            synced.map_err(|error| format!("Fail to fsync the AOF file {}: {error}", path.display()))?;
+        }
+        let is_new = folder.manifest().increments().is_empty();
+        let manifest = match is_new {
+            true => folder.manifest().with_new_increment(),
+            false => folder.manifest().clone(),
+        };
+        let Some(part) = manifest.increments().last().cloned() else { return Ok(()) };
+        let name = part.name.to_string_lossy().into_owned();
+        let failed = |error| format!("Can't open the append-only file {name}: {error}");
+        let file = folder.append_to(&part).map_err(|error| error.to_string())?;
+        let size = file.metadata().map_err(failed)?.len();
+        if is_new {
+            folder.replace(manifest).map_err(|error| error.to_string())?;
+        }
+        let doing = if is_new { "Creating" } else { "Opening" };
+        notice!("{doing} AOF incr file {name} on server start");
+        let bytes = |part: &Part| fs::metadata(folder.path_of(part)).map_or(0, |file| file.len());
+        let others = folder.manifest().parts().filter(|other| **other != part).map(bytes).sum();
+        // What it was after the last rewrite is not known any more; this may bring the next one early.
+        let base = folder.manifest().base().map_or(0, bytes);
+        let mut core = self.lock();
+        core.engine.settle_stream();
+        // What the file has selected last is not known here.
+        let beginning = Beginning { db: None, ..core.beginning() };
+        let reader = core.engine.replication.feed.open_file();
+        let mut writer = IncrementWriter::new(reader, file, size);
+        if beginning.place.is_some() {
+            writer.begin(beginning);
+        }
+        self.aof.is_held(writer.written(), core.engine.replication.feed.lineage().offset());
+        self.aof.open(writer, folder.path(), others);
+        self.aof.figures.base_size.store(base, Ordering::Relaxed);
+        core.engine.facts.persistence.file.mode = FileMode::On;
+        core.engine.settle_stream();
+        self.follow_file(&mut core);
+        Ok(())
+    }
+
+    /// There is no file yet: makes one of the dataset.
+    fn begin_file_at_start(&self) -> Result<(), String> {
+        {
+            let mut core = self.lock();
+            let persistence = &mut core.engine.facts.persistence;
+            persistence.file.mode = FileMode::Starting;
+            persistence.claim_rewrite(clock::unix_ms(), 0);
+            persistence.file.rewrite_claimed = false;
+            let _ = core.take_snapshot_point(redoubt_engine::facts::Purpose::Rewrite, clock::unix_ms());
+        }
+        match rewrite::run(self) {
+            true => Ok(()),
+            false => Err("Can't create the append-only file. The log has the reason.".into()),
+        }
+    }
+
+    /// Writes all that the stream has to the append-only file and syncs it, for somebody who is going to read it or, if it
+    /// `ends`, for the end of the process. Blocks. Returns whether there is a file and the disk has all of it.
+    pub fn sync_file(&self, ends: bool) -> bool {
+        if ends {
+            // The process must not end before data that it has given up are on disk either.
+            self.aside.wait();
+        }
+        let (end, place) = {
+            let core = self.visit();
+            let file = &core.engine.facts.persistence.file;
+            let holds_dataset = file.mode == FileMode::On && !file.stale;
+            (core.engine.replication.feed.stream().end(), core.beginning().place.filter(|_| holds_dataset))
+        };
+        loop {
+            let (file, written, failed) = {
+                let mut slot = self.aof.writer.lock();
+                let Some(writer) = slot.as_mut() else { return false };
+                self.aof.write(writer);
+                let place = place.filter(|_| writer.written() == end);
+                if ends && let Err(error) = writer.close(place) {
+                    warning!("Error writing to the AOF file: {error}");
+                }
+                (writer.file(), writer.written(), self.aof.has_failed())
+            };
+            match file.sync_data() {
+                Ok(()) => self.on_disk.raise(written),
+                Err(error) => {
+                    super::thread::sync_failed(self, written, &error, !ends && self.aof.is_always());
+                    return false;
+                }
+            }
+            if failed || written >= end {
+                return !failed && self.aof.suspect.load(Ordering::Acquire) == 0;
+            }
+            // The rest belongs into the increment of a rewrite that has just begun.
+            self.aof.take_turn(written, false);
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! The thread that brings the append-only file to disk.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::{self, park, park_timeout};
+use std::time::{Duration, Instant};
+
+use redoubt_engine::config::AppendFsync;
+use redoubt_persist::aof::writer::{At, IncrementWriter};
+use redoubt_wire::warning;
+
+use super::{Aof, Turn, rewrite};
+use crate::process::fault::Vital;
+use crate::shared::Shared;
+
+/// How often the file is synced with `appendfsync everysec`, and how soon a write that failed is tried again.
+const SECOND: Duration = Duration::from_secs(1);
+/// So long at most the next sync waits for the clients that the last one has let go.
+const LONGEST_GATHERING: Duration = Duration::from_millis(4);
+
+/// Starts the thread. It does nothing until a file is written.
+///
+/// # Errors
+/// The system has no room for it.
+pub fn start(shared: Arc<Shared>) -> std::io::Result<()> {
+    let of_thread = shared.clone();
+    let handle = thread::Builder::new().name("aof".into()).spawn(move || run(&of_thread))?;
+    // Started once, so that nothing is there yet.
+    let _ = shared.aof.thread.set(handle.thread().clone());
+    shared.aof.wake();
+    Ok(())
+}
+
+fn run(shared: &Arc<Shared>) {
+    let _vital = Vital::new("the append-only file");
+    let mut state = State::new();
+    loop {
+        if shared.aof.rewrite.swap(false, Ordering::AcqRel) {
+            rewrite::start(shared);
+        }
+        match state.round(shared) {
+            Some(Duration::ZERO) => {}
+            Some(time) => park_timeout(time),
+            None => park(),
+        }
+    }
+}
+
+pub(super) struct State {
+    /// The position in the stream up to which the file was synced.
+    synced: u64,
+    last_sync: Instant,
+}
+
+impl State {
+    pub(super) fn new() -> State {
+        State { synced: 0, last_sync: Instant::now() }
+    }
+
+    /// Writes and syncs what is due. Returns when there will be more to do, if nobody wakes the thread before.
+    pub(super) fn round(&mut self, shared: &Shared) -> Option<Duration> {
+        let aof = &shared.aof;
+        let (file, written, place, failed, end) = {
+            let mut slot = aof.writer.lock();
+            let writer = slot.as_mut()?;
+            aof.write(writer);
+            // While this is set the thread comes back by itself, and no write needs to wake it.
+            aof.unsynced.store(writer.written() > self.synced, Ordering::Release);
+            (writer.file(), writer.written(), writer.place(), aof.has_failed(), writer.end())
+        };
+        let always = aof.is_always();
+        if failed && always {
+            die(
+                shared,
+                "Can't recover from AOF write error when the AOF fsync policy is 'always'. Exiting...",
+            );
+        }
+        let at_turn = aof.is_at_turn(written, failed);
+        let spared = aof.spared.load(Ordering::Relaxed);
+        let each_second = aof.policy.load(Ordering::Relaxed) == AppendFsync::EverySec as u8;
+        let is_new = written > self.synced;
+        let due = !spared && (always || (each_second && self.last_sync.elapsed() >= SECOND));
+        if !always || spared {
+            // All the durability that is asked for. Nobody waits for a full disk: the next writes are refused.
+            shared.on_disk.raise(if failed { end } else { written });
+        }
+        if (is_new && due) || at_turn {
+            self.last_sync = Instant::now();
+            aof.figures.syncing.store(true, Ordering::Release);
+            let result = file.sync_data();
+            aof.figures.syncing.store(false, Ordering::Release);
+            self.synced = written;
+            match result {
+                Ok(()) => synced(shared, written, place, self.last_sync.elapsed()),
+                Err(error) => sync_failed(shared, written, &error, always),
+            }
+        }
+        if at_turn {
+            aof.take_turn(written, failed);
+            return Some(Duration::ZERO);
+        }
+        if aof.postponed_ms.load(Ordering::Acquire) != 0 {
+            return Some(Duration::ZERO);
+        }
+        if failed || (spared && is_new) {
+            return Some(SECOND);
+        }
+        (each_second && is_new).then(|| SECOND.saturating_sub(self.last_sync.elapsed()))
+    }
+}
+
+/// The file is on disk up to position `written`, after a sync that `took` so long.
+fn synced(shared: &Shared, written: u64, place: Option<At>, took: Duration) {
+    let aof = &shared.aof;
+    if aof.sync_error.load(Ordering::Relaxed) != 0 {
+        aof.set_error(&aof.sync_error, None);
+    }
+    if aof.suspect.load(Ordering::Acquire) == 0 {
+        aof.is_held(written, place.map_or(0, |(_, offset)| offset));
+    }
+    shared.acknowledged.notify_waiters();
+    if aof.wakes_link.load(Ordering::Acquire) {
+        shared.replication.notify_one();
+    }
+    shared.on_disk.raise_and_gather(written, LONGEST_GATHERING.min(2 * took));
+}
+
+/// A sync up to position `written` has failed. The system reports that once, and no later sync writes those pages: only a new base
+/// makes the file whole. It `is_fatal` if replies wait for the sync.
+pub(super) fn sync_failed(shared: &Shared, written: u64, error: &std::io::Error, is_fatal: bool) {
+    if is_fatal {
+        let text = format!(
+            "Can't persist AOF for fsync error when the AOF fsync policy is 'always': {error}. Exiting..."
+        );
+        die(shared, &text);
+    }
+    warning!(
+        "Fail to fsync the AOF file: {error}. What it held back may be lost, so the file will be rewritten."
+    );
+    shared.aof.suspect.fetch_max(written, Ordering::AcqRel);
+    shared.aof.set_error(&shared.aof.sync_error, Some(error));
+    shared.visit().engine.facts.persistence.file.rewrite_waits = true;
+}
+
+/// Ends the process, since it can't keep what it promised.
+fn die(shared: &Shared, why: &str) -> ! {
+    warning!("{why}");
+    shared.service.stopping();
+    shared.remove_files();
+    std::process::exit(1);
+}
+
+impl Aof {
+    /// Whether all before the next turn is written. A file that ends does not wait for a disk that has `failed`.
+    fn is_at_turn(&self, written: u64, failed: bool) -> bool {
+        let turns = self.turns.lock();
+        let ends = || turns.iter().any(|(_, turn)| matches!(turn, Turn::End));
+        turns.front().is_some_and(|(at, _)| if failed { ends() } else { written == *at })
+    }
+
+    /// A base in force holds all before `position`, so the increments before it need not be completed.
+    pub(super) fn leave_replaced(&self, writer: &mut IncrementWriter, position: u64) {
+        let mut turns = self.turns.lock();
+        while matches!(turns.front(), Some((at, Turn::Increment(..))) if *at <= position) {
+            if let Some((at, Turn::Increment(file, beginning))) = turns.pop_front() {
+                writer.skip_to(at);
+                writer.change_file(file, beginning);
+            }
+        }
+        self.next_turn.store(turns.front().map_or(u64::MAX, |(at, _)| *at), Ordering::Release);
+        self.wake();
+    }
+
+    /// Goes on with another file, or with none, if the file is synced up to a turn at `written`.
+    pub(super) fn take_turn(&self, written: u64, failed: bool) {
+        let mut slot = self.writer.lock();
+        // Somebody else may have taken it during the sync.
+        if !self.is_at_turn(written, failed) {
+            return;
+        }
+        let mut turns = self.turns.lock();
+        let mut turn = turns.pop_front();
+        while failed && matches!(turn, Some((_, Turn::Increment(..)))) {
+            // Nothing was written for it, and nothing will be.
+            turn = turns.pop_front();
+        }
+        match (turn, slot.as_mut()) {
+            (Some((_, Turn::Increment(file, beginning))), Some(writer)) => {
+                self.other_bytes.fetch_add(writer.size(), Ordering::Relaxed);
+                writer.skip_to(written);
+                writer.change_file(file, beginning);
+            }
+            (Some((_, Turn::End)), _) => {
+                *slot = None;
+                self.open.store(false, Ordering::Release);
+                self.set_error(&self.write_error, None);
+                self.set_error(&self.sync_error, None);
+                self.closed.notify_all();
+            }
+            _ => {}
+        }
+        self.next_turn.store(turns.front().map_or(u64::MAX, |(at, _)| *at), Ordering::Release);
+    }
+}

@@ -1,0 +1,220 @@
+//! What is replaced is set aside, since it may be the last copy.
+//!
+//! - *Data in memory* that make way for an unrelated or shorter history, or go with the CLUSTER RESET of a replica, are written to
+//!   `dump.rdb.aside`. The engine hands them over whole ([`Engine::give_up_data`]), so the file has the last state, whatever the node's
+//!   own files hold. Those are not replaced before it is complete. One generation is kept.
+//! - *Files* that the node has neither loaded nor written get a second name before they are replaced (`aside/files.rs`).
+//!
+//! A failure here is logged and stops nothing: a replica that cannot follow its master is no help either.
+//!
+//! [`Engine::give_up_data`]: redoubt_engine::Engine::give_up_data
+
+mod files;
+#[cfg(test)]
+mod tests;
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+pub use files::{is_newer, keep_files};
+use parking_lot::{Condvar, Mutex};
+use redoubt_engine::config::Config;
+use redoubt_engine::facts::{AsideFigures, AsideFile};
+use redoubt_engine::load::Loading;
+use redoubt_engine::snapshot::Replaced;
+use redoubt_persist::rdb::{FileOptions, RdbError, RdbFileWriter, WriteOptions};
+use redoubt_wire::warning;
+
+use super::save::{preamble, write_options};
+use crate::process::clock;
+use crate::process::fault::Vital;
+use crate::shared::{Core, Shared};
+
+/// How often the node looks whether the file that INFO shows is still there.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// What the driver knows of data that are being set aside, and of its own files.
+#[derive(Debug, Default)]
+pub struct Aside {
+    queue: Arc<Queue>,
+    known: Mutex<files::Known>,
+    /// The id of the history that the files still hold, after the data in memory went for a snapshot that was not loaded to its end.
+    pub(crate) only_in_files: Mutex<Option<String>>,
+}
+
+/// Datasets are written one after the other, in the order in which they were given up.
+#[derive(Debug, Default)]
+struct Queue {
+    counts: Mutex<Counts>,
+    advanced: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    begun: u64,
+    done: u64,
+}
+
+impl Queue {
+    /// Blocks until so many datasets have been dealt with.
+    fn wait_for(&self, done: u64) {
+        let mut counts = self.counts.lock();
+        self.advanced.wait_while(&mut counts, |counts| counts.done < done);
+    }
+
+    fn advance(&self, figures: &Mutex<AsideFigures>, succeeded: bool) {
+        let mut counts = self.counts.lock();
+        counts.done += 1;
+        let mut figures = figures.lock();
+        (figures.in_progress, figures.failed) = (counts.done < counts.begun, !succeeded);
+        self.advanced.notify_all();
+    }
+}
+
+impl Aside {
+    /// Blocks until all data that were given up so far are on disk, or have failed to get there.
+    pub fn wait(&self) {
+        let begun = self.queue.counts.lock().begun;
+        self.queue.wait_for(begun);
+    }
+}
+
+/// The name of the file in `dir`.
+fn file_name(config: &Config) -> String {
+    format!("{}.aside", config.dbfilename)
+}
+
+/// Why this node keeps no data that it gives up, if it keeps none.
+pub(crate) fn why_off(config: &Config) -> Option<&'static str> {
+    if !config.set_aside_replaced_data {
+        Some("set-aside-replaced-data is no")
+    } else if config.rdb_del_sync_files {
+        Some("rdb-del-sync-files is yes")
+    } else {
+        (config.save.is_empty() && !config.appendonly).then_some("persistence is off")
+    }
+}
+
+impl Shared {
+    /// Writes data that the engine has given up to disk, in a thread of their own, which frees them as well.
+    pub(crate) fn set_aside(&self, core: &mut Core, data: Box<Replaced>) {
+        // A cut in progress has lost the keys that it had not reached.
+        core.call_off_save();
+        let config = &core.engine.config;
+        let figures = core.engine.facts.persistence.aside.clone();
+        let what =
+            format!("{} keys and {} libraries of functions", data.keyspace.len(), data.libraries.len());
+        let would_displace = data.keyspace.is_empty() && figures.lock().file.is_some();
+        let refusal = why_off(config).or(would_displace.then_some("an earlier dataset lies there"));
+        if let Some(why) = refusal {
+            warning!(
+                "This node gives up {what}, which may exist nowhere else. They are not set aside, since {why}."
+            );
+            let Replaced { keyspace, .. } = *data;
+            return core.engine.free_keyspace(keyspace);
+        }
+        let job =
+            Job { data, dir: config.dir.clone(), name: file_name(config), options: write_options(core) };
+        let path = job.dir.join(&job.name);
+        warning!(
+            "This node gives up {what}, which may exist nowhere else. Setting them aside as {}",
+            path.display()
+        );
+        let earlier = {
+            let mut counts = self.aside.queue.counts.lock();
+            figures.lock().in_progress = true;
+            counts.begun += 1;
+            counts.begun - 1
+        };
+        let (queue, of_thread) = (self.aside.queue.clone(), figures.clone());
+        let started = std::thread::Builder::new().name("aside".into()).spawn(move || {
+            // After a panic here every save would wait for ever.
+            let _vital = Vital::new("setting data aside");
+            queue.wait_for(earlier);
+            let written = job.write();
+            match &written {
+                Ok(bytes) => warning!(
+                    "The replaced data are in {} ({bytes} bytes). To look at them, start a spare node from a copy of that snapshot. Delete it if you do not need it.",
+                    path.display()
+                ),
+                Err(error) => warning!(
+                    "The {what} could not be set aside, and are gone: {error}. Keep room for a second snapshot in the node's folder."
+                ),
+            }
+            show(&of_thread, &path);
+            queue.advance(&of_thread, written.is_ok());
+        });
+        if let Err(error) = started {
+            warning!("The data could not be set aside, and are gone: no thread can be started: {error}");
+            self.aside.queue.advance(&figures, false);
+        }
+    }
+
+    /// Blocks until data that were given up are on disk. If the files hold a dataset that the memory has lost, they will be kept.
+    pub(crate) fn prepare_to_replace_files(&self) {
+        self.aside.wait();
+        let core = self.lock();
+        // A replica that was promoted after a load had failed would save next to nothing over them.
+        if core.engine.loading == Loading::No && self.aside.only_in_files.lock().take().is_some() {
+            self.aside.disown_files();
+        }
+    }
+
+    /// Has INFO show what an earlier run has set aside.
+    pub(crate) fn find_aside(&self) {
+        let (figures, path) = {
+            let engine = &self.lock().engine;
+            (engine.facts.persistence.aside.clone(), engine.config.dir.join(file_name(&engine.config)))
+        };
+        show(&figures, &path);
+    }
+}
+
+/// A dataset and where it goes.
+struct Job {
+    data: Box<Replaced>,
+    dir: PathBuf,
+    name: String,
+    options: WriteOptions,
+}
+
+impl Job {
+    /// Returns the size of the file in bytes. After an error the generation before is still there.
+    fn write(self) -> Result<u64, RdbError> {
+        // A save may be under way beside this. What a kill leaves under this name is cleared as well (`leftovers.rs`).
+        let temporary = format!("temp-0.{}.rdb", std::process::id());
+        let mut file = RdbFileWriter::create_as(&self.dir, &temporary, &FileOptions::default())?;
+        // Without a place in a history, no node that starts from the file tries to continue one.
+        self.data.encode(&self.options, &preamble(None, clock::unix_ms()), &mut |chunk| file.write(chunk))?;
+        file.finish(&self.name)
+    }
+}
+
+fn look(path: &Path) -> Option<AsideFile> {
+    let found = path.metadata().ok().filter(|found| found.is_file())?;
+    Some(AsideFile { path: path.to_path_buf(), time_s: found.mtime(), bytes: found.len() })
+}
+
+/// Has INFO show the file, if it is there, until somebody removes it.
+fn show(figures: &Arc<Mutex<AsideFigures>>, path: &Path) {
+    let Some(file) = look(path) else { return };
+    if figures.lock().file.replace(file).is_none() {
+        let figures = Arc::downgrade(figures);
+        // Without a thread INFO goes on showing the file.
+        let _ = std::thread::Builder::new().name("aside-watch".into()).spawn(move || watch(&figures));
+    }
+}
+
+/// INFO runs under the engine's lock, and must not wait for a disk itself.
+fn watch(figures: &Weak<Mutex<AsideFigures>>) {
+    while let Some(figures) = figures.upgrade() {
+        let shown = figures.lock().file.clone();
+        let is_gone = shown.as_ref().is_none_or(|file| look(&file.path).is_none());
+        if is_gone && figures.lock().file.take_if(|file| Some(&*file) == shown.as_ref()).is_some() {
+            return;
+        }
+        std::thread::sleep(LOOK_EVERY);
+    }
+}

@@ -1,0 +1,313 @@
+//! Files that the node has neither loaded nor written: a backup that was copied in, another node's, those of an earlier time.
+//!
+//! The node cannot know whether its user wants them. So before it replaces one, it gives it a second name, `NAME.unloaded-TIME`, and
+//! says so. That is a hard link, which takes no time and no room. The node never deletes such a name.
+//!
+//! While it runs, the node knows its own files by inode, size and time. At the start only times tell whether an append-only file holds
+//! all that the snapshot beside it does: a save beside a file that is in force sets the time of the file's folder.
+
+use std::collections::HashMap;
+use std::ffi::OsString;
+use std::fs::{self, File, Metadata};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use redoubt_engine::config::Config;
+use redoubt_engine::facts::FileMode;
+use redoubt_persist::aof::Folder;
+use redoubt_wire::{notice, warning};
+
+use super::super::save::rdb_file;
+use super::Aside;
+use crate::shared::Shared;
+
+/// One run keeps at most this many snapshots of others. Two nodes that save to one file would fill the disk otherwise.
+const MOST_SNAPSHOTS: u32 = 4;
+/// The word in the names of files that were not loaded.
+const UNLOADED: &str = "unloaded";
+
+/// The snapshots and manifests that this node has loaded, written or kept, as they were then.
+#[derive(Debug, Default)]
+pub(super) struct Known {
+    files: HashMap<PathBuf, Identity>,
+    kept_snapshots: u32,
+}
+
+/// Tells a file from one that was moved or copied into its place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Identity {
+    inode: u64,
+    bytes: u64,
+    modified: (i64, i64),
+}
+
+impl Identity {
+    /// `None` unless it is a regular file: nothing is lost with a symbolic link.
+    fn of(path: &Path) -> Option<Identity> {
+        let found = path.symlink_metadata().ok().filter(Metadata::is_file)?;
+        Some(Identity { inode: found.ino(), bytes: found.len(), modified: modified(&found) })
+    }
+}
+
+fn modified(file: &Metadata) -> (i64, i64) {
+    (file.mtime(), file.mtime_nsec())
+}
+
+/// When the file was last written, moved or given to somebody.
+fn changed(file: &Metadata) -> (i64, i64) {
+    (file.ctime(), file.ctime_nsec())
+}
+
+impl Aside {
+    /// The snapshot or manifest at `path` may be replaced for as long as it stays as it is now.
+    pub fn note_own(&self, path: &Path) {
+        if let Some(identity) = Identity::of(path) {
+            self.known.lock().files.insert(path.to_path_buf(), identity);
+        }
+    }
+
+    /// Calls `load`, and if that succeeds the snapshot that was at `path` before is the node's own.
+    ///
+    /// # Errors
+    /// The error that `load` returns.
+    pub fn load_own<T, E>(&self, path: &Path, load: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+        let identity = Identity::of(path);
+        let loaded = load()?;
+        self.known.lock().files.extend(identity.map(|identity| (path.to_path_buf(), identity)));
+        Ok(loaded)
+    }
+
+    /// The node's files hold data that its memory does not, so all of them are kept before they are replaced.
+    pub fn disown_files(&self) {
+        self.known.lock().files.clear();
+    }
+
+    fn is_foreign(&self, path: &Path) -> bool {
+        Identity::of(path).is_some_and(|found| self.known.lock().files.get(path) != Some(&found))
+    }
+
+    /// The node starts from the append-only file in `folder`, as Redis does. Keeps a snapshot that has come after it.
+    pub fn keep_newer_snapshot(&self, snapshot: &Path, folder: &Path) {
+        // What is wrong with the folder is said when it is loaded.
+        if is_newer(snapshot, folder).unwrap_or(false) {
+            let (newer, older) = (snapshot.display(), folder.display());
+            warning!(
+                "{newer} is newer than the append-only file, and is not loaded. To start from it, move {older} away."
+            );
+            // The next save tries again, and may move it.
+            let Ok(kept) = keep_snapshot(snapshot, UNLOADED, fs::hard_link) else { return };
+            warning!(
+                "The next save replaces {newer}, so it is kept as {}. Delete that if you do not need it.",
+                kept.display()
+            );
+        }
+        self.note_own(snapshot);
+    }
+
+    /// Keeps the snapshot at `path`, which is about to be replaced, unless it is the node's own.
+    fn keep_foreign_snapshot(&self, path: &Path) {
+        if !self.is_foreign(path) {
+            return;
+        }
+        let name = path.display();
+        if self.known.lock().kept_snapshots >= MOST_SNAPSHOTS {
+            return warning!(
+                "Somebody else keeps writing {name}, which this node now replaces. Give each node a folder of its own (directive 'dir')."
+            );
+        }
+        // Linux refuses links to files of other users.
+        match keep_snapshot(path, UNLOADED, |from, to| {
+            fs::hard_link(&from, &to).or_else(|_| fs::rename(from, to))
+        }) {
+            Ok(kept) => {
+                self.known.lock().kept_snapshots += 1;
+                warning!(
+                    "This node replaces {name}, whose data it has not loaded, so that file is kept as {}. Delete it if you do not need it.",
+                    kept.display()
+                );
+            }
+            Err(error) => warning!(
+                "This node replaces {name}, whose data it has not loaded, and cannot keep it: {error}"
+            ),
+        }
+    }
+
+    /// Files are about to be written in `folder`. Keeps the append-only file that is there, unless it is the node's own or `is_written`
+    /// by it now, and moves files out of the way that its manifest does not name.
+    pub fn clear_folder(&self, config: &Config, folder: &Folder, is_written: bool) {
+        let manifest = folder.manifest_path();
+        let mut strays = Vec::new();
+        for stray in folder.strays() {
+            // The files in force hold all that a rewrite does which was cut short.
+            if stray.is_announced && !folder.manifest().is_empty() {
+                let path = folder.path().join(&stray.name);
+                if fs::remove_file(&path).is_ok() {
+                    notice!("Removed {}, which an unfinished rewrite left behind", path.display());
+                }
+            } else {
+                strays.push(stray.name);
+            }
+        }
+        let mut names = strays.clone();
+        if config.set_aside_replaced_data && !is_written && self.is_foreign(&manifest) {
+            names.extend(files_in_force(folder));
+        }
+        if names.is_empty() {
+            return;
+        }
+        let path = folder.path().display();
+        match keep_folder(folder.path(), UNLOADED, &names, None) {
+            Ok(kept) => {
+                // One that stays may be overwritten, or stop the next start, which then names it.
+                strays.iter().for_each(|name| drop(fs::remove_file(folder.path().join(name))));
+                self.note_own(&manifest);
+                warning!(
+                    "{path} had files whose data this node has not loaded. They are kept in {}. Delete that if you do not need it.",
+                    kept.display()
+                );
+            }
+            Err(error) => warning!(
+                "{path} has files whose data this node has not loaded. They cannot be kept, and may be replaced: {error}"
+            ),
+        }
+    }
+}
+
+impl Shared {
+    /// Calls `replace`, which puts another snapshot at `path`, once nothing is lost by that. Blocks.
+    ///
+    /// # Errors
+    /// The error that `replace` returns.
+    pub fn replace_snapshot<T, E>(
+        &self,
+        path: &Path,
+        replace: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.prepare_to_replace_files();
+        if self.lock().engine.config.set_aside_replaced_data {
+            self.aside.keep_foreign_snapshot(path);
+        }
+        let replaced = replace();
+        self.aside.note_own(path);
+        let covering = {
+            let engine = &self.lock().engine;
+            let is_on = engine.facts.persistence.file.mode == FileMode::On;
+            is_on.then(|| engine.config.dir.join(&engine.config.appenddirname))
+        };
+        if let (Some(folder), Ok(_)) = (covering, &replaced) {
+            // A failure costs a needless warning at the next start.
+            let _ = note_covered(path, &folder);
+        }
+        replaced
+    }
+}
+
+/// Keeps the snapshot and the append-only file as they are now, as `NAME.WORD-TIME`, whatever the directives say. Blocks. Returns the
+/// names of the copies, which the node never deletes; a failure is logged.
+pub fn keep_files(config: &Config, word: &str) -> Vec<PathBuf> {
+    let mut kept = Vec::new();
+    let mut take = |path: &Path, result: io::Result<PathBuf>| match result {
+        Ok(copy) => kept.push(copy),
+        Err(error) => warning!("Cannot keep {}, so copy it before it is replaced: {error}", path.display()),
+    };
+    let snapshot = rdb_file(config);
+    if Identity::of(&snapshot).is_some() {
+        take(&snapshot, keep_snapshot(&snapshot, word, link_or_copy));
+    }
+    if let Some(folder) = config.aof_folder().ok().filter(|folder| !folder.manifest().is_empty()) {
+        let growing = folder.manifest().increments().last().map(|part| &part.name);
+        take(folder.path(), keep_folder(folder.path(), word, &files_in_force(&folder), growing));
+    }
+    kept
+}
+
+/// The manifest, and those files that it names and that are there.
+fn files_in_force(folder: &Folder) -> Vec<OsString> {
+    let manifest = folder.manifest_path().file_name().map(OsString::from);
+    let names = folder.manifest().parts().map(|part| part.name.clone()).chain(manifest);
+    names.filter(|name| Identity::of(&folder.path().join(name)).is_some()).collect()
+}
+
+/// The names `PATH.WORD-TIME`, `PATH.WORD-TIME.2` and so on.
+fn second_names(path: &Path, word: &str, time_s: i64) -> impl Iterator<Item = PathBuf> {
+    (1..u32::MAX).map(move |number| {
+        let mut name = path.as_os_str().to_owned();
+        name.push(format!(".{word}-{time_s}"));
+        if number > 1 {
+            name.push(format!(".{number}"));
+        }
+        name.into()
+    })
+}
+
+/// Has `give` make a second name for a snapshot, unless it has that name already.
+fn keep_snapshot(
+    path: &Path,
+    word: &str,
+    give: impl FnOnce(PathBuf, PathBuf) -> io::Result<()>,
+) -> io::Result<PathBuf> {
+    let identity = Identity::of(path).ok_or(ErrorKind::NotFound)?;
+    let is_fit = |name: &PathBuf| name.symlink_metadata().is_err() || Identity::of(name) == Some(identity);
+    let kept = second_names(path, word, identity.modified.0).find(is_fit).ok_or(ErrorKind::AlreadyExists)?;
+    if Identity::of(&kept).is_none() {
+        give(path.to_path_buf(), kept.clone())?;
+        sync_beside(&kept)?;
+    }
+    Ok(kept)
+}
+
+/// Makes a folder beside `folder` that has these of its files. The one that is still `growing` is copied.
+fn keep_folder(
+    folder: &Path,
+    word: &str,
+    names: &[OsString],
+    growing: Option<&OsString>,
+) -> io::Result<PathBuf> {
+    let times = names.iter().filter_map(|name| folder.join(name).metadata().ok());
+    let time_s = times.map(|file| file.mtime()).max().unwrap_or(0);
+    let is_free = |name: &PathBuf| name.symlink_metadata().is_err();
+    let kept = second_names(folder, word, time_s).find(is_free).ok_or(ErrorKind::AlreadyExists)?;
+    fs::create_dir(&kept)?;
+    let filled = names.iter().try_for_each(|name| {
+        let give = if growing == Some(name) { copy } else { link_or_copy };
+        give(folder.join(name), kept.join(name))
+    });
+    if let Err(error) = filled {
+        // A part of an append-only file would pass for the whole, and the originals are still there.
+        let _ = fs::remove_dir_all(&kept);
+        return Err(error);
+    }
+    File::open(&kept)?.sync_all()?;
+    sync_beside(&kept)?;
+    Ok(kept)
+}
+
+fn link_or_copy(from: PathBuf, to: PathBuf) -> io::Result<()> {
+    fs::hard_link(&from, &to).or_else(|_| copy(from, to))
+}
+
+fn copy(from: PathBuf, to: PathBuf) -> io::Result<()> {
+    let copied = fs::copy(from, &to).and_then(|_| File::open(&to)?.sync_all());
+    copied.inspect_err(|_| drop(fs::remove_file(&to)))
+}
+
+/// Syncs the folder that has `path`.
+fn sync_beside(path: &Path) -> io::Result<()> {
+    File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
+}
+
+/// The append-only file in `folder` holds all that `snapshot` does.
+fn note_covered(snapshot: &Path, folder: &Path) -> io::Result<()> {
+    File::open(folder)?.set_modified(snapshot.metadata()?.modified()?)
+}
+
+/// Whether `snapshot` was written, or put into its place, after all in `folder`.
+pub fn is_newer(snapshot: &Path, folder: &Path) -> io::Result<bool> {
+    let (snapshot, itself) = (snapshot.metadata()?, folder.metadata()?);
+    let files = fs::read_dir(folder)?.map(|file| file?.metadata()).collect::<io::Result<Vec<_>>>()?;
+    let written = files.iter().map(modified).fold(modified(&itself), Ord::max);
+    // `mv` and `cp -p` leave a backup its old time of writing. The time of the change tells, unless all files were moved or given away.
+    let is_untouched = files.iter().all(|file| changed(file) <= written);
+    Ok(modified(&snapshot) > written || (is_untouched && changed(&snapshot) > changed(&itself).max(written)))
+}

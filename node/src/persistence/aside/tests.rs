@@ -1,0 +1,263 @@
+//! Data and files that a node replaces are kept, and INFO shows them.
+
+use std::fs::{self, File};
+use std::time::{Instant, UNIX_EPOCH};
+
+use super::*;
+use crate::persistence::aof;
+use crate::persistence::load::Dataset;
+use crate::testing::Stage;
+
+const LIBRARY: &str =
+    r##"FUNCTION LOAD "#!lua name=l\nredis.register_function('seven', function() return 7 end)""##;
+
+/// A node that has started from what is in `dir`.
+fn start(dir: &Path, change: impl FnOnce(&mut Config)) -> Stage {
+    let mut config = Config { dir: dir.into(), ..Config::default() };
+    change(&mut config);
+    let dataset = Dataset::find(&config).expect("the files can be seen");
+    let stage = Stage::new(config);
+    stage.shared.lock().engine.loading = Loading::Exclusive;
+    stage.shared.load_dataset(dataset).expect("they are whole");
+    stage.shared.lock().engine.loading = Loading::No;
+    stage
+}
+
+fn give_up(stage: &Stage) {
+    stage.shared.lock().engine.give_up_data();
+    stage.run("PING");
+    stage.shared.aside.wait();
+}
+
+fn names(dir: &Path) -> Vec<String> {
+    let entries = fs::read_dir(dir).expect("it is there");
+    let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    names.sort();
+    names
+}
+
+fn kept(dir: &Path, beginning: &str) -> Vec<String> {
+    names(dir).into_iter().filter(|name| name.starts_with(beginning)).collect()
+}
+
+fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
+    let started = Instant::now();
+    while !done() {
+        assert!(started.elapsed() < Duration::from_secs(20), "{what}");
+        std::thread::sleep(Duration::from_millis(2));
+    }
+}
+
+fn from_aside(dir: &Path) -> Stage {
+    start(dir, |config| config.dbfilename = "dump.rdb.aside".into())
+}
+
+/// Leaves an append-only file in `dir` whose dataset has this key.
+fn leave_append_only_file(dir: &Path, key: &str) {
+    let stage = Stage::new(Config { dir: dir.into(), appendonly: true, ..Config::default() });
+    stage.run(&format!("SET {key} 1"));
+    stage.shared.open_file_at_start().expect("there is room");
+    stage.run(&format!("INCR {key}"));
+    assert!(stage.shared.sync_file(true));
+}
+
+#[tokio::test]
+async fn the_last_state_is_kept_in_one_generation_which_no_empty_dataset_replaces() {
+    let dir = tempfile::tempdir().unwrap();
+    let stage = start(dir.path(), |_| {});
+    stage.run("SET first 1");
+    give_up(&stage);
+    stage.run("SET saved 1 PXAT 4102444800000");
+    stage.shared.save(false).unwrap();
+    stage.run("EVAL \"for i = 1, 20000 do redis.call('SET', i, i) end\" 0");
+    for line in ["HSET h f v", "HPEXPIREAT h 4102444800000 FIELDS 1 f", "COPY h h DB 3", LIBRARY] {
+        assert!(!stage.run(line).starts_with('-'), "{line}");
+    }
+    give_up(&stage);
+    assert_eq!(stage.run("DBSIZE") + &stage.run("FUNCTION LIST"), ":0\r\n*0\r\n");
+    give_up(&stage);
+    stage.run(LIBRARY);
+    give_up(&stage);
+    assert_eq!(names(dir.path()), ["dump.rdb", "dump.rdb.aside"]);
+    let spare = from_aside(dir.path());
+    for (line, reply) in [
+        ("DBSIZE", ":20002\r\n"),
+        ("PEXPIRETIME saved", ":4102444800000\r\n"),
+        ("HPEXPIRETIME h FIELDS 1 f", "*1\r\n:4102444800000\r\n"),
+        ("FCALL seven 0", ":7\r\n"),
+    ] {
+        assert_eq!(spare.run(line), reply, "{line}");
+    }
+    assert!(spare.run("INFO keyspace").contains("db3:keys=1"));
+}
+
+#[tokio::test]
+async fn info_shows_the_file_over_a_restart_and_until_it_is_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("dump.rdb.aside");
+    let shows =
+        |stage: &Stage| stage.run("INFO persistence").contains(&format!("aside_file:{}\r\n", path.display()));
+    let stage = start(dir.path(), |_| {});
+    assert!(stage.run("INFO persistence").contains("aside_file:\r\n"));
+    stage.run("SET k v");
+    give_up(&stage);
+    let restarted = start(dir.path(), |_| {});
+    assert!(shows(&stage) && shows(&restarted));
+    fs::remove_file(&path).unwrap();
+    wait_until("INFO notices", || !shows(&restarted));
+}
+
+#[tokio::test]
+async fn nothing_is_written_where_the_directives_say_so() {
+    let changes: [fn(&mut Config); 3] = [
+        |config| config.save.clear(),
+        |config| config.rdb_del_sync_files = true,
+        |config| config.set_aside_replaced_data = false,
+    ];
+    for change in changes {
+        let dir = tempfile::tempdir().unwrap();
+        let stage = start(dir.path(), change);
+        stage.run("SET k v");
+        give_up(&stage);
+        assert_eq!((names(dir.path()).len(), &*stage.run("DBSIZE")), (0, ":0\r\n"));
+    }
+}
+
+#[tokio::test]
+async fn without_room_the_node_goes_on_and_the_generation_before_stays() {
+    let dir = tempfile::tempdir().unwrap();
+    let stage = start(dir.path(), |_| {});
+    stage.run("SET earlier 1");
+    give_up(&stage);
+    fs::create_dir(dir.path().join(format!("temp-0.{}.rdb", std::process::id()))).unwrap();
+    stage.run("SET later 1");
+    give_up(&stage);
+    assert!(stage.run("INFO persistence").contains("aside_in_progress:0\r\naside_last_status:err\r\n"));
+    stage.shared.save(false).unwrap();
+    assert_eq!(from_aside(dir.path()).run("EXISTS earlier"), ":1\r\n");
+}
+
+#[tokio::test]
+async fn a_save_under_way_is_called_off_and_takes_no_key_with_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let stage = start(dir.path(), |config| config.rdb_key_save_delay_us = i32::MAX);
+    stage.run("MSET a 1 b 1 c 1 d 1 e 1 f 1 g 1 h 1 i 1 j 1 k 1 l 1");
+    stage.shared.background_save().unwrap();
+    stage.run("INCR a");
+    give_up(&stage);
+    wait_until("the save ends", || !stage.shared.lock().is_cut());
+    assert_eq!(names(dir.path()), ["dump.rdb.aside"]);
+    let spare = from_aside(dir.path());
+    assert_eq!(spare.run("DBSIZE") + &spare.run("GET a"), ":12\r\n$1\r\n2\r\n");
+}
+
+#[tokio::test]
+async fn a_save_keeps_a_snapshot_that_is_not_the_nodes_own() {
+    let dir = tempfile::tempdir().unwrap();
+    let dump = dir.path().join("dump.rdb");
+    start(dir.path(), |_| {}).shared.save(false).unwrap();
+    let stage = start(dir.path(), |_| {});
+    stage.shared.save(false).unwrap();
+    stage.shared.save(false).unwrap();
+    assert_eq!(names(dir.path()), ["dump.rdb"]);
+    for backup in ["one backup", "another"] {
+        fs::write(&dump, backup).unwrap();
+        File::open(&dump).unwrap().set_modified(UNIX_EPOCH).unwrap();
+        stage.shared.save(false).unwrap();
+    }
+    assert_eq!(fs::read(dir.path().join("dump.rdb.unloaded-0")).unwrap(), b"one backup");
+    assert_eq!(fs::read(dir.path().join("dump.rdb.unloaded-0.2")).unwrap(), b"another");
+    for _ in 0..10 {
+        fs::write(&dump, "a second node in the same folder").unwrap();
+        stage.shared.save(false).unwrap();
+    }
+    assert_eq!(kept(dir.path(), "dump.rdb.unloaded-").len(), 4);
+}
+
+#[tokio::test]
+async fn a_snapshot_that_came_after_the_append_only_file_is_kept_at_the_start() {
+    for keeps_its_time in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let dump = dir.path().join("dump.rdb");
+        leave_append_only_file(dir.path(), "k");
+        let stage = start(dir.path(), |config| config.appendonly = true);
+        stage.shared.open_file_at_start().unwrap();
+        stage.shared.save(false).unwrap();
+        drop(stage);
+        start(dir.path(), |config| config.appendonly = true);
+        assert_eq!(names(dir.path()), ["appendonlydir", "dump.rdb"], "its own is covered");
+        // The clock of a file system moves in steps.
+        wait_until("the backup is kept", || {
+            fs::write(&dump, "a backup").unwrap();
+            if keeps_its_time {
+                File::open(&dump).unwrap().set_modified(UNIX_EPOCH).unwrap();
+            }
+            start(dir.path(), |config| config.appendonly = true);
+            !kept(dir.path(), "dump.rdb.unloaded-").is_empty()
+        });
+        start(dir.path(), |config| config.appendonly = true);
+        assert_eq!(kept(dir.path(), "dump.rdb.unloaded-").len(), 1);
+    }
+}
+
+#[tokio::test]
+async fn an_append_only_file_that_was_not_loaded_is_kept_when_another_is_begun() {
+    for (has_manifest, turns_it_on) in [(true, true), (true, false), (false, true)] {
+        let dir = tempfile::tempdir().unwrap();
+        leave_append_only_file(dir.path(), "theirs");
+        let folder = dir.path().join("appendonlydir");
+        if !has_manifest {
+            fs::remove_file(folder.join("appendonly.aof.manifest")).unwrap();
+        }
+        let read = |dir: &Path| {
+            names(dir).into_iter().map(|name| fs::read(dir.join(name)).unwrap()).collect::<Vec<_>>()
+        };
+        let before = read(&folder);
+        let stage = start(dir.path(), |_| {});
+        aof::start_thread(stage.shared.clone()).unwrap();
+        // The second time the files are its own.
+        for _ in 0..2 {
+            stage.shared.lock().engine.config.appendonly = turns_it_on;
+            stage.run(if turns_it_on { "PING" } else { "BGREWRITEAOF" });
+            wait_until("the rewrite ends", || !stage.shared.lock().is_cut());
+            stage.shared.lock().engine.config.appendonly = false;
+            stage.run("PING");
+        }
+        let kept = kept(dir.path(), "appendonlydir.unloaded-");
+        assert_eq!(kept.len(), 1, "{kept:?}");
+        assert_eq!(read(&dir.path().join(&kept[0])), before);
+        assert!(stage.shared.lock().engine.config.aof_folder().unwrap().strays().is_empty());
+    }
+}
+
+#[tokio::test]
+async fn files_that_are_kept_do_not_grow_with_the_nodes_own() {
+    let dir = tempfile::tempdir().unwrap();
+    leave_append_only_file(dir.path(), "n");
+    let stage = start(dir.path(), |config| config.appendonly = true);
+    stage.shared.open_file_at_start().unwrap();
+    stage.shared.save(false).unwrap();
+    let config = stage.shared.lock().engine.config.clone();
+    let kept = keep_files(&config, "restore");
+    stage.run("INCR n");
+    stage.shared.sync_file(true);
+    stage.shared.save(false).unwrap();
+    let name = |at: usize| kept[at].file_name().unwrap().to_str().unwrap().to_owned();
+    let snapshot = start(dir.path(), |config| config.dbfilename = name(0));
+    let file = start(dir.path(), |config| (config.appendonly, config.appenddirname) = (true, name(1)));
+    assert_eq!(snapshot.run("GET n") + &file.run("GET n"), "$1\r\n2\r\n$1\r\n2\r\n");
+}
+
+#[tokio::test]
+async fn files_are_kept_that_hold_what_the_memory_lost_for_a_load_that_failed() {
+    let dir = tempfile::tempdir().unwrap();
+    let stage = start(dir.path(), |_| {});
+    stage.run("SET k v");
+    stage.shared.save(false).unwrap();
+    stage.shared.lock().engine.flush_all();
+    *stage.shared.aside.only_in_files.lock() = Some("5a".repeat(20));
+    stage.shared.save(false).unwrap();
+    stage.shared.save(false).unwrap();
+    let [name] = &kept(dir.path(), "dump.rdb.unloaded-")[..] else { panic!("{:?}", names(dir.path())) };
+    assert_eq!(start(dir.path(), |config| config.dbfilename.clone_from(name)).run("DBSIZE"), ":1\r\n");
+}

@@ -1,0 +1,433 @@
+//! Loading the dataset: what the node starts with, and what a master sends.
+//!
+//! A thread ahead of the engine reads and checks an RDB (`persist/rdb/load.rs`); here its items are put in, a bounded number
+//! under each lock, so that clients are answered meanwhile and INFO shows the progress. `load/aof.rs` does the same with the
+//! commands of an append-only file.
+
+mod aof;
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+pub use aof::AofError;
+use redoubt_engine::config::Config;
+use redoubt_engine::facts::LoadProgress;
+use redoubt_engine::load::Loaded;
+use redoubt_engine::replication::Restored;
+use redoubt_engine::resharding::RECORDS;
+use redoubt_persist::aof::FolderError;
+use redoubt_persist::rdb::{Checksum, Item, RdbError, RdbLoader, ReadOptions};
+use redoubt_replication::lineage::ReplId;
+use redoubt_values::memory::LOOK_AHEAD;
+use redoubt_wire::{notice, warning};
+
+use super::pace::{Cancel, Delay};
+use super::save::rdb_file;
+use crate::process::clock;
+use crate::shared::{Core, Shared};
+
+/// A file's word on how many keys it has counts as far as it has so many bytes for each.
+const LEAST_KEY_BYTES: u64 = 8;
+/// Room for so many keys is made in one turn.
+const KEYS_PER_TURN: usize = 16 * 1024;
+
+/// How often the log tells how far a long load has come.
+const REPORT_EVERY: Duration = Duration::from_secs(5);
+
+/// The directives of reading.
+pub fn read_options(core: &Core) -> ReadOptions {
+    let config = &core.engine.config;
+    ReadOptions {
+        checksum: config.rdbchecksum,
+        batch_bytes: config.loading_interval_bytes as usize,
+        ..ReadOptions::with_limits(core.engine.value_limits())
+    }
+}
+
+/// What a node finds when it is started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dataset {
+    /// No file: it starts empty.
+    None,
+    /// The RDB file.
+    Snapshot,
+    /// The append-only file.
+    AppendOnly,
+    /// There is an RDB file and, although `appendonly` is set, no append-only file: it was not set before. Redis starts with an
+    /// empty dataset then, and writes that over the RDB file later.
+    SnapshotForAppendOnly,
+}
+
+/// Why a node cannot start with what it finds. The texts stand for themselves.
+#[derive(Debug, thiserror::Error)]
+pub enum LoadError {
+    /// The RDB file is damaged.
+    #[error(
+        "Fatal error loading the DB from {file}: {error}. Exiting. Mend the file or move it away; it was left as it is."
+    )]
+    Snapshot {
+        /// Which one.
+        file: String,
+        /// What is wrong with it.
+        error: RdbError,
+    },
+    /// So is the append-only file.
+    #[error(transparent)]
+    AppendOnly(#[from] AofError),
+    /// Nobody can say whether there is a file.
+    #[error(
+        "Fatal error: can't tell whether there is a file {file}: {error}. Exiting. Let this program's user look at it, or move it away."
+    )]
+    Unseen {
+        /// Which one.
+        file: String,
+        /// Why not.
+        error: std::io::Error,
+    },
+}
+
+impl From<FolderError> for LoadError {
+    fn from(error: FolderError) -> Self {
+        LoadError::AppendOnly(error.into())
+    }
+}
+
+impl Dataset {
+    /// Looks at the files, and changes none.
+    ///
+    /// # Errors
+    /// A file may be there or not. A node that took that for an absence would serve an empty dataset, give it to its
+    /// replicas, and save it over the file.
+    pub fn find(config: &Config) -> Result<Dataset, LoadError> {
+        let is_there = |path: &Path| {
+            let unseen = |error| LoadError::Unseen { file: path.display().to_string(), error };
+            path.try_exists().map_err(unseen)
+        };
+        let snapshot = is_there(&rdb_file(config))?;
+        let folder = config.dir.join(&config.appenddirname);
+        if !config.appendonly {
+            if !snapshot && is_there(&folder).is_ok_and(|there| there) {
+                warning!(
+                    "There is an append-only file in {}, which is not loaded since the directive 'appendonly' is no",
+                    folder.display()
+                );
+            }
+            return Ok(if snapshot { Dataset::Snapshot } else { Dataset::None });
+        }
+        // What is wrong with a manifest, or that it was lost, is said when it is loaded.
+        let has_files = config
+            .aof_folder()
+            .and_then(|folder| folder.check_complete().map(|()| !folder.manifest().is_empty()))
+            .unwrap_or(true);
+        Ok(match (has_files || is_there(&config.dir.join(&config.appendfilename))?, snapshot) {
+            (true, _) => Dataset::AppendOnly,
+            (false, true) => Dataset::SnapshotForAppendOnly,
+            (false, false) => Dataset::None,
+        })
+    }
+}
+
+impl Shared {
+    /// Loads what the node starts with. Blocks. With `appendonly` the manifest tells afterwards which files hold the dataset; it
+    /// is empty if there were none.
+    ///
+    /// # Errors
+    /// A file cannot be read or is damaged: the node must not go on as if it had been empty.
+    pub fn load_dataset(&self, dataset: Dataset) -> Result<(), LoadError> {
+        let config = self.lock().engine.config.clone();
+        let file = rdb_file(&config);
+        self.find_aside();
+        let damaged = |error| LoadError::Snapshot { file: file.display().to_string(), error };
+        // CONFIG SET may turn the append-only file on meanwhile, and an old one holds another dataset.
+        self.lock().engine.facts.persistence.file.stale =
+            matches!(dataset, Dataset::None | Dataset::Snapshot);
+        match dataset {
+            Dataset::None => Ok(()),
+            Dataset::Snapshot => self.load_file(true).map_err(damaged),
+            Dataset::AppendOnly => {
+                // Loading may cut the last file back, which would make it the newer one.
+                if config.aof_folder().is_ok_and(|folder| !folder.manifest().is_empty()) {
+                    self.aside.keep_newer_snapshot(&file, &config.dir.join(&config.appenddirname));
+                }
+                self.load_append_only_file(true)?;
+                self.aside.clear_folder(&config, &config.aof_folder()?, true);
+                Ok(())
+            }
+            Dataset::SnapshotForAppendOnly => {
+                notice!("There is no append-only file yet: it begins with the dataset of {}", file.display());
+                self.load_snapshot(Keys::Base, true).map_err(damaged)?;
+                let config = self.lock().engine.config.clone();
+                let mut folder = config.aof_folder()?;
+                self.aside.clear_folder(&config, &folder, false);
+                folder.adopt_snapshot(&file)?;
+                self.aside.note_own(&folder.manifest_path());
+                Ok(())
+            }
+        }
+    }
+
+    /// Loads the RDB file, which has to be there. Blocks. `at_start` says that the node goes on in the
+    /// history that the file tells of.
+    ///
+    /// # Errors
+    /// The file cannot be read or is damaged: the node must not go on as if it had been empty.
+    pub fn load_file(&self, at_start: bool) -> Result<(), RdbError> {
+        self.load_snapshot(Keys::Alive, at_start)
+    }
+
+    fn load_snapshot(&self, keys: Keys, restore: bool) -> Result<(), RdbError> {
+        let (path, options) = {
+            let core = self.lock();
+            (rdb_file(&core.engine.config), read_options(&core))
+        };
+        let started = Instant::now();
+        let figures = self.aside.load_own(&path, || {
+            let mut loader = RdbLoader::open(&path, &options)?;
+            self.begin_progress(loader.progress().total);
+            let figures = self.put_items(&mut loader, Put { keys, restore, before: 0 }, &Cancel::default());
+            self.end_progress();
+            figures
+        })?;
+        notice!("Done loading RDB, keys loaded: {}, keys expired: {}.", figures.kept, figures.expired);
+        notice!("DB loaded from disk: {:.3} seconds", started.elapsed().as_secs_f64());
+        Ok(())
+    }
+
+    /// Puts the items of an RDB into the engine, a bounded number a lock, and shows the progress in
+    /// INFO. With `restore` the node goes on in the history that the RDB tells of.
+    pub fn load_items(
+        &self,
+        mut loader: RdbLoader,
+        restore: bool,
+        cancel: &Cancel,
+    ) -> Result<LoadFigures, RdbError> {
+        self.begin_progress(loader.progress().total);
+        let figures = self.put_items(&mut loader, Put { keys: Keys::Alive, restore, before: 0 }, cancel);
+        self.end_progress();
+        figures
+    }
+
+    /// A load of so many bytes begins.
+    fn begin_progress(&self, total_bytes: u64) {
+        self.lock().engine.facts.persistence.loading =
+            Some(LoadProgress { since_ms: clock::unix_ms(), total_bytes, ..LoadProgress::default() });
+    }
+
+    fn end_progress(&self) {
+        self.lock().engine.facts.persistence.loading = None;
+    }
+
+    /// Lets a database's table grow for `keys` keys, in turns.
+    fn make_room(&self, db: usize, keys: usize) {
+        for step in 1..=keys.div_ceil(KEYS_PER_TURN) {
+            self.background_turn(|core| core.engine.expect_keys(db, keys.min(step * KEYS_PER_TURN)));
+        }
+    }
+
+    fn put_items(&self, loader: &mut RdbLoader, put: Put, cancel: &Cancel) -> Result<LoadFigures, RdbError> {
+        let mut restore = put.restore;
+        let mut figures = LoadFigures::default();
+        let mut delay = Delay::default();
+        let mut report = Report::default();
+        let mut name = Vec::new();
+        let (mut db, mut credible_keys) = (0, loader.progress().total / LEAST_KEY_BYTES);
+        while let Some(batch) = loader.next() {
+            let mut items = batch?.into_iter();
+            let mut core = self.lock();
+            let now_ms = clock::unix_ms();
+            while let Some(item) = items.next() {
+                if items.len().is_multiple_of(LOOK_AHEAD) {
+                    core.engine.expect_items(items.as_slice());
+                }
+                // All notes stand before the keys; what happens to keys belongs to the history.
+                if restore && !matches!(item, Item::Aux { .. }) {
+                    restore = false;
+                    figures.restored().inspect(|restored| core.engine.restore_history(restored));
+                }
+                match item {
+                    Item::Key(key) => {
+                        name.clone_from(&key.key);
+                        let loaded = match put.keys {
+                            Keys::Alive => core.engine.load_key(key, now_ms),
+                            Keys::Base => core.engine.load_base_key(key, now_ms),
+                        };
+                        match loaded {
+                            Loaded::Kept => figures.kept += 1,
+                            Loaded::Expired => figures.expired += 1,
+                            Loaded::Refused => {
+                                let name = String::from_utf8_lossy(&name);
+                                warning!(
+                                    "The RDB file names key '{name}' twice, or in a database beyond `databases`: the first stays"
+                                );
+                            }
+                        }
+                        let delay_us = core.engine.config.key_load_delay_us;
+                        if delay_us != 0 {
+                            drop(core);
+                            delay.after(1, delay_us, cancel);
+                            core = self.lock();
+                        }
+                    }
+                    Item::Aux { name, value } if name == RECORDS => core.engine.load_records(&value),
+                    Item::Aux { name, value } => {
+                        if let (Some(progress), b"used-mem") =
+                            (&mut core.engine.facts.persistence.loading, &*name)
+                        {
+                            progress.rdb_used_mem = text(&value).parse().unwrap_or(0);
+                        }
+                        figures.aux(&name, &value);
+                    }
+                    Item::EmptyKey { key, .. } => {
+                        warning!("rdbLoadObject skipping empty key: {}", String::from_utf8_lossy(&key));
+                    }
+                    Item::End(Checksum::Disabled) => {
+                        notice!("RDB file was saved with checksum disabled: no check performed.");
+                    }
+                    Item::Function(source) => {
+                        core.engine
+                            .load_library(&source)
+                            .map_err(|why| RdbError::Library(why.to_string()))?;
+                    }
+                    Item::ModuleAux { module } => {
+                        warning!("The RDB file holds data of module '{module}', which is left out")
+                    }
+                    Item::SelectDb(selected) => db = selected as usize,
+                    Item::ResizeDb { keys, .. } => {
+                        let keys = keys.min(credible_keys);
+                        credible_keys -= keys;
+                        drop(core);
+                        self.make_room(db, keys as usize);
+                        core = self.lock();
+                    }
+                    Item::End(_) => {}
+                }
+            }
+            let facts = &mut core.engine.facts.persistence;
+            facts.keys_loaded = figures.kept;
+            facts.keys_expired = figures.expired;
+            report.progress(&mut core, put.before + loader.progress().read);
+            core.engine.settle_stream();
+        }
+        Ok(figures)
+    }
+}
+
+/// How the items of an RDB are put in.
+#[derive(Clone, Copy, Debug)]
+struct Put {
+    keys: Keys,
+    /// The node goes on in the history that the RDB tells of.
+    restore: bool,
+    /// Bytes of the same load that were read before.
+    before: u64,
+}
+
+/// Which keys are put in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Keys {
+    /// On a master, those whose time is not over.
+    Alive,
+    /// All: commands follow that were written when they were there.
+    Base,
+}
+
+/// Tells of a long load now and then.
+#[derive(Debug)]
+struct Report {
+    last: Instant,
+}
+
+impl Default for Report {
+    fn default() -> Self {
+        Report { last: Instant::now() }
+    }
+}
+
+impl Report {
+    /// So many bytes have been read.
+    fn progress(&mut self, core: &mut Core, loaded_bytes: u64) {
+        let Some(loading) = &mut core.engine.facts.persistence.loading else { return };
+        loading.loaded_bytes = loaded_bytes;
+        if self.last.elapsed() < REPORT_EVERY {
+            return;
+        }
+        self.last = Instant::now();
+        let mib = |bytes: u64| bytes >> 20;
+        let seconds = (clock::unix_ms() - loading.since_ms) / 1000;
+        match (loaded_bytes * 100).checked_div(loading.total_bytes) {
+            Some(percent) => notice!(
+                "Loading the dataset: {percent}% ({} of {} MiB) after {seconds} seconds",
+                mib(loaded_bytes),
+                mib(loading.total_bytes)
+            ),
+            None => notice!("Loading the dataset: {} MiB after {seconds} seconds", mib(loaded_bytes)),
+        }
+    }
+}
+
+/// What a load found.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct LoadFigures {
+    /// Keys put in.
+    pub kept: u64,
+    /// Keys left out since their time was over.
+    pub expired: u64,
+    /// `repl-id` of the file.
+    pub repl_id: Option<String>,
+    /// `repl-offset` of the file.
+    pub repl_offset: Option<i64>,
+    /// `repl-stream-db` of the file.
+    pub stream_db: Option<i64>,
+}
+
+impl LoadFigures {
+    /// The place in the history of writes that the file tells of.
+    pub fn restored(&self) -> Option<Restored> {
+        let replid = ReplId::parse(self.repl_id.as_ref()?.as_bytes())?;
+        let offset = u64::try_from(self.repl_offset?).ok()?;
+        let db = u32::try_from(self.stream_db.unwrap_or(0)).unwrap_or(0);
+        Some(Restored { replid, offset, db })
+    }
+
+    fn aux(&mut self, name: &[u8], value: &[u8]) {
+        match name {
+            b"repl-id" => self.repl_id = Some(text(value)),
+            b"repl-offset" => self.repl_offset = text(value).parse().ok(),
+            b"repl-stream-db" => self.stream_db = text(value).parse().ok(),
+            _ => {}
+        }
+    }
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use redoubt_engine::config::ProtectedAction;
+    use redoubt_engine::load::Loading;
+
+    use super::*;
+    use crate::testing::Stage;
+
+    #[tokio::test]
+    async fn room_is_made_for_as_many_keys_as_a_file_can_hold_and_the_rest_is_given_back() {
+        // It claims 2³² - 1 keys, and has one.
+        let head = b"REDIS0010\xfe\x00\xfb\x80\xff\xff\xff\xff\x00\x00\x01k\x80\x00\x01\x00\x00";
+        let file = [&head[..], &[b'v'; 1 << 16], b"\xff", &[0; 8]].concat();
+        let config = Config { enable_debug_command: ProtectedAction::Yes, ..Config::default() };
+        let (stage, size) = (Stage::new(config), file.len());
+        let options = read_options(&stage.shared.lock());
+        let loader = RdbLoader::spawn(std::io::Cursor::new(file), size as u64, &options).unwrap();
+        stage.shared.lock().engine.loading = Loading::Exclusive;
+        assert_eq!(stage.shared.load_items(loader, false, &Cancel::default()).unwrap().kept, 1);
+        // The first has room for a key for each 8 bytes, at four and a half a bucket.
+        for buckets in [1822, 1] {
+            stage.shared.lock().engine.rehash_step(usize::MAX);
+            stage.shared.lock().engine.loading = Loading::No;
+            let figures = stage.run("DEBUG HTSTATS 0");
+            assert!(figures.contains(&format!("table size: {buckets}\n")), "{figures}");
+        }
+    }
+}

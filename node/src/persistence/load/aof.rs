@@ -1,0 +1,371 @@
+//! Loading the append-only file: the base, then the increments, in turns with the lock free in between.
+//!
+//! Its commands run as those of a master's stream do (`Engine::replay`). Only the last file may be cut off, since only that one was
+//! being written when the node ended; it is cut back to its last whole unit, so that what is written next does not continue half a
+//! command. Empty files behind it do not count: a rewrite makes the next increment before the last one is on disk. Everything else that is wrong ends the start, and the files are left as they are.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use redoubt_engine::config::PropagationErrors;
+use redoubt_engine::load::{ReplayError, Replayer};
+use redoubt_engine::replication::Restored;
+use redoubt_persist::aof::scan::{Damage, Ending, Scanner, Step};
+use redoubt_persist::aof::{Folder, FolderError, Part, Place, lock};
+use redoubt_persist::rdb::{RdbError, RdbLoader};
+use redoubt_wire::{notice, warning};
+
+use super::super::pace::{Cancel, Delay};
+use super::{Keys, Put, Report, read_options};
+use crate::process::clock;
+use crate::shared::Shared;
+
+/// Commands under one lock.
+const COMMANDS_PER_TURN: usize = 512;
+/// Failed commands that the log shows, of each load.
+const FAILURES_SHOWN: u64 = 10;
+
+/// Why an append-only file cannot be loaded. The texts begin as Redis's, and say how to mend the file.
+#[derive(Debug, thiserror::Error)]
+pub enum AofError {
+    /// The folder or its manifest.
+    #[error("Fatal error loading the append-only file: {0}. Exiting. Nothing was changed.")]
+    Folder(#[from] FolderError),
+    /// A file that the manifest names cannot be read.
+    #[error("{doing} {}: {source}. Exiting.", path.display())]
+    File {
+        /// What was attempted.
+        doing: &'static str,
+        /// On which file.
+        path: PathBuf,
+        /// Why it failed.
+        source: io::Error,
+    },
+    /// A file that the manifest names is not there.
+    #[error(
+        "Unable to obtain the AOF file {} length. stat: {source}. Exiting. The manifest names this file, and the dataset is not whole without it: restore it from a backup.",
+        path.display()
+    )]
+    Missing {
+        /// Which file.
+        path: PathBuf,
+        /// What the system says.
+        source: io::Error,
+    },
+    /// The RDB at the beginning of a file.
+    #[error("Error reading the RDB base file {}, AOF loading aborted: {error}", path.display())]
+    Base {
+        /// Which file.
+        path: PathBuf,
+        /// What is wrong.
+        error: RdbError,
+    },
+    /// Bytes that are no commands.
+    #[error(
+        "Bad file format reading the append only file {} ({damage}): make a backup of your AOF file, then use redoubt-node check-aof --fix {}",
+        path.display(), manifest.display()
+    )]
+    Damaged {
+        /// Which file.
+        path: PathBuf,
+        /// What is wrong.
+        damage: Damage,
+        /// What the program that mends it is given.
+        manifest: PathBuf,
+    },
+    /// The file ends in the midst of a unit.
+    #[error(
+        "Unexpected end of file reading the append only file {} (whole up to offset {whole}). You can: 1) Make a backup of your AOF file, then use redoubt-node check-aof --fix {}. 2) Alternatively you can set the 'aof-load-truncated' configuration option to yes and restart the server.",
+        path.display(), manifest.display()
+    )]
+    CutOff {
+        /// Which file.
+        path: PathBuf,
+        /// Up to where it is whole.
+        whole: u64,
+        /// What the program that mends it is given.
+        manifest: PathBuf,
+    },
+    /// So does one that others follow.
+    #[error(
+        "Fatal error: the truncated file is not the last file: {} is whole up to offset {whole} only, and the manifest names files that were written after it. Restore it from a backup.",
+        path.display()
+    )]
+    CutOffBeforeLast {
+        /// Which file.
+        path: PathBuf,
+        /// Up to where it is whole.
+        whole: u64,
+    },
+    /// A command that cannot be run here.
+    #[error("{what} reading the append only file {} at offset {offset}. The file was left as it is.", path.display())]
+    Command {
+        /// What is wrong with it.
+        what: String,
+        /// Which file.
+        path: PathBuf,
+        /// Where it stands.
+        offset: u64,
+    },
+}
+
+fn failed(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> AofError {
+    let path = path.to_path_buf();
+    move |source| AofError::File { doing, path, source }
+}
+
+/// What one load goes through its files with.
+struct Load<'s> {
+    shared: &'s Shared,
+    folder: Folder,
+    replayer: Replayer,
+    /// Bytes of the files before the present one.
+    before: u64,
+    report: Report,
+    delay: Delay,
+    failures: u64,
+    /// The place in the replication history that the dataset is at, as far as it is known.
+    place: Option<Place>,
+}
+
+impl Shared {
+    /// Loads the append-only file into the engine, which is empty and not serving anybody. Blocks. `at_start` says that nobody writes
+    /// the file yet, and that the node goes on in the history that it tells of.
+    ///
+    /// # Errors
+    /// The file is damaged, not whole, or from another program version.
+    pub fn load_append_only_file(&self, at_start: bool) -> Result<(), AofError> {
+        let started = Instant::now();
+        let (config, replayer) = {
+            let core = self.lock();
+            (core.engine.config.clone(), core.engine.replayer())
+        };
+        let mut folder = config.aof_folder()?;
+        if at_start {
+            folder.check_complete()?;
+            folder.take_over_single_file()?;
+        }
+        let parts: Vec<Part> = folder.manifest().parts().cloned().collect();
+        let mut sizes = Vec::new();
+        for part in &parts {
+            let path = folder.path_of(part);
+            let found = fs::metadata(&path).map_err(|source| AofError::Missing { path, source })?;
+            sizes.push(found.len());
+        }
+        // A base was on disk before any increment followed it, so no crash has cut it off.
+        let increments = folder.manifest().increments().len();
+        let first_increment = (increments > 0).then(|| parts.len() - increments);
+        let last = sizes.iter().rposition(|size| *size > 0).max(first_increment);
+        // Cutting back what another node is writing would tear its next command apart.
+        let _locked = match parts.last().filter(|_| at_start) {
+            Some(part) => {
+                let path = folder.path_of(part);
+                let file = File::open(&path).and_then(lock);
+                Some(file.map_err(failed("Fatal error: can't load the append log file", &path))?)
+            }
+            None => None,
+        };
+        self.begin_progress(sizes.iter().sum());
+        let mut load = Load {
+            shared: self,
+            folder,
+            replayer,
+            before: 0,
+            report: Report::default(),
+            delay: Delay::default(),
+            failures: 0,
+            place: None,
+        };
+        let mut result = Ok(());
+        for (index, part) in parts.iter().enumerate() {
+            result = result.and_then(|()| load.part(part, last.is_none_or(|last| index >= last)));
+        }
+        self.end_progress();
+        result?;
+        self.aside.note_own(&load.folder.manifest_path());
+        if load.failures > FAILURES_SHOWN {
+            warning!("{} commands of the append-only file failed in all", load.failures);
+        }
+        // After a failed command the dataset is not what that history had at this place, so nobody may continue from it.
+        if let (Some(Place { replid, offset, db }), true, 0) = (load.place, at_start, load.failures) {
+            self.lock().engine.restore_history(&Restored { replid, offset, db });
+        }
+        notice!("DB loaded from append only file: {:.3} seconds", started.elapsed().as_secs_f64());
+        Ok(())
+    }
+}
+
+impl Load<'_> {
+    /// Loads one file.
+    fn part(&mut self, part: &Part, is_last: bool) -> Result<(), AofError> {
+        let started = Instant::now();
+        let path = self.folder.path_of(part);
+        let mut file =
+            File::open(&path).map_err(failed("Fatal error: can't open the append log file", &path))?;
+        let start = self.snapshot(&path, &mut file)?;
+        file.seek(SeekFrom::Start(start)).map_err(failed("Unrecoverable error reading", &path))?;
+        self.commands(&path, file, start, is_last)?;
+        self.before += fs::metadata(&path).map_or(0, |found| found.len());
+        let kind = if self.folder.manifest().base() == Some(part) { "base" } else { "incr" };
+        notice!(
+            "DB loaded from {kind} file {}: {:.3} seconds",
+            part.name.display(),
+            started.elapsed().as_secs_f64()
+        );
+        Ok(())
+    }
+
+    /// Loads the RDB that the file begins with, if there is one. Returns where it ends.
+    fn snapshot(&mut self, path: &Path, file: &mut File) -> Result<u64, AofError> {
+        let mut beginning = Vec::new();
+        file.take(6).read_to_end(&mut beginning).map_err(failed("Unrecoverable error reading", path))?;
+        if !beginning.starts_with(b"REDIS") && beginning != b"VALKEY" {
+            return Ok(0);
+        }
+        notice!("Reading RDB base file on AOF loading...");
+        let damaged = |error| AofError::Base { path: path.to_path_buf(), error };
+        let options = read_options(&self.shared.lock());
+        let mut loader = RdbLoader::open(path, &options).map_err(damaged)?;
+        let put = Put { keys: Keys::Base, restore: false, before: self.before };
+        let figures = self.shared.put_items(&mut loader, put, &Cancel::default()).map_err(damaged)?;
+        self.place = figures.restored().map(|Restored { replid, offset, db }| Place { replid, offset, db });
+        Ok(loader.progress().read)
+    }
+
+    /// Replays the commands of `file` from `start` on.
+    fn commands(&mut self, path: &Path, mut file: File, start: u64, is_last: bool) -> Result<(), AofError> {
+        let (argument_max, load_truncated) = {
+            let core = self.shared.lock();
+            // Each file selects its databases itself.
+            self.replayer = core.engine.replayer();
+            (core.engine.config.proto_max_bulk_len, core.engine.config.aof_load_truncated)
+        };
+        let mut scanner = Scanner::new(start, argument_max).after(self.place);
+        let manifest = self.folder.manifest_path();
+        let ending = loop {
+            match self.turn(&mut scanner, path) {
+                Ok(true) => {}
+                Ok(false) => {
+                    let read = scanner.read_from(&mut file);
+                    if read.map_err(failed("Unrecoverable error reading the append only file", path))? == 0 {
+                        break scanner.ending();
+                    }
+                }
+                Err(Stop::Command(error)) => return Err(error),
+                Err(Stop::Damage(damage)) => {
+                    let blank = scanner.rest_is_blank(damage.offset, &mut file);
+                    if blank.map_err(failed("Unrecoverable error reading the append only file", path))? {
+                        warning!(
+                            "The AOF file {} ends with zeros, as a power cut leaves them",
+                            path.display()
+                        );
+                        break Ending::InCommand;
+                    }
+                    break Ending::Damaged(damage);
+                }
+            }
+        };
+        let whole = scanner.whole();
+        self.place = scanner.place();
+        let path = path.to_path_buf();
+        match ending {
+            Ending::Whole => Ok(()),
+            Ending::Damaged(damage) => Err(AofError::Damaged { path, damage, manifest }),
+            _ if !is_last => Err(AofError::CutOffBeforeLast { path, whole }),
+            _ if !load_truncated => Err(AofError::CutOff { path, whole, manifest }),
+            cut_off => {
+                let name = path.display();
+                if cut_off == Ending::InTransaction || scanner.in_transaction() {
+                    warning!("Revert incomplete MULTI/EXEC transaction in AOF file {name}");
+                }
+                warning!("!!! Warning: short read while loading the AOF file {name}!!!");
+                warning!("!!! Truncating the AOF {name} at offset {whole} !!!");
+                File::options()
+                    .write(true)
+                    .open(&path)
+                    .and_then(|file| file.set_len(whole).and_then(|()| file.sync_all()))
+                    .map_err(failed("Error truncating the AOF file", &path))?;
+                warning!("AOF {name} loaded anyway because aof-load-truncated is enabled");
+                Ok(())
+            }
+        }
+    }
+
+    /// Replays what has been read, a bounded number of commands under one lock. Returns whether there may be more.
+    fn turn(&mut self, scanner: &mut Scanner, path: &Path) -> Result<bool, Stop> {
+        let mut core = self.shared.lock();
+        let now_ms = clock::unix_ms();
+        let delay_us = core.engine.config.key_load_delay_us;
+        let most = if delay_us == 0 { COMMANDS_PER_TURN } else { 1 };
+        let mut more = true;
+        for _ in 0..most {
+            let offset = scanner.offset_of_next();
+            match scanner.next().map_err(Stop::Damage)? {
+                Step::Command => {}
+                Step::Annotation(_) => continue,
+                Step::More => {
+                    more = false;
+                    break;
+                }
+            }
+            let args = scanner.args();
+            match core.engine.replay(&mut self.replayer, &args, now_ms) {
+                Ok(()) => {}
+                Err(ReplayError::Failed(error))
+                    if core.engine.config.propagation_error_behavior != PropagationErrors::Panic =>
+                {
+                    self.failures += 1;
+                    if self.failures <= FAILURES_SHOWN {
+                        warning!(
+                            "Command '{}' at offset {offset} of {} fails with '{}', which it did not when it was written",
+                            args[0].escape_ascii(),
+                            path.display(),
+                            error.0
+                        );
+                    }
+                }
+                Err(error) => {
+                    let what = match error {
+                        ReplayError::Unknown(error) if error.0.starts_with("ERR unknown command") => {
+                            format!("Unknown command '{}'", args[0].escape_ascii())
+                        }
+                        ReplayError::Unknown(error) => format!(
+                            "Arguments that this version does not know ({}; load the file with the program that wrote it)",
+                            error.0
+                        ),
+                        ReplayError::Database(_) => format!(
+                            "Database {} does not exist (set the directive 'databases' to the number that the file was written with)",
+                            args.get(1).copied().unwrap_or_default().escape_ascii()
+                        ),
+                        ReplayError::Failed(error) => format!(
+                            "Command '{}' fails with '{}' ('propagation-error-behavior ignore' would go on)",
+                            args[0].escape_ascii(),
+                            error.0
+                        ),
+                    };
+                    let path = path.to_path_buf();
+                    return Err(Stop::Command(AofError::Command { what, path, offset }));
+                }
+            }
+        }
+        self.report.progress(&mut core, self.before + scanner.offset());
+        let _ = self.shared.deliver(&mut core);
+        drop(core);
+        if delay_us != 0 && more {
+            self.delay.after(1, delay_us, &Cancel::default());
+        }
+        Ok(more)
+    }
+}
+
+/// Why replaying has ended before the file did.
+enum Stop {
+    Damage(Damage),
+    Command(AofError),
+}
+
+#[cfg(test)]
+#[path = "aof_tests.rs"]
+mod tests;

@@ -1,0 +1,335 @@
+//! What a node finds at its start, file by file.
+
+use redoubt_engine::config::Config;
+use redoubt_engine::load::Loading;
+use redoubt_persist::aof::BaseFormat;
+use redoubt_wire::resp::value::encode_command;
+
+use super::super::Dataset;
+use super::*;
+use crate::testing::Stage;
+
+/// A folder for a node, and its directives.
+struct Disk {
+    _dir: tempfile::TempDir,
+    config: Config,
+}
+
+impl Disk {
+    fn new() -> Disk {
+        let dir = tempfile::tempdir().expect("a folder");
+        let config = Config { dir: dir.path().to_path_buf(), appendonly: true, ..Config::default() };
+        Disk { _dir: dir, config }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.config.dir.join(name)
+    }
+
+    /// Writes an append-only file of a base and increments.
+    fn write(&self, base: Option<&[u8]>, increments: &[&[u8]]) -> Vec<PathBuf> {
+        let mut folder = self.config.aof_folder().expect("no manifest yet");
+        let mut manifest = folder.manifest().clone();
+        if base.is_some() {
+            manifest = manifest.with_new_base(BaseFormat::Commands, 0);
+        }
+        for _ in increments {
+            manifest = manifest.with_new_increment();
+        }
+        folder.create().expect("a folder");
+        let paths: Vec<PathBuf> = manifest.parts().map(|part| folder.path_of(part)).collect();
+        for (path, content) in paths.iter().zip(base.iter().chain(increments)) {
+            fs::write(path, content).expect("there is room");
+        }
+        folder.replace(manifest).expect("there is room");
+        paths
+    }
+
+    /// Starts a node on it.
+    fn start(&self) -> Result<Stage, String> {
+        let dataset = Dataset::find(&self.config).map_err(|error| error.to_string())?;
+        let stage = Stage::new(self.config.clone());
+        stage.shared.lock().engine.loading = Loading::Exclusive;
+        stage.shared.load_dataset(dataset).map_err(|error| error.to_string())?;
+        stage.shared.lock().engine.loading = Loading::No;
+        Ok(stage)
+    }
+}
+
+fn commands(lines: &[&str]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for line in lines {
+        encode_command(&mut bytes, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    }
+    bytes
+}
+
+#[tokio::test]
+async fn base_and_increments_make_the_dataset() {
+    let disk = Disk::new();
+    let expired = commands(&["SELECT 2", "SET n 5 PXAT 1000"]);
+    disk.write(
+        Some(&expired),
+        &[&commands(&["SET a 1"]), b"", &commands(&["SELECT 2", "INCR n", "PERSIST n"])],
+    );
+    let stage = disk.start().unwrap();
+    assert_eq!(stage.run("GET a"), "$1\r\n1\r\n");
+    assert!(stage.run("INFO keyspace").contains("db2:keys=1,expires=0"));
+    assert!(stage.run("INFO persistence").contains("loading:0"));
+}
+
+#[tokio::test]
+async fn the_last_file_is_cut_back_to_its_last_unit_if_that_is_allowed() {
+    let whole = commands(&["SET a 1"]);
+    for tail in [&commands(&["SET b 2"])[..20], &commands(&["MULTI", "SET b 2"]), &[0; 4096]] {
+        let mut disk = Disk::new();
+        let cut_off = [&whole, tail].concat();
+        // A rewrite had just begun the next increment.
+        let paths = disk.write(None, &[&cut_off, b""]);
+        disk.config.aof_load_truncated = false;
+        let error = disk.start().unwrap_err();
+        assert!(error.starts_with("Unexpected end of file reading the append only file"), "{error}");
+        assert!(error.contains("(whole up to offset 27)") && error.contains("check-aof --fix"), "{error}");
+        assert_eq!(fs::read(&paths[0]).unwrap(), cut_off, "it was left as it is");
+        disk.config.aof_load_truncated = true;
+        let stage = disk.start().unwrap();
+        assert_eq!(stage.run("DBSIZE"), ":1\r\n");
+        assert_eq!(fs::read(&paths[0]).unwrap(), whole);
+    }
+}
+
+#[tokio::test]
+async fn damage_ends_the_start_and_changes_nothing() {
+    let whole = commands(&["SET a 1"]);
+    let bad = [&whole, &b"!!!"[..], &whole].concat();
+    let swallows = [&b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$999\r\n1\r\n"[..], &whole].concat();
+    let unknown = [whole.clone(), commands(&["bla foo"])].concat();
+    let elsewhere = commands(&["SELECT 99", "SET a 1"]);
+    for (increments, error) in [
+        ([&bad[..], &whole], "Bad file format reading the append only file"),
+        ([&whole, &swallows], "Bad file format reading the append only file"),
+        ([&whole[..20], &whole], "Fatal error: the truncated file is not the last file"),
+        ([&unknown, &whole], "Unknown command 'bla' reading the append only file"),
+        ([&elsewhere, &whole], "Database 99 does not exist"),
+    ] {
+        let disk = Disk::new();
+        let paths = disk.write(None, &increments);
+        let found = disk.start().unwrap_err();
+        assert!(found.starts_with(error) && found.contains("appendonlydir/appendonly.aof."), "{found}");
+        for (path, content) in paths.iter().zip(increments) {
+            assert_eq!(fs::read(path).unwrap(), content);
+        }
+    }
+    let disk = Disk::new();
+    let paths = disk.write(None, &[&whole, &whole]);
+    fs::remove_file(&paths[0]).unwrap();
+    let error = disk.start().unwrap_err();
+    assert!(error.contains("appendonly.aof.1.incr.aof length. stat: No such file or directory"), "{error}");
+}
+
+#[tokio::test]
+async fn a_node_that_had_snapshots_alone_keeps_its_data_when_it_gets_an_append_only_file() {
+    let disk = Disk::new();
+    let before = Stage::new(disk.config.clone());
+    before.run("SET a 1");
+    before.run("SET expires 1 PX 1");
+    before.shared.save(false).unwrap();
+    assert_eq!(Dataset::find(&disk.config).unwrap(), Dataset::SnapshotForAppendOnly);
+    let stage = disk.start().unwrap();
+    assert_eq!(stage.run("GET a"), "$1\r\n1\r\n");
+    assert_eq!(Dataset::find(&disk.config).unwrap(), Dataset::AppendOnly);
+    assert!(disk.path("appendonlydir/appendonly.aof.1.base.rdb").exists() && disk.path("dump.rdb").exists());
+    // From now on the append-only file counts.
+    fs::remove_file(disk.path("dump.rdb")).unwrap();
+    assert_eq!(disk.start().unwrap().run("GET a"), "$1\r\n1\r\n");
+}
+
+#[tokio::test]
+async fn the_single_file_of_older_versions_is_taken_over() {
+    let disk = Disk::new();
+    let before = Stage::new(disk.config.clone());
+    before.run("SET a 1");
+    before.shared.save(false).unwrap();
+    let preamble = fs::read(disk.path("dump.rdb")).unwrap();
+    fs::write(disk.path("appendonly.aof"), [preamble, commands(&["INCR a"])].concat()).unwrap();
+    assert_eq!(disk.start().unwrap().run("GET a"), "$1\r\n2\r\n");
+    assert!(!disk.path("appendonly.aof").exists());
+    assert_eq!(disk.start().unwrap().run("GET a"), "$1\r\n2\r\n");
+}
+
+#[tokio::test]
+async fn a_restarted_node_goes_on_in_the_history_that_its_file_tells_of() {
+    let disk = Disk::new();
+    let id = "5a".repeat(20);
+    let annotated = [format!("#REPL:{id} 100\r\n").into_bytes(), commands(&["SET a 1"])].concat();
+    disk.write(None, &[&annotated, b""]);
+    let info = disk.start().unwrap().run("INFO replication");
+    assert!(
+        info.contains(&format!("master_replid2:{id}")) && info.contains("second_repl_offset:128"),
+        "{info}"
+    );
+}
+
+#[tokio::test]
+async fn a_file_that_another_node_writes_is_not_touched() {
+    let disk = Disk::new();
+    let cut_off = &commands(&["SET a 1"])[..20];
+    let paths = disk.write(None, &[cut_off]);
+    let writer = lock(File::options().append(true).open(&paths[0]).unwrap()).unwrap();
+    let error = disk.start().unwrap_err();
+    assert!(error.contains("another process is writing it"), "{error}");
+    assert_eq!(fs::read(&paths[0]).unwrap(), cut_off);
+    drop(writer);
+    disk.start().unwrap();
+}
+
+#[tokio::test]
+async fn an_append_only_file_is_not_loaded_where_the_directive_is_off() {
+    let mut disk = Disk::new();
+    disk.write(None, &[&commands(&["SET a 1"])]);
+    disk.config.appendonly = false;
+    assert_eq!(Dataset::find(&disk.config).unwrap(), Dataset::None);
+}
+
+#[tokio::test]
+async fn a_file_of_the_first_version_opens_whole() {
+    let disk = Disk::new();
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/7907ac3/appendonlydir");
+    fs::create_dir(disk.path("appendonlydir")).unwrap();
+    for entry in fs::read_dir(stored).unwrap() {
+        let entry = entry.unwrap();
+        fs::copy(entry.path(), disk.path("appendonlydir").join(entry.file_name())).unwrap();
+    }
+    let stage = disk.start().unwrap();
+    for (command, reply) in [
+        ("DBSIZE", ":6\r\n"),
+        ("GET string:a", "$5\r\nhello\r\n"),
+        ("GET string:int", "$2\r\n44\r\n"),
+        ("PEXPIRETIME string:expires", ":4102444800000\r\n"),
+        ("LRANGE list:small 0 -1", "*2\r\n$1\r\na\r\n$1\r\n1\r\n"),
+        ("SCARD set:small", ":2\r\n"),
+        ("HGETALL hash:small", "*2\r\n$1\r\ng\r\n$1\r\n2\r\n"),
+    ] {
+        assert_eq!(stage.run(command), reply, "{command}");
+    }
+    assert!(stage.run("INFO keyspace").contains("db3:keys=1"));
+    let info = stage.run("INFO replication");
+    assert!(info.contains("master_replid2:e7c4975d56752a14df182a8a914b1d8b0d482de4"), "{info}");
+}
+
+#[tokio::test]
+async fn a_first_snapshot_with_functions_expiring_fields_and_a_migration_opens_whole() {
+    let mut disk = Disk::new();
+    (disk.config.appendonly, disk.config.cluster_enabled) = (false, true);
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/57c8049/dump.rdb");
+    fs::copy(stored, disk.path("dump.rdb")).unwrap();
+    let stage = disk.start().unwrap();
+    for (command, reply) in [
+        ("HPEXPIRETIME {a}hash FIELDS 2 f g", "*2\r\n:4102444800000\r\n:-1\r\n"),
+        ("ZSCORE {a}scores m", "$3\r\n1.5\r\n"),
+        ("XACK {a}stream g 1-1", ":1\r\n"),
+        ("FCALL seven 0", ":7\r\n"),
+    ] {
+        assert_eq!(stage.run(command), reply, "{command}");
+    }
+    let records = stage.shared.lock().engine.resharding.records_text();
+    assert!(records.unwrap().ends_with(" receiving c1868b0346f85e44334c6744d564d7f0fca81650 3300-3300\n"));
+}
+
+#[tokio::test]
+async fn a_base_that_is_cut_off_is_damage_although_its_increment_is_empty() {
+    let disk = Disk::new();
+    let base = &commands(&["SET a 1", "SET b 2"])[..40];
+    let paths = disk.write(Some(base), &[b""]);
+    let error = disk.start().map(drop).unwrap_err();
+    assert!(error.starts_with("Fatal error: the truncated file is not the last file"), "{error}");
+    assert_eq!(fs::read(&paths[0]).unwrap(), base);
+}
+
+#[tokio::test]
+async fn files_that_the_manifest_does_not_name_end_the_start_and_stay() {
+    let (base, first, second) = (commands(&["SET n 1"]), commands(&["INCR n"]), commands(&["INCRBY n 5"]));
+    // The lines of the manifest that are left; none stands for no file.
+    for lines in [None, Some(&[][..]), Some(&[0]), Some(&[0, 1]), Some(&[0, 2]), Some(&[1, 2])] {
+        let disk = Disk::new();
+        let paths = disk.write(Some(&base), &[&first, &second]);
+        // An older snapshot does not take their place either.
+        Stage::new(disk.config.clone()).shared.save(false).unwrap();
+        let manifest = disk.path("appendonlydir/appendonly.aof.manifest");
+        let text = fs::read_to_string(&manifest).unwrap();
+        fs::remove_file(&manifest).unwrap();
+        if let Some(lines) = lines {
+            let left: String = lines.iter().filter_map(|n| text.split_inclusive('\n').nth(*n)).collect();
+            fs::write(&manifest, left).unwrap();
+        }
+        let error = disk.start().map(drop).unwrap_err();
+        assert!(error.contains(&format!("check-aof --fix {}", manifest.display())), "{lines:?}: {error}");
+        for (path, content) in paths.iter().zip([&base, &first, &second]) {
+            assert_eq!(&fs::read(path).unwrap(), content);
+        }
+    }
+}
+
+#[tokio::test]
+async fn what_a_rewrite_left_that_was_cut_short_does_not_end_the_start() {
+    for is_first in [true, false] {
+        let disk = Disk::new();
+        if !is_first {
+            disk.write(None, &[&commands(&["SET n 1"])]);
+        }
+        let folder = disk.config.aof_folder().unwrap();
+        let next = folder.manifest().with_new_increment().with_new_base(BaseFormat::Commands, 1);
+        folder.create().unwrap();
+        folder.announce(&next).unwrap();
+        next.parts().for_each(|part| fs::write(folder.path_of(part), commands(&["SET n 2"])).unwrap());
+        // The announcement is gone after the first start.
+        for _ in 0..2 {
+            let stage = disk.start().unwrap();
+            stage.shared.open_file_at_start().unwrap();
+            assert_eq!(stage.run("GET n"), if is_first { "$-1\r\n" } else { "$1\r\n1\r\n" });
+        }
+    }
+}
+
+#[tokio::test]
+async fn files_of_an_earlier_rewrite_are_moved_out_of_the_way() {
+    let disk = Disk::new();
+    let earlier = disk.write(Some(&commands(&["SET n 1"])), &[&commands(&["INCR n"])]);
+    disk.write(Some(&commands(&["SET n 2"])), &[]);
+    fs::write(disk.path("appendonlydir/appendonly.aof.2.incr.aof"), commands(&["INCR n"])).unwrap();
+    let manifest =
+        "file appendonly.aof.2.base.aof seq 2 type b\nfile appendonly.aof.2.incr.aof seq 2 type i\n\n";
+    fs::write(disk.path("appendonlydir/appendonly.aof.manifest"), manifest).unwrap();
+    earlier.iter().for_each(|path| fs::write(path, commands(&["INCR n"])).unwrap());
+    assert_eq!(disk.start().unwrap().run("GET n"), "$1\r\n3\r\n");
+    assert!(earlier.iter().all(|path| !path.exists()));
+    assert_eq!(fs::read_dir(&disk.config.dir).unwrap().count(), 2, "they are kept beside the folder");
+}
+
+#[tokio::test]
+async fn an_option_that_is_not_known_refuses_the_file() {
+    for lines in [
+        &["SET a 2 IFEQ 1"][..],
+        &["MULTI", "LPUSH a fails", "SET a 2 IFEQ 1", "EXEC"],
+        &["PEXPIREAT a 1 SOON"],
+        &["XADD s NEWOPTION 1-1 f v"],
+        &["RESTORE b 0 of-a-later-version"],
+    ] {
+        let disk = Disk::new();
+        disk.write(None, &[&[commands(&["SET a 1"]), commands(lines)].concat()]);
+        let error = disk.start().map(drop).unwrap_err();
+        assert!(error.contains("that this version does not know") && !error.contains("exec"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn another_failure_follows_the_directive_and_leaves_no_history_to_continue() {
+    let mut disk = Disk::new();
+    let id = "5a".repeat(20);
+    let annotated =
+        [format!("#REPL:{id} 100\r\n").into_bytes(), commands(&["SET a 1", "LPUSH a b"])].concat();
+    disk.write(None, &[&annotated]);
+    assert!(!disk.start().unwrap().run("INFO replication").contains(&id));
+    disk.config.propagation_error_behavior = PropagationErrors::Panic;
+    assert!(disk.start().map(drop).unwrap_err().contains("fails with 'WRONGTYPE"));
+}

@@ -1,0 +1,14 @@
+//! The node's files: saving, loading, the append-only file, restores, and the data that are set aside.
+//!
+//! The formats are in `redoubt-persist`. This module decides when files are read and written, and on which thread.
+
+pub mod aof;
+pub mod aside;
+pub mod leftovers;
+pub mod load;
+pub mod pace;
+pub(crate) mod reload;
+pub mod restore;
+pub mod save;
+pub mod snapshot_point;
+pub mod watermark;

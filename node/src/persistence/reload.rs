@@ -1,0 +1,104 @@
+//! DEBUG RELOAD and DEBUG LOADAOF: the dataset is dropped and read from its file again.
+//!
+//! A write between the moment that the file holds and the end of the load would be lost, or applied to half a dataset. So writes wait
+//! from beginning to end, those of a master's stream too.
+
+use redoubt_engine::load::Loading;
+use redoubt_engine::pause::{Pause, Reason};
+
+use crate::process::clock;
+use crate::shared::Shared;
+
+impl Shared {
+    /// DEBUG RELOAD: saves, empties, loads. Blocks.
+    pub(crate) fn reload(&self, no_flush: bool, no_save: bool) -> Result<(), String> {
+        self.without_writes(|| {
+            if !no_save {
+                self.save(false).map_err(|error| error.to_string())?;
+            }
+            let loaded = self.load_again(no_flush, || {
+                if no_save {
+                    self.lock().engine.replication.feed.renew_copy();
+                }
+                self.load_file(false).map_err(|error| error.to_string())
+            });
+            // The append-only file no longer replays to the dataset in memory.
+            self.lock().engine.facts.persistence.file.stale |= no_save || no_flush;
+            loaded
+        })
+    }
+
+    /// DEBUG LOADAOF: empties the dataset and loads the append-only file, into which all is written first. Blocks.
+    pub(crate) fn reload_append_only_file(&self) -> Result<(), String> {
+        self.without_writes(|| {
+            self.sync_file(false);
+            self.load_again(false, || self.load_append_only_file(false).map_err(|error| error.to_string()))?;
+            self.lock().engine.stats.dirty = 0;
+            Ok(())
+        })
+    }
+
+    fn without_writes(&self, work: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
+        {
+            let mut core = self.lock();
+            if core.engine.pauses.get(Reason::Reload).is_some() {
+                return Err("another reload is under way".into());
+            }
+            core.engine.now_ms = clock::unix_ms();
+            core.engine.pause(Reason::Reload, Pause::WRITES);
+            let _ = self.deliver(&mut core);
+        }
+        let result = work();
+        let mut core = self.lock();
+        core.engine.unpause(Reason::Reload);
+        let _ = self.deliver(&mut core);
+        result
+    }
+
+    fn load_again(&self, no_flush: bool, load: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
+        {
+            let engine = &mut self.lock().engine;
+            if engine.loading != Loading::No {
+                return Err("another dataset is being loaded".into());
+            }
+            if !no_flush {
+                engine.flush_all();
+            }
+            engine.loading = Loading::Exclusive;
+        }
+        let result = load().inspect_err(|_| self.aside.disown_files());
+        self.lock().engine.loading = Loading::No;
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use redoubt_engine::config::Config;
+
+    use crate::testing::Stage;
+
+    #[tokio::test]
+    async fn no_write_is_taken_between_the_save_and_the_load() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let config = Config { dir: dir.path().into(), rdb_key_save_delay_us: i32::MAX, ..Config::default() };
+        let stage = Stage::new(config);
+        stage.run("SET before 1");
+        let shared = stage.shared.clone();
+        let reload = std::thread::spawn(move || shared.reload(false, false));
+        let started = Instant::now();
+        while !stage.shared.lock().is_cut() {
+            assert!(started.elapsed() < Duration::from_secs(20), "the save begins");
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        assert_eq!(stage.run("SET meanwhile 1"), "", "it waits");
+        assert_eq!(stage.run("GET before"), "$1\r\n1\r\n");
+        assert!(stage.shared.reload_append_only_file().is_err(), "one reload at a time");
+        stage.shared.lock().engine.config.rdb_key_save_delay_us = 0;
+        reload.join().expect("no panic").expect("there is room");
+        assert_eq!(stage.run("SET afterwards 1"), "+OK\r\n");
+        assert_eq!(stage.run("DBSIZE"), ":2\r\n");
+    }
+}

@@ -1,0 +1,126 @@
+//! `dump.rdb.seal`: which snapshot a node left behind at its shutdown.
+//!
+//! Whoever stops a node and puts a backup in place of its snapshot means a restore, even without saying so. The seal lets the next
+//! start see that. It exists only from a shutdown to the end of the next start, so a crash never leaves one that is out of date.
+//! Another program may have run in the folder meanwhile, but its snapshots are younger than the seal.
+//!
+//! ```text
+//! time 1766077200
+//! snapshot 1204 9127734561209871
+//! ```
+
+use std::fs::{self, File};
+use std::io::Read;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use redoubt_engine::config::Config;
+use redoubt_persist::rdb::{Item, RdbReader, ReadOptions, Step, ValueLimits};
+use redoubt_wire::replace::replace;
+use redoubt_wire::warning;
+
+use crate::persistence::save::rdb_file;
+use crate::process::clock;
+use crate::shared::Core;
+
+/// A snapshot's notes stand within so many bytes of its beginning.
+const NOTES_BYTES: u64 = 4096;
+
+/// What the file says.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Seal {
+    /// The Unix time of the shutdown, in seconds.
+    pub time: i64,
+    /// The [`fingerprint`] of the snapshot, if there was one.
+    pub snapshot: Option<(u64, u64)>,
+}
+
+pub(super) fn path(config: &Config) -> PathBuf {
+    config.dir.join(format!("{}.seal", config.dbfilename))
+}
+
+/// The length and the checksum of the node's snapshot, if it can be read.
+pub fn fingerprint(config: &Config) -> Option<(u64, u64)> {
+    let file = File::open(rdb_file(config)).ok()?;
+    let (length, mut checksum) = (file.metadata().ok()?.len(), [0; 8]);
+    file.read_exact_at(&mut checksum, length.checked_sub(8)?).ok()?;
+    Some((length, u64::from_le_bytes(checksum)))
+}
+
+fn read(config: &Config) -> Option<Seal> {
+    Seal::parse(&fs::read_to_string(path(config)).ok()?)
+}
+
+/// Whether the snapshot is the one that the node left at its shutdown.
+pub(super) fn is_intact(config: &Config) -> bool {
+    read(config).is_some_and(|seal| seal.snapshot == fingerprint(config))
+}
+
+/// Whether the snapshot was put there after the node's shutdown. A seal that is missing or damaged proves nothing.
+pub(super) fn is_broken(config: &Config) -> bool {
+    let Some(seal) = read(config) else { return false };
+    fingerprint(config).is_some_and(|found| Some(found) != seal.snapshot)
+        && creation_time(&rdb_file(config)).is_some_and(|time| time <= seal.time)
+}
+
+/// When the snapshot at `path` says that it was made, as a Unix time in seconds.
+pub fn creation_time(path: &Path) -> Option<i64> {
+    let mut notes = Vec::new();
+    File::open(path).ok()?.take(NOTES_BYTES).read_to_end(&mut notes).ok()?;
+    let mut reader = RdbReader::new(&ReadOptions::with_limits(ValueLimits::with_seed(0)));
+    reader.feed(notes);
+    while let Ok(Step::Item(Item::Aux { name, value })) = reader.next() {
+        if name == b"ctime" {
+            return std::str::from_utf8(&value).ok()?.parse().ok();
+        }
+    }
+    None
+}
+
+impl Seal {
+    pub(super) fn parse(text: &str) -> Option<Seal> {
+        let words: Vec<&str> =
+            text.lines().filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace).collect();
+        let ["time", time, "snapshot", rest @ ..] = &words[..] else { return None };
+        let snapshot = match rest {
+            ["none"] => None,
+            [length, checksum] => Some((length.parse().ok()?, checksum.parse().ok()?)),
+            _ => return None,
+        };
+        // A file that was cut off in its last number would name another snapshot.
+        text.ends_with('\n').then_some(Seal { time: time.parse().ok()?, snapshot })
+    }
+
+    pub(super) fn text(&self) -> String {
+        let snapshot =
+            self.snapshot.map_or("none".into(), |(length, checksum)| format!("{length} {checksum}"));
+        let purpose = "# The snapshot that this node left at its shutdown. Another one in its place counts as a restore.";
+        format!("{purpose}\ntime {}\nsnapshot {snapshot}\n", self.time)
+    }
+}
+
+impl Core {
+    /// The process ends, and has written its last snapshot. Only a node that others could overrule needs a seal.
+    pub(crate) fn seal_snapshot(&self) {
+        let (config, replication) = (&self.engine.config, &self.engine.replication);
+        let has_peers = replication.link().is_some()
+            || replication.feed.backlog().is_some()
+            || replication.feed.insync.is_on();
+        // A start that is cut short leaves the seal of the shutdown before. A save that was called off too late may still replace
+        // the snapshot, which would then pass for a restore.
+        if replication.is_starting() || !has_peers || self.is_cut() {
+            return;
+        }
+        let seal = Seal { time: clock::unix_ms() / 1000, snapshot: fingerprint(config) };
+        let may_be_unread = seal.snapshot.is_none() && !matches!(rdb_file(config).try_exists(), Ok(false));
+        if may_be_unread || (seal.snapshot.is_none() && !config.appendonly) {
+            return;
+        }
+        if let Err(error) = replace(&path(config), seal.text().as_bytes()) {
+            warning!(
+                "Can't write {}: {error}. If you restore a backup here, declare that with --restore.",
+                path(config).display()
+            );
+        }
+    }
+}

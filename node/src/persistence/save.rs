@@ -1,0 +1,372 @@
+//! Saving to the RDB file.
+//!
+//! A save takes a cut and writes it from a thread of its own, in short turns under the engine's
+//! lock. One cut at a time (`cuts.rs`): who finds one in progress is told so, or waits. Every way to save
+//! (SAVE, BGSAVE, save points, shutdown) is the same function; they differ in who waits for it.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Instant;
+
+use redoubt_engine::config::Config;
+use redoubt_engine::facts::Purpose;
+use redoubt_engine::load::Loading;
+use redoubt_engine::snapshot::Snapshot;
+use redoubt_persist::aof::BaseFormat;
+use redoubt_persist::rdb::{
+    FileOptions, Preamble, RdbError, RdbFileWriter, RdbWriter, Replication, WriteOptions,
+};
+use redoubt_wire::{notice, warning};
+
+use super::pace::{Cancel, Courtesy, Delay, nap};
+use crate::process::clock;
+use crate::process::fault::Vital;
+use crate::shared::{Core, Shared};
+
+/// After a failed save, save points wait this long.
+const RETRY_SECS: i64 = 5;
+
+/// A save that is held up looks so often whether it still is to be, in µs.
+const DELAY_US: u64 = 50_000;
+
+/// A save was called off.
+#[derive(Debug)]
+pub struct Cancelled;
+
+impl From<Cancelled> for SaveError {
+    fn from(_: Cancelled) -> Self {
+        SaveError::Cancelled
+    }
+}
+
+/// Why a save did not happen.
+#[derive(Debug, thiserror::Error)]
+pub enum SaveError {
+    /// Another cut is in progress.
+    #[error("Background save already in progress")]
+    Busy,
+    /// It was called off: a shutdown, or a dataset that takes the place of this one.
+    #[error("The save was called off")]
+    Cancelled,
+    /// The file could not be written.
+    #[error(transparent)]
+    File(#[from] RdbError),
+}
+
+/// Where the RDB file is. The path starts with that of `dir`, not with the working directory, which may have been
+/// removed and made again under the same name.
+pub fn rdb_file(config: &Config) -> PathBuf {
+    config.dir.join(&config.dbfilename)
+}
+
+/// The directives of writing.
+pub fn write_options(core: &Core) -> WriteOptions {
+    let config = &core.engine.config;
+    WriteOptions {
+        version: config.rdb_version,
+        compression: config.rdbcompression,
+        checksum: config.rdbchecksum,
+    }
+}
+
+/// A save that has begun: its cut is made, and INFO tells of it.
+struct Save {
+    snapshot: Snapshot,
+    /// The folder and the name of the RDB file.
+    dir: PathBuf,
+    name: String,
+    options: FileOptions,
+    /// How many changes the dataset had counted at the cut.
+    dirty: u64,
+    /// It is the save that was scheduled.
+    scheduled: bool,
+    cancel: Arc<Cancel>,
+}
+
+impl Shared {
+    /// Writes the dataset of this instant to the RDB file. Blocks: call it on a thread that may. A
+    /// failure in the `background` keeps clients from writing; of any other somebody is told.
+    ///
+    /// # Errors
+    /// Another cut in progress, or a file that cannot be written; the old file stays then.
+    pub fn save(&self, background: bool) -> Result<(), SaveError> {
+        let save = self.lock().begin_save()?;
+        self.finish_save(save, background)
+    }
+
+    /// Starts to write the dataset of this instant to the RDB file in the background. When this returns, the save is
+    /// under way for everybody who asks.
+    ///
+    /// # Errors
+    /// Another cut in progress.
+    pub fn background_save(self: &Arc<Self>) -> Result<(), SaveError> {
+        let save = self.lock().begin_save()?;
+        notice!("Background saving started by pid {}", std::process::id());
+        let shared = self.clone();
+        tokio::task::spawn_blocking(move || {
+            if shared.finish_save(save, true).is_ok() {
+                notice!("Background saving terminated with success");
+            }
+        });
+        Ok(())
+    }
+
+    /// Writes what was cut.
+    fn finish_save(&self, save: Save, background: bool) -> Result<(), SaveError> {
+        let started = Instant::now();
+        let (dirty, scheduled, dir) = (save.dirty, save.scheduled, save.dir.clone());
+        let result = self.write_out(save);
+        let mut core = self.lock();
+        core.release_snapshot_point();
+        if background {
+            core.engine.facts.persistence.last_bgsave_secs = Some(started.elapsed().as_secs());
+        }
+        match result {
+            Ok(bytes) => {
+                core.save_succeeded(clock::unix_ms(), dirty);
+                notice!("DB saved on disk ({bytes} bytes)");
+                Ok(())
+            }
+            Err(SaveError::Cancelled) => {
+                // Nothing is wrong with the disk, and the last save that was tried still counts.
+                warning!("Background saving was called off");
+                Err(SaveError::Cancelled)
+            }
+            Err(error) => {
+                core.engine.save_failed |= background;
+                core.snapshot_points.save_waits |= scheduled;
+                drop(core);
+                let mend = match dir.try_exists() {
+                    Ok(false) => ". Make this folder again, or name another one with CONFIG SET dir.",
+                    _ => "",
+                };
+                warning!("Background saving error: {error}{mend}");
+                Err(error)
+            }
+        }
+    }
+
+    fn write_out(&self, save: Save) -> Result<u64, SaveError> {
+        let Save { mut snapshot, dir, name, options, cancel, .. } = save;
+        let mut file = RdbFileWriter::create(&dir, &options).inspect_err(|_| self.abandon_snapshot())?;
+        self.walk(&mut snapshot, &cancel, &mut |chunk: &[u8]| file.write(chunk).map_err(SaveError::from))?;
+        file.write(&snapshot.finish())?;
+        Ok(self.replace_snapshot(&dir.join(&name), || file.finish(&name))?)
+    }
+
+    /// Walks a cut to its end and passes on what it holds. If that fails or is called off, the rest
+    /// of the walk leaves no mark behind.
+    ///
+    /// # Errors
+    /// The first error of `write`, or that of having been called off.
+    pub fn walk<E: From<Cancelled>>(
+        &self,
+        snapshot: &mut Snapshot,
+        cancel: &Cancel,
+        write: &mut impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        // After a panic here nobody would ever get the cut again.
+        let _vital = Vital::new("a snapshot");
+        let (mut delay, mut keys) = (Delay::default(), 0);
+        let is_for_file = |purpose| self.lock().engine.facts.persistence.cuts_for(purpose);
+        let has_time = is_for_file(Purpose::Save) || is_for_file(Purpose::Rewrite);
+        let mut courtesy = if has_time { Courtesy::PATIENT } else { Courtesy::PRESSED };
+        loop {
+            let asked_ns = clock::monotonic_ns();
+            let mut began_ns = asked_ns;
+            let (more, delay_us, commands) = self.background_turn(|core| {
+                began_ns = clock::monotonic_ns();
+                snapshot.has_waited(began_ns.saturating_sub(asked_ns));
+                if let Some(running_snapshot) = &mut core.engine.facts.persistence.running_snapshot {
+                    running_snapshot.keys_done += keys;
+                }
+                let more = snapshot.turn(&mut core.engine, clock::monotonic_ns);
+                (more, core.engine.config.rdb_key_save_delay_us, core.engine.stats.commands)
+            });
+            let drained = match cancel.is_ordered() {
+                true => Err(Cancelled.into()),
+                false => snapshot.drain(write),
+            };
+            keys = match drained {
+                Ok(keys) => keys,
+                Err(error) => {
+                    self.abandon_snapshot();
+                    return Err(error);
+                }
+            };
+            courtesy.after(clock::monotonic_ns().saturating_sub(began_ns), commands, nap);
+            match u64::try_from(delay_us) {
+                Ok(us) if us > 0 => self.delay_save(keys * us, cancel),
+                _ => delay.after(keys, delay_us, cancel),
+            }
+            if !more {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Holds a save up for so long, or until the directive that asks for it is taken back.
+    fn delay_save(&self, mut left_us: u64, cancel: &Cancel) {
+        let is_asked_for = || self.lock().engine.config.rdb_key_save_delay_us > 0;
+        while left_us > 0 && !cancel.is_ordered() && is_asked_for() {
+            let part_us = left_us.min(DELAY_US);
+            Delay::default().after(1, part_us as i32, cancel);
+            left_us -= part_us;
+        }
+    }
+
+    /// Steps a cut that nobody wants any more to its end.
+    pub fn abandon_snapshot(&self) {
+        self.lock().engine.abort_snapshot();
+        while self.lock().engine.wind_down_snapshot() {}
+    }
+
+    /// Whether a save point is due, or a scheduled save can start.
+    pub fn save_point_due(core: &Core, now_ms: i64) -> bool {
+        let snapshot_points = &core.snapshot_points;
+        if core.is_cut() || core.engine.loading != Loading::No {
+            return false;
+        }
+        if core.engine.save_failed && now_ms - snapshot_points.last_save_ms < RETRY_SECS * 1000 {
+            return false;
+        }
+        if snapshot_points.save_waits {
+            return true;
+        }
+        let seconds = (now_ms - core.engine.facts.persistence.last_save_ms) / 1000;
+        let dirty = core.engine.stats.dirty;
+        core.engine.config.save.iter().any(|p| dirty >= p.changes && dirty > 0 && seconds > p.seconds as i64)
+    }
+}
+
+/// Cuts a snapshot of this instant; `None` while there is another.
+pub(crate) fn begin(core: &mut Core, now_ms: i64) -> Option<Snapshot> {
+    let options = write_options(core);
+    let place = core.replication_place();
+    let preamble = preamble(place.as_ref(), now_ms);
+    Snapshot::begin(&mut core.engine, &options, &preamble)
+}
+
+/// Cuts a snapshot of this instant for the base of an append-only file; `None` while there is another.
+pub(crate) fn begin_base(core: &mut Core, format: BaseFormat, now_ms: i64) -> Option<Snapshot> {
+    if format == BaseFormat::Commands {
+        return Snapshot::begin_commands(&mut core.engine);
+    }
+    let options = write_options(core);
+    let place = core.replication_place();
+    let preamble = Preamble { aof_base: true, ..preamble(place.as_ref(), now_ms) };
+    Snapshot::begin(&mut core.engine, &options, &preamble)
+}
+
+/// An RDB of this instant that leaves all keys out.
+pub(crate) fn empty_rdb(core: &Core, now_ms: i64, with_functions: bool) -> Vec<u8> {
+    let mut writer = RdbWriter::new(&write_options(core));
+    writer.preamble(&preamble(core.replication_place().as_ref(), now_ms));
+    if with_functions {
+        core.engine.scripts.library_sources().for_each(|source| writer.function(source));
+    }
+    writer.finish()
+}
+
+/// The notes at the start of an RDB of this instant.
+pub(crate) fn preamble(place: Option<&Place>, now_ms: i64) -> Preamble<'_> {
+    let replication = place.map(|p| Replication { stream_db: p.stream_db, id: &p.id, offset: p.offset });
+    Preamble {
+        redis_version: redoubt_wire::REDIS_VERSION,
+        ctime_s: (now_ms / 1000) as u64,
+        used_memory: redoubt_values::memory::used() as u64,
+        replication,
+        aof_base: false,
+    }
+}
+
+impl Core {
+    /// Cuts the dataset of this instant for the RDB file.
+    fn begin_save(&mut self) -> Result<Save, SaveError> {
+        if self.is_cut() {
+            return Err(SaveError::Busy);
+        }
+        let now_ms = clock::unix_ms();
+        let snapshot = begin(self, now_ms).ok_or(SaveError::Busy)?;
+        let cancel = self.take_snapshot_point(Purpose::Save, now_ms);
+        // One that is scheduled from now on is to hold what happens after this cut, as a FLUSHALL.
+        let scheduled = std::mem::take(&mut self.snapshot_points.save_waits);
+        let config = &self.engine.config;
+        Ok(Save {
+            snapshot,
+            dir: config.dir.clone(),
+            name: config.dbfilename.clone(),
+            options: FileOptions { incremental_fsync: config.rdb_save_incremental_fsync },
+            dirty: self.engine.stats.dirty,
+            scheduled,
+            cancel,
+        })
+    }
+
+    /// The RDB file was complete at `now_ms` (Unix time). It holds the dataset as it was with `dirty` changes counted.
+    pub(crate) fn save_succeeded(&mut self, now_ms: i64, dirty: u64) {
+        let facts = &mut self.engine.facts.persistence;
+        facts.last_save_ms = now_ms;
+        facts.saves += 1;
+        self.engine.stats.dirty = self.engine.stats.dirty.saturating_sub(dirty);
+        self.engine.save_failed = false;
+        self.engine.facts.process.cannot_exit = false;
+    }
+
+    /// Where in the history of writes the dataset stands, for the notes of an RDB.
+    pub fn replication_place(&self) -> Option<Place> {
+        let replication = &self.engine.replication;
+        let lineage = replication.feed.lineage();
+        let stream_db = match replication.link() {
+            // A replica goes on where its master's stream was.
+            Some(link) if link.is_resumable() => i64::from(replication.stream_db()),
+            Some(_) => return None,
+            // Where no database is selected the next effect selects one, so that any will do.
+            None => {
+                replication.feed.backlog()?;
+                match lineage.is_unused() {
+                    true => i64::from(replication.stream_db()),
+                    false => self.engine.effects.selected().unwrap_or(0) as i64,
+                }
+            }
+        };
+        Some(Place { stream_db, id: lineage.known_replid().to_string(), offset: lineage.offset() as i64 })
+    }
+}
+
+/// A place in the history of writes.
+#[derive(Debug, Clone)]
+pub struct Place {
+    /// The database selected in the stream, -1 if none.
+    pub stream_db: i64,
+    /// The replication id.
+    pub id: String,
+    /// The offset.
+    pub offset: i64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Stage;
+
+    #[tokio::test]
+    async fn a_flushall_during_the_last_moments_of_a_save_is_saved_as_well() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let stage = Stage::new(Config { dir: dir.path().to_path_buf(), ..Config::default() });
+        stage.run("SET k v");
+        let save = stage.shared.lock().begin_save().expect("no other is under way");
+        // The walk is through, and the file is on its way to the disk: calling it off comes too late.
+        let (now_ms, dirty) = (clock::unix_ms(), save.dirty);
+        stage.run("FLUSHALL");
+        stage.shared.lock().save_succeeded(now_ms, dirty);
+        // A panic under the lock would end all tests.
+        let scheduled = stage.shared.lock().snapshot_points.save_waits;
+        assert!(scheduled, "after a crash the deleted keys would be back");
+        stage.shared.abandon_snapshot();
+        stage.shared.lock().release_snapshot_point();
+        stage.shared.save(true).expect("there is room");
+        let scheduled = stage.shared.lock().snapshot_points.save_waits;
+        assert!(!scheduled);
+    }
+}

@@ -1,0 +1,194 @@
+//! A mark that only rises, and those who wait until it has reached their place.
+//!
+//! The append-only file moves one to the place in the stream up to which it is on disk; a connection whose replies must not
+//! leave before their writes are safe waits for it. Waiters are kept in the order of their places, so that moving the mark
+//! wakes those who have waited long enough and nobody else.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+
+use super::pace::Cancel;
+use crate::connection::worker;
+
+/// So often a worker asks the kernel for the next commands of clients that were let go.
+const GATHER_ROUNDS: usize = 12;
+
+/// The mark and its waiters.
+#[derive(Debug, Default)]
+pub struct Watermark {
+    reached: AtomicU64,
+    waiters: Mutex<Waiters>,
+}
+
+#[derive(Debug, Default)]
+struct Waiters {
+    /// By place and by number of the waiter.
+    wakers: BTreeMap<(u64, u64), Waker>,
+    next: u64,
+    /// The worker of one of them.
+    worker: Option<Handle>,
+}
+
+/// A place in the list of waiters, for as long as it is kept.
+#[derive(Debug)]
+pub struct Waiting<'a> {
+    mark: &'a Watermark,
+    place: u64,
+    ticket: Ticket,
+}
+
+/// What somebody who waits has of its place in the list, if it may not borrow the mark. Who waits no longer hands it to
+/// [`Watermark::leave`].
+#[derive(Debug, Default)]
+pub struct Ticket(Option<(u64, u64)>);
+
+impl Watermark {
+    /// Where the mark is.
+    #[inline]
+    pub fn reached(&self) -> u64 {
+        self.reached.load(Ordering::Acquire)
+    }
+
+    /// Moves the mark up to `place` and wakes those who waited for it. A mark that is further already stays.
+    pub fn raise(&self, place: u64) {
+        self.raise_and_gather(place, Duration::ZERO);
+    }
+
+    /// As [`Watermark::raise`]; then waits, for `limit` at most, until the waiters' worker has answered them and read what has come
+    /// meanwhile. Without that, clients split into two groups that take turns, and each write waits for two syncs.
+    pub fn raise_and_gather(&self, place: u64, limit: Duration) {
+        if self.reached.fetch_max(place, Ordering::AcqRel) >= place {
+            return;
+        }
+        let (woken, worker) = {
+            let mut waiters = self.waiters.lock();
+            let rest = waiters.wakers.split_off(&(place.saturating_add(1), 0));
+            (std::mem::replace(&mut waiters.wakers, rest), waiters.worker.clone())
+        };
+        let Some(worker) = worker.filter(|_| woken.len() > 1 && !limit.is_zero()) else {
+            return woken.into_values().for_each(Waker::wake);
+        };
+        let waiting = Arc::new(Cancel::default());
+        let end = waiting.clone();
+        // One message between threads, and not one for each waiter.
+        worker.spawn(async move {
+            woken.into_values().for_each(Waker::wake);
+            for _ in 0..GATHER_ROUNDS {
+                tokio::task::yield_now().await;
+            }
+            end.order();
+        });
+        // Not on a channel: that would swallow an `unpark` which is meant for the caller.
+        waiting.sleep(limit);
+    }
+
+    /// Somebody who waits until the mark has reached `place`.
+    pub fn wait_for(&self, place: u64) -> Waiting<'_> {
+        Waiting { mark: self, place, ticket: Ticket::default() }
+    }
+
+    /// Ready when the mark has reached `place`; else `cx` is woken then. `ticket` remembers the waiter from one call to the next.
+    pub fn poll(&self, place: u64, ticket: &mut Ticket, cx: &mut Context<'_>) -> Poll<()> {
+        if ticket.0.is_some_and(|(before, _)| before != place) {
+            self.leave(ticket);
+        }
+        if self.reached() >= place {
+            self.leave(ticket);
+            return Poll::Ready(());
+        }
+        let mut waiters = self.waiters.lock();
+        // Whoever raises the mark takes the list after it has moved: what is not seen here will see this waiter.
+        if self.reached() >= place {
+            drop(waiters);
+            self.leave(ticket);
+            return Poll::Ready(());
+        }
+        let entry = *ticket.0.get_or_insert_with(|| {
+            waiters.next += 1;
+            (place, waiters.next)
+        });
+        if waiters.wakers.is_empty() {
+            waiters.worker = worker::current();
+        }
+        waiters.wakers.insert(entry, cx.waker().clone());
+        Poll::Pending
+    }
+
+    /// Who has `ticket` waits no longer.
+    pub fn leave(&self, ticket: &mut Ticket) {
+        if let Some(entry) = ticket.0.take() {
+            self.waiters.lock().wakers.remove(&entry);
+        }
+    }
+}
+
+impl Waiting<'_> {
+    /// Ready when the mark is there; else `cx` is woken then.
+    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.mark.poll(self.place, &mut self.ticket, cx)
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.mark.leave(&mut self.ticket);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_waiter_is_woken_when_the_mark_reaches_its_place_and_not_before() {
+        let mark = Arc::new(Watermark::default());
+        let waits = |place| {
+            let mark = mark.clone();
+            tokio::spawn(async move {
+                let mut waiting = mark.wait_for(place);
+                poll_fn(|cx| waiting.poll(cx)).await;
+            })
+        };
+        let (five, nine) = (waits(5), waits(9));
+        tokio::task::yield_now().await;
+        mark.raise(5);
+        five.await.expect("it was woken");
+        assert!(!nine.is_finished());
+        mark.raise(3);
+        assert_eq!(mark.reached(), 5, "the mark never falls");
+        mark.raise(10);
+        nine.await.expect("it was woken");
+        assert!(mark.waiters.lock().wakers.is_empty());
+    }
+
+    #[test]
+    fn who_waits_no_longer_leaves_nothing_behind() {
+        let mark = Watermark::default();
+        let mut waiting = mark.wait_for(1);
+        assert!(waiting.poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        drop(waiting);
+        assert!(mark.waiters.lock().wakers.is_empty());
+    }
+
+    #[test]
+    fn a_ticket_waits_for_one_place_at_a_time() {
+        let mark = Watermark::default();
+        let mut cx = Context::from_waker(Waker::noop());
+        let mut ticket = Ticket::default();
+        assert!(mark.poll(1, &mut ticket, &mut cx).is_pending());
+        assert!(mark.poll(2, &mut ticket, &mut cx).is_pending());
+        assert_eq!(mark.waiters.lock().wakers.keys().map(|(place, _)| *place).collect::<Vec<_>>(), [2]);
+        mark.raise(2);
+        assert!(mark.poll(2, &mut ticket, &mut cx).is_ready());
+        assert!(ticket.0.is_none() && mark.waiters.lock().wakers.is_empty());
+    }
+}

@@ -1,0 +1,82 @@
+//! Users and the outside: those that a node starts with, the ACL file, and secrets.
+
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+
+use rand::RngCore;
+use redoubt_engine::acl::{all_channels, requirepass};
+use redoubt_engine::config::Config;
+use redoubt_engine::session::ClientId;
+use redoubt_wire::acl::answers;
+use redoubt_wire::acl::file::{self, Origin};
+use redoubt_wire::directives::Directive;
+use redoubt_wire::replace::replace;
+use redoubt_wire::warning;
+
+use crate::shared::Shared;
+
+/// Where the users of a node come from, given the `user` lines of its configuration.
+pub(crate) fn origin<'a>(config: &'a Config, lines: &'a [Directive]) -> Origin<'a> {
+    Origin {
+        lines,
+        file: config.aclfile.as_deref(),
+        requirepass: requirepass(config),
+        all_channels: all_channels(config),
+    }
+}
+
+impl Shared {
+    /// ACL LOAD by `client`.
+    ///
+    /// # Errors
+    /// Why nothing was loaded.
+    pub(crate) fn load_users(&self, client: ClientId, file: &Path) -> Result<(), String> {
+        let text = file::read(file)?;
+        let mut core = self.lock();
+        let result = core.engine.load_users(client, &text, &file.to_string_lossy());
+        // The connections of users that are gone are closed by it; nothing is in the stream.
+        let _ = self.deliver(&mut core);
+        result
+    }
+
+    /// ACL SAVE; why it fails is in the log. One save follows the other, each with the users of its moment, so that the file
+    /// never goes back to an older state.
+    pub(crate) fn save_users(&self, file: &Path) -> Result<(), &'static str> {
+        static TURN: Mutex<()> = Mutex::new(());
+        let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        let text = self.lock().engine.acl.users().to_file();
+        replace(file, &text).map(drop).map_err(|error| {
+            warning!("ACL SAVE: {}: {error}", file.display());
+            answers::NOT_SAVED
+        })
+    }
+}
+
+/// ACL GENPASS: so many hexadecimal digits that nobody can guess.
+pub(crate) fn new_password(digits: usize) -> String {
+    let mut random = vec![0; digits.div_ceil(2)];
+    rand::rng().fill_bytes(&mut random);
+    answers::password(&random, digits)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Stage;
+
+    #[test]
+    fn of_saves_at_the_same_time_the_file_keeps_the_newest_users() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let file = dir.path().join("users.acl");
+        let stage = Stage::new(Config::default());
+        std::thread::scope(|scope| {
+            for n in 0..16 {
+                stage.run(&format!("ACL SETUSER user{n} on"));
+                let (shared, file) = (&stage.shared, &file);
+                scope.spawn(move || shared.save_users(file).expect("there is room"));
+            }
+        });
+        let text = std::fs::read_to_string(&file).expect("it was written");
+        assert!((0..16).all(|n| text.contains(&format!("user user{n} on"))), "{text}");
+    }
+}

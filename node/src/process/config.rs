@@ -1,0 +1,164 @@
+//! What CONFIG asks of the outside: the file that CONFIG REWRITE writes, and directives that something outside of the
+//! engine has to follow.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use redoubt_engine::acl::{CATALOG, all_channels, requirepass};
+use redoubt_engine::config::{Config, LogLevel, UserLines, set_aside};
+use redoubt_wire::acl::Users;
+use redoubt_wire::directives::reread;
+use redoubt_wire::replace::replace;
+use redoubt_wire::{log, notice, warning};
+
+use super::open_files;
+use crate::shared::Shared;
+
+impl Shared {
+    /// Writes the directives in force into the configuration file, as a whole or not at all. Blocks until they are on
+    /// disk.
+    pub fn rewrite_config(&self) -> Result<(), String> {
+        let Some(file) = &self.config_file else {
+            return Err("ERR The server is running without a config file".into());
+        };
+        // Who reads the configuration later also writes it later: a promotion must not be overwritten by what was before.
+        let _turn = self.rewriting.lock();
+        let (mut config, lines) = {
+            let engine = &self.lock().engine;
+            (engine.config.clone(), engine.user_lines())
+        };
+        // In a cluster, nodes.conf names the master.
+        config.replicaof.take_if(|_| config.cluster_enabled);
+        rewrite_file(file, &config, lines).map_err(|error| {
+            warning!("CONFIG REWRITE failed: {}: {error}", file.display());
+            format!("ERR Rewriting config file: {error}")
+        })?;
+        notice!("CONFIG REWRITE executed with success.");
+        Ok(())
+    }
+
+    /// Brings the outside into line with directives that have changed.
+    ///
+    /// # Errors
+    /// The directive that the outside could not follow, and why. Nothing outside has changed then.
+    pub fn apply_config(&self, changed: &[&'static str]) -> Result<(), (&'static str, String)> {
+        let config = self.lock().engine.config.clone();
+        // Those that can fail come first, so that there is nothing outside to take back. More room for files harms nobody.
+        if changed.contains(&"maxclients") {
+            let possible = open_files::make_room(config.maxclients);
+            if possible < config.maxclients {
+                let why = format!(
+                    "The operating system is not able to handle the specified number of clients, try with {possible}"
+                );
+                return Err(("maxclients", why));
+            }
+        }
+        if let Some(&name) = changed.iter().find(|name| **name == "dir") {
+            let enter = std::env::set_current_dir(&config.dir).and_then(|()| std::env::current_dir());
+            self.lock().engine.config.dir = enter.map_err(|e| (name, e.to_string()))?;
+        }
+        if config.appendonly && changed.contains(&"appendonly") {
+            self.check_file_folder(&config).map_err(|error| {
+                warning!("{error}");
+                ("appendonly", "Unable to turn on AOF. Check server logs.".to_owned())
+            })?;
+        }
+        if changed.contains(&"dir") {
+            self.move_file(&mut self.lock());
+        }
+        super::crash::set_enabled(config.crash_log_enabled);
+        if changed.contains(&"loglevel") {
+            log::set_level(log_level(config.loglevel));
+        }
+        // The timers of replication may be due at another time now.
+        self.replication.notify_one();
+        Ok(())
+    }
+
+    /// Takes back the directives `changed`, which had other values in `previous`. What others have changed since stays.
+    pub fn undo_config(&self, changed: &[&'static str], previous: &Config) {
+        let mut core = self.lock();
+        let mut config = core.engine.config.clone();
+        config.take_back(changed, previous);
+        core.engine.adopt(config, None);
+    }
+}
+
+/// Writes `config`, and users with these lines, into the file.
+fn rewrite_file(file: &Path, config: &Config, in_force: Vec<Vec<u8>>) -> Result<(), String> {
+    let old = match std::fs::read(file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        other => other.map_err(|error| error.to_string())?,
+    };
+    let text = set_aside(file, &old);
+    let said = reread(file, &text).map_err(|error| error.brief())?;
+    for error in &said.errors {
+        warning!("CONFIG REWRITE takes what an included file says for the default: {}", error.brief());
+    }
+    let made = |lines: &[&[Vec<u8>]]| {
+        Users::from_lines(&CATALOG, all_channels(config), requirepass(config), lines.iter().copied())
+    };
+    let written = |args: &[Vec<u8>]| {
+        let users = made(&[args]).ok()?;
+        users.get(args.first()?).map(|user| user.line())
+    };
+    let plain = made(&[]).map_err(|(_, why)| why)?.default_user().line();
+    let users = UserLines { in_force, plain, written: &written };
+    let users = config.aclfile.is_none().then_some(&users);
+    let new = config.rewrite(file, &text, &said.directives, users)?;
+    if new == old {
+        return Ok(());
+    }
+    replace(file, &new).map(drop).map_err(|error| error.to_string())
+}
+
+/// The log's name of a level.
+pub fn log_level(level: LogLevel) -> log::Level {
+    match level {
+        LogLevel::Debug => log::Level::Debug,
+        LogLevel::Verbose => log::Level::Verbose,
+        LogLevel::Notice => log::Level::Notice,
+        LogLevel::Warning => log::Level::Warning,
+        LogLevel::Nothing => log::Level::Nothing,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::testing::Stage;
+
+    #[tokio::test]
+    async fn a_directive_that_fails_leaves_the_working_directory_where_it_is() {
+        let before = std::env::current_dir().expect("it has a name");
+        let dir = tempfile::tempdir().expect("a folder");
+        // No system has so many files.
+        let config = Config { dir: dir.path().to_path_buf(), maxclients: u32::MAX, ..Config::default() };
+        let (name, _) = Stage::new(config).shared.apply_config(&["dir", "maxclients"]).unwrap_err();
+        assert_eq!(name, "maxclients");
+        assert_eq!(std::env::current_dir().expect("it has a name"), before);
+    }
+
+    #[tokio::test]
+    async fn a_rewrite_that_had_to_wait_writes_what_is_in_force_then() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let file = dir.path().join("redis.conf");
+        std::fs::write(&file, "port 7000\n").expect("there is room");
+        let mut stage = Stage::new(Config::default());
+        Arc::get_mut(&mut stage.shared).expect("nobody else has it").config_file = Some(file.clone());
+        stage.run("REPLICAOF 127.0.0.1 1");
+        let other = stage.shared.rewriting.lock();
+        let shared = stage.shared.clone();
+        let waiting = std::thread::spawn(move || shared.rewrite_config());
+        // Had it not to wait, it would be through by then.
+        std::thread::sleep(Duration::from_millis(50));
+        stage.run("REPLICAOF NO ONE");
+        drop(other);
+        waiting.join().expect("no panic").expect("the file can be written");
+        let text = std::fs::read_to_string(&file).expect("it is there");
+        assert!(!text.contains("replicaof 127.0.0.1"), "{text}");
+    }
+}

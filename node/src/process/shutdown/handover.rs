@@ -1,0 +1,159 @@
+//! The option `failover` of a shutdown: a master first has a replica take over.
+//!
+//! The node only asks, and serves its clients meanwhile. The Sentinels then run a coordinated failover, or in a cluster a replica runs
+//! a manual one. So whoever tells clients where the master is knows of the move. From the first pause of such a failover on, the node
+//! takes no write (`engine/pause.rs`).
+//!
+//! In a rolling restart the only successor has just been started. So the node first waits for a replica that may be on its way.
+
+use std::time::{Duration, Instant};
+
+use redoubt_engine::insync::{HANDOVER_MS, HELLO_CHANNEL};
+use redoubt_engine::pause::Reason;
+use redoubt_engine::request::Shutdown;
+use redoubt_engine::{Engine, Role};
+use redoubt_wire::{notice, warning};
+
+use super::{Aborted, Attempt, POLL};
+use crate::connection::tasks::blocking;
+use crate::process::clock;
+
+/// In a cluster the next replica is asked after this time.
+const NEXT_REPLICA: Duration = Duration::from_millis(500);
+/// Once the node has asked, it gives up if nobody could have taken over for so long.
+const NOBODY_LEFT: Duration = Duration::from_millis(500);
+/// The former master stays at least so long, so that its clients get their last replies and redirections; and at most so long, to
+/// reach its successor and learn under which name its history goes on.
+const LINGER: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+
+impl Attempt<'_> {
+    /// Returns when the node is a replica, or has said why it stays the master.
+    pub(super) async fn hand_over(&mut self, options: Shutdown) -> Result<(), Aborted> {
+        {
+            let mut core = self.shared.lock();
+            if !core.engine.is_master() {
+                return Ok(());
+            }
+            core.engine.now_ms = clock::unix_ms();
+            core.engine.begin_leaving();
+        }
+        if !options.now {
+            self.wait_for_candidate().await?;
+        }
+        let outcome = self.find_successor().await;
+        self.shared.lock().engine.ask_for_successor(None);
+        if let Err(why) = outcome? {
+            warning!("Shutting down as the master, without a failover: {why}");
+            if self.shared.lock().engine.pauses.get(Reason::Leaving).is_some() {
+                warning!(
+                    "A handover had begun, and a replica may be the master by now. This node takes no more writes."
+                );
+            }
+            return Ok(());
+        }
+        notice!("A replica has taken over: shutting down as a replica.");
+        let since = Instant::now();
+        let shared = self.shared.clone();
+        let is_linked = || matches!(shared.lock().engine.role, Role::Replica { link_up: true, .. });
+        while since.elapsed() < if is_linked() { LINGER.0 } else { LINGER.1 } {
+            self.sleep(POLL).await?;
+        }
+        // The next start has to find the new role on disk. Who writes it has logged any failure.
+        match shared.cluster.clone() {
+            Some(bus) => drop(bus.saved().await),
+            None if shared.config_file.is_none() => warning!(
+                "This node has no configuration file that could hold its new role. Start it with --replicaof or --master-rejoin-guard yes, or it takes writes that are lost when a Sentinel demotes it again."
+            ),
+            None => blocking(move || drop(shared.rewriting.lock())).await,
+        }
+        Ok(())
+    }
+
+    /// Serves clients until somebody could take over, or nobody is expected any more.
+    async fn wait_for_candidate(&mut self) -> Result<(), Aborted> {
+        let (since, mut has_told) = (Instant::now(), false);
+        loop {
+            {
+                let core = self.shared.lock();
+                let (Some(why), limit) = (core.engine.lacks_successor(), candidate_timeout(&core.engine))
+                else {
+                    return Ok(());
+                };
+                if since.elapsed() >= limit {
+                    return Ok(());
+                }
+                if !std::mem::replace(&mut has_told, true) {
+                    notice!("Waiting up to {limit:?} for a successor before shutting down: {why}.");
+                }
+            }
+            self.sleep(POLL).await?;
+        }
+    }
+
+    async fn find_successor(&mut self) -> Result<Result<(), String>, Aborted> {
+        let (since, limit) = (Instant::now(), Duration::from_millis(HANDOVER_MS));
+        let (mut asked, mut possible_at) = (0, since);
+        loop {
+            {
+                let mut core = self.shared.lock();
+                let engine = &mut core.engine;
+                if !engine.is_master() {
+                    return Ok(Ok(()));
+                }
+                let is_under_way = engine.pauses.is_for_handover(clock::unix_ms());
+                // In a pause a replica may be missing only because it is being promoted.
+                match engine.lacks_successor().filter(|_| asked == 0 || !is_under_way) {
+                    Some(why) if asked == 0 || possible_at.elapsed() >= NOBODY_LEFT => {
+                        return Ok(Err(why.into()));
+                    }
+                    Some(_) => {}
+                    None => possible_at = Instant::now(),
+                }
+                if since.elapsed() >= if is_under_way { 2 * limit } else { limit } {
+                    let who = if engine.cluster.is_some() {
+                        "replicas"
+                    } else {
+                        "redoubt-sentinels (redis-sentinel cannot do it)"
+                    };
+                    return Ok(Err(format!(
+                        "nobody has taken over within {limit:?}. See the logs of the {who}."
+                    )));
+                }
+                if since.elapsed() >= NEXT_REPLICA * asked {
+                    if asked == 0 {
+                        notice!("Asking for a failover before shutting down.");
+                    }
+                    if engine
+                        .with_cluster(|cluster, now| cluster.offer_mastership(now, asked as usize))
+                        .is_err()
+                    {
+                        engine.ask_for_successor(Some(HANDOVER_MS));
+                    }
+                    asked += 1;
+                    let _ = self.shared.deliver(&mut core);
+                }
+            }
+            self.sleep(POLL).await?;
+        }
+    }
+}
+
+/// How long a master that lacks a successor waits for one, counted from the start of its shutdown.
+fn candidate_timeout(engine: &Engine) -> Duration {
+    let feed = &engine.replication.feed;
+    // Sentinels are gone for a moment after each change of this node's role, and after its start.
+    let is_supervised = engine.cluster.is_some()
+        || engine.replication.has_sentinels()
+        || !engine.pubsub.subscribers(HELLO_CHANNEL).is_empty();
+    // Only a node that has had replicas, or has been one, has a backlog.
+    let expects_replica = engine.is_master() && is_supervised && feed.backlog().is_some();
+    let timeout = Duration::from_secs(engine.config.shutdown_timeout_secs.into());
+    if !expects_replica || engine.pauses.get(Reason::Leaving).is_some() {
+        Duration::ZERO
+    } else if feed.replica_count() > feed.count_acks(0) {
+        // A replica is in a full synchronisation.
+        timeout
+    } else {
+        timeout.min(Duration::from_millis(HANDOVER_MS))
+    }
+}

@@ -1,0 +1,446 @@
+//! From the command line to a running node, and from there to its exit code.
+//!
+//! Whatever is wrong at the start ends the program with exit code 1 and one message that names
+//! it, where it is, and what to do: on standard error before the log is open, in the log (and on
+//! standard error, if the log is a file) from then on.
+
+use std::ffi::OsString;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use redoubt_engine::Engine;
+use redoubt_engine::acl::CATALOG;
+use redoubt_engine::commands::COMMANDS;
+use redoubt_engine::config::{Config, LogFormat};
+use redoubt_engine::load::Loading;
+use redoubt_wire::acl::Users;
+use redoubt_wire::directives::{CommandLine, Directive};
+use redoubt_wire::replace::{Recovered, recover};
+use redoubt_wire::service::{LOADING, PidFile, Service, daemonize};
+use redoubt_wire::{log, notice, warning};
+
+use super::config::log_level;
+use super::{acl, clock, cron, facts, shutdown};
+use crate::connection::busy_script::ScriptHost;
+use crate::connection::listener;
+use crate::connection::worker::Workers;
+use crate::persistence::load::Dataset;
+use crate::persistence::restore::Restore;
+use crate::persistence::{aof, leftovers, restore};
+use crate::process::watchdog;
+use crate::replication::insync;
+use crate::shared::Shared;
+use crate::{cluster, replication};
+
+const USAGE: &str = "usage: redoubt-node [FILE] [-] [--name value ...]
+
+    FILE   a configuration: directives as in redis.conf, or YAML if it ends in .yaml, .yml or .json
+    -      more directives from standard input
+    Options are directives that follow those of the file: --port 7000 --save 60 1000
+
+    --restore      these files are a backup that you have chosen: the replicas
+                   copy this master instead of taking over (docs/restore.md)
+    --sentinel     run as a Sentinel, as redoubt-sentinel FILE does; so does
+                   a link to this program that is named redis-sentinel
+    cluster        make, check, mend and reshape a cluster, as
+                   redis-cli --cluster does: redoubt-node cluster --help
+    check-aof, check-rdb
+                   look at the files of a node that is not running, and mend
+                   them: redoubt-node check-aof --help
+    -h, --help     this text
+    -v, --version  the version (-V too)
+
+Files of an installation:
+    /etc/redoubt/node-6379.conf                 the configuration of the service
+    /usr/local/share/doc/redoubt/docs/node.md   the manual";
+
+/// Runs the node that `args` (without the program's name) ask for.
+pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
+    let args: Vec<OsString> = args.collect();
+    if args.iter().any(|a| a == "--sentinel") || names_a_sentinel(std::env::args_os().next()) {
+        return redoubt_sentinel::run(args);
+    }
+    match args.first().and_then(|a| a.to_str()) {
+        Some("-h" | "--help") => {
+            say(USAGE);
+            return ExitCode::SUCCESS;
+        }
+        Some("-v" | "-V" | "--version") => {
+            say(&format!(
+                "redoubt-node {} (speaks Redis {})",
+                env!("CARGO_PKG_VERSION"),
+                redoubt_wire::REDIS_VERSION
+            ));
+            return ExitCode::SUCCESS;
+        }
+        _ => {}
+    }
+    match start(args) {
+        Ok(code) => code,
+        Err(message) => {
+            // Whoever started the program may have closed what it would be told on.
+            let _ = writeln!(std::io::stderr(), "{message}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Prints a text that was asked for. A reader that has gone, as `head` goes, misses nothing.
+fn say(text: &str) {
+    let _ = writeln!(std::io::stdout(), "{text}");
+}
+
+/// Whether the program was started by a name such as `redis-sentinel`, which packages make a link to the node's program.
+fn names_a_sentinel(program: Option<OsString>) -> bool {
+    let name = program.as_ref().and_then(|path| Path::new(path).file_name());
+    name.is_some_and(|name| name.to_string_lossy().contains("-sentinel"))
+}
+
+fn start(mut args: Vec<OsString>) -> Result<ExitCode, String> {
+    let restores = args.extract_if(.., |arg| *arg == *restore::OPTION).count() > 0;
+    let is_bare = args.is_empty();
+    let command_line = CommandLine::parse(args);
+    // A file that is not there is the next line's to complain about.
+    let config_file = command_line.config_file.as_ref().and_then(|file| std::fs::canonicalize(file).ok());
+    let recovered = match &config_file {
+        Some(file) => recover(file).map_err(|e| format!("{}: {e}", file.display()))?,
+        None => None,
+    };
+    let mut directives = defaults_of_unit()?;
+    directives.extend(command_line.load(&mut std::io::stdin().lock()).map_err(|e| format!("\n{e}"))?);
+    let loaded = Config::load(&directives).map_err(|e| format!("\n{e}"))?;
+    let mut config = loaded.config;
+    config.fit_to_cluster(&directives).map_err(|e| format!("\n{e}"))?;
+    config.check_insync(&directives).map_err(|e| format!("\n{e}"))?;
+    COMMANDS.call_by(loaded.renames);
+    enter(&config.dir, &directives)?;
+    config.dir = std::env::current_dir().map_err(|e| format!("The working directory has no name: {e}"))?;
+    let users = acl::origin(&config, &loaded.users).users(&CATALOG).map_err(|why| format!("\n{why}"))?;
+    open_log(&config, &directives)?;
+    let service = Service::start(config.supervised, LOADING);
+    // A supervisor watches the process that it started. Before any thread exists: a daemon is a fork.
+    let background = config.daemonize && !service.is_supervised();
+    if background {
+        daemonize()?;
+    }
+    super::crash::set_enabled(config.crash_log_enabled);
+    super::crash::log_signals(&config.logfile);
+    // A thread, so it comes after the fork.
+    let purges = redoubt_values::memory::set_background_purging(true);
+    notice!("Redoubt node {} starting, PID: {}", env!("CARGO_PKG_VERSION"), std::process::id());
+    match &config_file {
+        Some(file) => notice!("Configuration loaded from {}", file.display()),
+        None if is_bare => warning!(
+            "Warning: no config file specified, using the default config. In order to specify a config file use redoubt-node /path/to/redis.conf"
+        ),
+        None => notice!("Configuration loaded from the command line"),
+    }
+    if let Some(Recovered { found_text }) = recovered {
+        warning!(
+            "CONFIG REWRITE was interrupted; its text is in force, and what stood in the file was kept as {}",
+            found_text.display()
+        );
+    }
+    for warning in &loaded.warnings {
+        warning!("{warning}");
+    }
+    if let Err(error) = purges {
+        warning!("Freed memory goes back to the system only while commands run: {error}");
+    }
+    acl::origin(&config, &loaded.users).warn(&users);
+    if config.disable_thp
+        && let Err(error) = nix::sys::prctl::set_thp_disable(true)
+    {
+        warning!("Transparent huge pages stay on for this process: {error}");
+    }
+    redoubt_values::memory::on_refusal(|bytes| warning!("Out Of Memory allocating {bytes} bytes!"));
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .thread_stack_size(redoubt_engine::scripts::STACK_BYTES)
+        .build()
+        .map_err(|e| format!("Can't start the runtime: {e}"))?;
+    runtime.block_on(run(config, users, config_file, service, background, restores)).or_else(|message| {
+        warning!("{message}");
+        // Once is enough where both end on one terminal.
+        if log::reaches_stderr() { Ok(ExitCode::FAILURE) } else { Err(message) }
+    })
+}
+
+/// The default of `shutdown-on-sigterm` that a service's unit gives. On its command line it would override the user's file.
+fn defaults_of_unit() -> Result<Vec<Directive>, String> {
+    const NAME: &str = "REDOUBT_SHUTDOWN_ON_SIGTERM";
+    let words = std::env::var(NAME).unwrap_or_default();
+    if words.is_empty() {
+        return Ok(Vec::new());
+    }
+    let args = ["--shutdown-on-sigterm"].into_iter().chain(words.split_whitespace()).map(OsString::from);
+    let directives = CommandLine::parse(args).load(&mut std::io::empty());
+    let checked = directives.and_then(|directives| Config::load(&directives).map(|_| directives));
+    checked.map_err(|error| format!("The environment variable {NAME} is wrong: {}", error.brief()))
+}
+
+/// Goes to the working directory; if that fails, the message is that of the directive that named it.
+fn enter(dir: &Path, directives: &[Directive]) -> Result<(), String> {
+    std::env::set_current_dir(dir).map_err(|e| {
+        let why = format!(
+            "Can't chdir to '{}': {e}. Make the directory, or mend the directive 'dir'.",
+            dir.display()
+        );
+        blame("dir", directives, why)
+    })
+}
+
+fn open_log(config: &Config, directives: &[Directive]) -> Result<(), String> {
+    let level = log_level(config.loglevel);
+    let format = match config.log_format {
+        LogFormat::Redis => log::Format::Redis,
+        LogFormat::Json => log::Format::Json,
+    };
+    let role = if config.replicaof.is_some() { log::Role::Replica } else { log::Role::Master };
+    let file = (!config.logfile.as_os_str().is_empty()).then(|| config.logfile.clone());
+    log::init(log::Config { level, role, format, file, syslog: None }).map_err(|e| {
+        let why = format!("{e}. Make its folder, or mend the directive 'logfile'.");
+        blame("logfile", directives, why)
+    })
+}
+
+/// The message of an error that the last directive of that name is to blame for.
+fn blame(name: &str, directives: &[Directive], why: String) -> String {
+    match directives.iter().rfind(|directive| directive.name == name) {
+        Some(directive) => format!("\n{}", directive.error(why)),
+        None => why,
+    }
+}
+
+/// What an earlier run has left to be read.
+struct Stored {
+    dataset: Dataset,
+    restore: Option<Restore>,
+    /// There is the file that says that others know this node's dataset, where the directive asks for it.
+    lineage: bool,
+    insync: insync::Memory,
+    /// The copy of an in-sync set that the files hold.
+    copy: Option<redoubt_insync::CopyId>,
+}
+
+impl Stored {
+    /// Changes nothing. `restores` says that the command line declares a restore.
+    fn look(config: &Config, restores: bool) -> Result<Stored, String> {
+        let usual = Dataset::find(config).map_err(|error| error.to_string())?;
+        let restore = Restore::find(config, usual, restores)?;
+        let dataset = restore.as_ref().map_or(usual, |restore| restore.dataset);
+        let lineage = config.master_rejoin_guard && replication::lineage_file::exists(config)?;
+        let insync = insync::Memory::read(config)?;
+        let copy = insync.copy_in(dataset, config).filter(|_| restore.is_none());
+        Ok(Stored { dataset, restore, lineage, insync, copy })
+    }
+
+    /// Changes what has to change on disk before the node loads or writes its data.
+    fn prepare(mut self, config: &Config) -> Result<Stored, String> {
+        if self.copy.is_none() {
+            self.insync.end_claim(config)?;
+        }
+        self.restore.iter().try_for_each(|restore| restore.begin(config))?;
+        Ok(self)
+    }
+
+    /// Loads the dataset, and opens the append-only file. Blocks.
+    fn load(&self, shared: &Shared, config: &Config) -> Result<(), String> {
+        if !shared.lock().engine.replication.is_starting() {
+            // With nothing to load the node serves already. A client may have turned the append-only file on, which is not ours to open.
+            shared.find_aside();
+            return restore::end_declarations(config, false);
+        }
+        let loaded = shared.load_dataset(self.dataset).map_err(|error| error.to_string());
+        loaded.and_then(|()| shared.open_file_at_start()).map_err(|error| match &self.restore {
+            Some(restore) => restore.explain(&error),
+            None => error,
+        })?;
+        if self.restore.is_some() && !shared.lock().engine.is_master() {
+            Restore::keep_for_later(config);
+        }
+        restore::end_declarations(config, self.restore.is_some())
+    }
+}
+
+async fn run(
+    mut config: Config,
+    users: Users,
+    config_file: Option<PathBuf>,
+    service: Service,
+    background: bool,
+    restores: bool,
+) -> Result<ExitCode, String> {
+    let workers =
+        Workers::start(config.io_threads as usize).map_err(|e| format!("Can't start worker threads: {e}"))?;
+    // A worker accepts: the control thread stands still during a slow script, which a new connection may come to kill.
+    let acceptor = workers.first().clone();
+    let listeners = {
+        let _within = acceptor.enter();
+        listener::bind(&config)
+    };
+    let listeners = listeners.map_err(|e| e.to_string())?;
+    let port = if listeners.tcp.is_empty() { 0 } else { config.port };
+    notice!("Running mode={}, port={port}.", if config.cluster_enabled { "cluster" } else { "standalone" });
+    let member = if config.cluster_enabled { Some(cluster::open(&mut config).await?) } else { None };
+    // In a cluster the node knows its role only now.
+    let stored = Stored::look(&config, restores);
+    leftovers::clear_snapshots(&config);
+    let rewrites = leftovers::clear_rewrites(config.clone(), config_file.clone());
+    let (control, requests) = tokio::sync::mpsc::unbounded_channel();
+    let (trash, mut garbage) = tokio::sync::mpsc::unbounded_channel();
+    std::thread::Builder::new()
+        .name("lazyfree".into())
+        .spawn(move || while garbage.blocking_recv().is_some() {})
+        .map_err(|e| format!("Can't start the thread that frees memory: {e}"))?;
+    let pidfile = PidFile::write(config.pidfile.as_deref(), background);
+    let now_ms = clock::unix_ms();
+    let described = listeners.described.clone();
+    let mut engine = Engine::new(config, rand::random(), clock::monotonic_ns);
+    engine.start_with_users(users);
+    engine.facts.process = facts::process(config_file.as_deref(), described, service.supervisor(), now_ms);
+    engine.facts.memory = facts::memory_now;
+    engine.facts.cpu = facts::cpu_now;
+    engine.facts.persistence.last_save_ms = now_ms;
+    engine.memory_used = redoubt_values::memory::used;
+    engine.boot_ms = clock::boot_ms;
+    engine.start_insync(stored.as_ref().map(|stored| stored.insync.terms).unwrap_or_default());
+    engine.courier = Some(Arc::new(crate::cluster::migrate::Connections::default()));
+    let is_restore = stored.as_ref().is_ok_and(|stored| stored.restore.is_some());
+    if is_restore {
+        engine.replication.declare_restore();
+        engine.settle_stream();
+    }
+    if stored.as_ref().is_ok_and(|stored| stored.lineage) && engine.is_master() {
+        engine.replication.feed.set_guard();
+    }
+    let is_empty = stored.as_ref().is_ok_and(|stored| stored.dataset == Dataset::None);
+    if !is_empty || engine.config.appendonly || is_restore {
+        engine.loading = Loading::Exclusive;
+        engine.replication.load_from_start();
+    } else {
+        // An append-only file of an earlier time holds another dataset.
+        engine.facts.persistence.file.stale = true;
+    }
+    let mut shared = Shared::new(engine, config_file, pidfile, service, control, trash);
+    shared.cluster = member.as_ref().map(|member| member.bus.clone());
+    let shared = Arc::new(shared);
+    if let Some(member) = &member {
+        member.join(&shared);
+    }
+    replication::replica_file::recall(&mut shared.lock().engine);
+    shared.lock().engine.scripts.outside = Some(Arc::new(ScriptHost(Arc::downgrade(&shared))));
+    shutdown::on_signals(shared.clone());
+    acceptor.spawn(listener::accept(listeners, shared.clone(), Arc::new(workers)));
+    tokio::spawn(watchdog::run(shared.clone()));
+    tokio::spawn(rewrites);
+    let shutdowns = tokio::spawn(shutdown::serve(shared.clone(), requests));
+    // With the PID above, what Redis's own tests wait for.
+    notice!("Server initialized");
+    let config = shared.lock().engine.config.clone();
+    let stored = stored.and_then(|stored| stored.prepare(&config)).inspect_err(|_| shared.remove_files())?;
+    let loader = shared.clone();
+    aof::start_thread(shared.clone())
+        .map_err(|e| format!("Can't start the thread of the append-only file: {e}"))?;
+    let (memory, copy) = (stored.insync, stored.copy);
+    match tokio::task::spawn_blocking(move || stored.load(&loader, &config)).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => {
+            shared.remove_files();
+            return Err(error);
+        }
+        Err(panic) => return Err(format!("Loading the DB ended by a fault of this program: {panic}")),
+    }
+    if let Some(member) = member {
+        member.data_loaded(&shared);
+    }
+    if is_empty || !shared.lock().engine.has_data() {
+        shared.lock().engine.replication.feed.note_empty_start();
+    }
+    shared.lock().recall_insync(memory, copy);
+    shared.lock().engine.loading = Loading::No;
+    if port != 0 {
+        notice!("Ready to accept connections tcp");
+    } else {
+        notice!("Ready to accept connections unix");
+    }
+    let status = watchdog::status(&shared.lock());
+    shared.service.ready(&status);
+    tokio::spawn(cron::run(shared.clone()));
+    tokio::spawn(replication::run(shared.clone()));
+    shutdowns.await.map_err(|fault| format!("A fault of this program ended it: {fault}"))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn a_file_that_cannot_be_looked_at_is_no_absence() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = Config { dir: dir.path().to_path_buf(), master_rejoin_guard: true, ..Config::default() };
+        let none = Stored::look(&config, false).unwrap();
+        assert!(none.dataset == Dataset::None && !none.lineage);
+        for name in ["dump.rdb", "dump.rdb.lineage"] {
+            // A link to itself: nobody, root included, can tell what is behind it.
+            let path = dir.path().join(name);
+            symlink(&path, &path).unwrap();
+            let error = Stored::look(&config, false).map(|_| ()).unwrap_err();
+            assert!(
+                error.contains(&path.display().to_string()) && error.contains("symbolic links"),
+                "{error}"
+            );
+            std::fs::remove_file(&path).unwrap();
+        }
+        // The files that an earlier version left are found under the same names.
+        let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/991e51f");
+        let found = Stored::look(&Config { dir: stored, ..config }, false).unwrap();
+        assert!(found.dataset == Dataset::Snapshot && found.lineage);
+    }
+
+    #[test]
+    fn a_start_that_is_cut_short_leaves_no_claim_for_its_new_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = Config { dir: dir.path().to_path_buf(), appendonly: true, ..Config::default() };
+        let claim = "terms 1/500/1,0,0\ncopy 000000000000000a appendonly\n";
+        std::fs::write(dir.path().join("dump.rdb.insync"), claim).unwrap();
+        Stored::look(&config, false).unwrap().prepare(&config).unwrap();
+        std::fs::create_dir(dir.path().join("appendonlydir")).unwrap();
+        let manifest = "file appendonly.aof.1.incr.aof seq 1 type i\n";
+        std::fs::write(dir.path().join("appendonlydir/appendonly.aof.manifest"), manifest).unwrap();
+        let next = Stored::look(&config, false).unwrap();
+        assert_eq!((next.dataset, next.copy, next.insync.terms.epoch), (Dataset::AppendOnly, None, 1));
+        // A claim that is true outlives any number of such starts.
+        std::fs::write(dir.path().join("dump.rdb.insync"), claim).unwrap();
+        Stored::look(&config, false).unwrap().prepare(&config).unwrap();
+        assert!(Stored::look(&config, false).unwrap().copy.is_some());
+    }
+
+    #[tokio::test]
+    async fn an_empty_start_leaves_a_file_alone_that_a_client_has_turned_on_meanwhile() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = Config { dir: dir.path().to_path_buf(), ..Config::default() };
+        let stored = Stored::look(&config, false).unwrap();
+        let stage = crate::testing::Stage::new(Config { appendonly: true, ..config.clone() });
+        stored.load(&stage.shared, &config).unwrap();
+        assert!(!dir.path().join("appendonlydir").exists());
+    }
+
+    #[test]
+    fn a_link_named_redis_sentinel_runs_a_sentinel() {
+        for (program, is_sentinel) in [
+            (Some("/usr/bin/redis-sentinel"), true),
+            (Some("redoubt-sentinel"), true),
+            (Some("/opt/redis-sentinel/redoubt-node"), false),
+            (Some("redis-server"), false),
+            (None, false),
+        ] {
+            assert_eq!(names_a_sentinel(program.map(OsString::from)), is_sentinel, "{program:?}");
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! `dump.rdb.replica`: what a replica remembers over a restart, besides its data.
+//!
+//! ```text
+//! sentinels                      a redoubt-sentinel watches it
+//! master 10.0.0.1:6379 <run>     whose data it holds (a node id in a cluster), and which run of that master it followed
+//! may-differ                     its files may hold other data than the master had at their offset
+//! ```
+//!
+//! The first two let it hold back against a master that forgot (`replication/hold.rs`). They are kept only beside data files that
+//! the node keeps up to date: the snapshot that a cache got with its last full synchronisation is no copy worth defending.
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+use redoubt_engine::Engine;
+use redoubt_engine::config::{Config, DisklessLoad};
+use redoubt_replication::hold::Followed;
+use redoubt_replication::info::LinkState;
+use redoubt_replication::lineage::ReplId;
+use redoubt_wire::warning;
+
+use super::side_file::{Consequences, Contents, SideFile};
+
+const CONSEQUENCES: Consequences = Consequences {
+    unwritten: "After a restart this replica will not know whom it followed, nor whether its data differ from the master's.",
+    unremoved: "Remove it: it says what this node knew as a replica, which is out of date.",
+};
+
+fn path(config: &Config) -> PathBuf {
+    config.dir.join(format!("{}.replica", config.dbfilename))
+}
+
+fn keeps_files(config: &Config) -> bool {
+    config.appendonly || !config.save.is_empty()
+}
+
+/// What the file says. The default stands for no file.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Record {
+    has_sentinels: bool,
+    followed: Option<Followed>,
+    may_differ: bool,
+}
+
+impl Record {
+    /// Lines that a later version adds are skipped.
+    fn parse(text: &str) -> Record {
+        let mut record = Record::default();
+        for line in text.trim_start_matches('\u{feff}').lines() {
+            match line.split_whitespace().collect::<Vec<_>>()[..] {
+                ["sentinels"] => record.has_sentinels = true,
+                ["master", name, ref run @ ..] => {
+                    let run = run.first().and_then(|run| ReplId::parse(run.as_bytes()));
+                    record.followed = Some(Followed { name: name.into(), run });
+                }
+                ["may-differ"] => record.may_differ = true,
+                _ => {}
+            }
+        }
+        record
+    }
+
+    fn text(&self) -> String {
+        let mut text =
+            String::from("# What this node knows as a replica. Do not copy this file to another node.\n");
+        if self.has_sentinels {
+            text += "sentinels\n";
+        }
+        if let Some(Followed { name, run }) = &self.followed {
+            text += &format!("master {name}{}\n", run.map(|run| format!(" {run}")).unwrap_or_default());
+        }
+        if self.may_differ {
+            text += "may-differ\n";
+        }
+        text
+    }
+}
+
+/// Tells a node that starts what its file says. To be called when it knows its master, and before it loads its data.
+pub fn recall(engine: &mut Engine) {
+    let path = path(&engine.config);
+    let record = match std::fs::read_to_string(&path) {
+        Ok(text) => Record::parse(&text),
+        Err(error) if error.kind() == ErrorKind::NotFound => return,
+        Err(error) => {
+            let path = path.display();
+            warning!(
+                "Can't read {path}: {error}. This node takes it that its data may differ from its master's. Mend or remove the file."
+            );
+            Record { may_differ: true, ..Record::default() }
+        }
+    };
+    if record.has_sentinels {
+        engine.replication.note_sentinel();
+    }
+    if let Some(followed) = record.followed.filter(|_| keeps_files(&engine.config)) {
+        engine.replication.recall_followed(followed);
+    }
+    if record.may_differ {
+        engine.replication.recall_difference();
+    }
+}
+
+/// Keeps the file in step with the node.
+#[derive(Debug)]
+pub(super) struct ReplicaFile {
+    file: SideFile,
+    /// The record that was last handed to `file`, and the directives `dir` and `dbfilename` that its path was made of.
+    wanted: (Record, PathBuf, String),
+    contents: Option<Contents>,
+    /// While the data files may differ: the count of saves when the data in memory last did.
+    differed_at_saves: Option<u64>,
+}
+
+impl ReplicaFile {
+    pub(super) fn new(engine: &Engine) -> ReplicaFile {
+        ReplicaFile {
+            file: SideFile::found_at(path(&engine.config)),
+            wanted: Default::default(),
+            contents: None,
+            differed_at_saves: engine
+                .replication
+                .started_differing()
+                .then_some(engine.facts.persistence.saves),
+        }
+    }
+
+    /// Writes or removes the file, if something has changed. Does not wait.
+    pub(super) fn update(&mut self, engine: &Engine) {
+        let (config, replication) = (&engine.config, &engine.replication);
+        let is_kept = !engine.is_master() && keeps_files(config);
+        let has_sentinels = is_kept && replication.has_sentinels();
+        let followed = replication.followed().filter(|_| is_kept && replication.is_supervised());
+        let may_differ = self.files_differ(engine);
+        let (last, dir, name) = &self.wanted;
+        if (last.has_sentinels, last.followed.as_ref(), last.may_differ)
+            != (has_sentinels, followed, may_differ)
+            || (dir.as_os_str(), name) != (config.dir.as_os_str(), &config.dbfilename)
+        {
+            let record = Record { has_sentinels, followed: followed.cloned(), may_differ };
+            self.contents =
+                (record != Record::default()).then(|| Contents { path: path(config), text: record.text() });
+            self.wanted = (record, config.dir.clone(), config.dbfilename.clone());
+        }
+        self.file.update(engine.monotonic_ms(), self.contents.as_ref(), CONSEQUENCES);
+    }
+
+    /// A new copy ends the difference in memory at once, but in the files only when they hold that copy.
+    fn files_differ(&mut self, engine: &Engine) -> bool {
+        let (config, facts) = (&engine.config, &engine.facts.persistence);
+        let state = engine.replication.link().map(|link| link.state());
+        if engine.replication.may_differ() {
+            self.differed_at_saves = Some(facts.saves);
+        }
+        let are_replaced = |saves: &mut u64| match (config.appendonly, state) {
+            (_, Some(state)) if state != LinkState::Connected || engine.replication.may_differ() => false,
+            (true, _) => !facts.file.stale,
+            (false, Some(_)) if config.repl_diskless_load == DisklessLoad::Disabled => true,
+            (false, _) => facts.saves > *saves,
+        };
+        self.differed_at_saves.take_if(are_replaced);
+        self.differed_at_saves.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use redoubt_engine::testing::Harness;
+
+    use super::*;
+
+    fn replica_in(dir: &Path) -> Harness {
+        let mut h = Harness::new();
+        h.engine.config.dir = dir.into();
+        h.run("REPLICAOF 10.0.0.1 6379");
+        recall(&mut h.engine);
+        h
+    }
+
+    #[test]
+    fn the_stored_file_is_recalled_and_reads_back() {
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/b19631d");
+        let text = std::fs::read_to_string(dir.join("dump.rdb.replica")).unwrap();
+        assert_eq!(Record::parse(&text).text(), text);
+        assert_eq!(Record::parse(&format!("\u{feff}{}later 1", text.replace('\n', "\r\n"))).text(), text);
+        let h = replica_in(&dir);
+        let replication = &h.engine.replication;
+        assert!(replication.has_sentinels() && replication.may_differ());
+        assert_eq!(replication.followed().map(|followed| &*followed.name), Some("10.0.0.1:6379"));
+    }
+
+    #[test]
+    fn a_file_that_cannot_be_read_vouches_for_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(!replica_in(dir.path()).engine.replication.may_differ());
+        std::fs::create_dir(dir.path().join("dump.rdb.replica")).unwrap();
+        assert!(replica_in(dir.path()).engine.replication.may_differ());
+    }
+}

@@ -1,0 +1,362 @@
+//! What all threads of a node share: the engine behind its lock, and the way from its outputs
+//! to the connections they are for.
+//!
+//! The lock is held for one batch of one client. Outputs are delivered while it is held, so
+//! that two batches cannot overtake each other on their way to a third client.
+
+use std::collections::HashMap;
+use std::ops::{Deref, DerefMut};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use parking_lot::{Mutex, MutexGuard, RwLock};
+use redoubt_engine::Engine;
+use redoubt_engine::commands::client;
+use redoubt_engine::request::{Output, Shutdown};
+use redoubt_engine::session::ClientId;
+use redoubt_keyspace::Trash;
+use redoubt_wire::service::{PidFile, Service};
+use redoubt_wire::warning;
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::{Notify, Semaphore, oneshot};
+
+use super::cluster::ClusterBus;
+use super::replication::feeding::Feeding;
+use super::replication::writer::ReplicaWriter;
+use crate::connection::busy_script::BusyScript;
+use crate::connection::client_memory::ClientMemory;
+use crate::connection::outbox::{Close, Outbox, Verdict};
+use crate::persistence::aof::Aof;
+use crate::persistence::aside::Aside;
+use crate::persistence::snapshot_point::SnapshotPoints;
+use crate::persistence::watermark::Watermark;
+use crate::process::fault::Vital;
+use crate::process::lock_priority::LockPriority;
+use crate::replication::insync::{Hold, InSync};
+
+/// Shared by the workers, the control thread and the pool.
+#[derive(Debug)]
+pub struct Shared {
+    core: Mutex<Core>,
+    lock_priority: LockPriority,
+    /// Where the engine is lent by a script that takes long.
+    pub(crate) busy_script: BusyScript,
+    /// The tasks that own the listeners.
+    pub(crate) acceptors: Mutex<Vec<tokio::task::AbortHandle>>,
+    /// The file that CONFIG REWRITE writes.
+    pub config_file: Option<PathBuf>,
+    /// Held by the one CONFIG REWRITE that is under way.
+    pub(crate) rewriting: Mutex<()>,
+    /// The pid file that this node has written.
+    pub pidfile: Option<PidFile>,
+    /// Who supervises the process.
+    pub service: Service,
+    /// Requests to the control thread.
+    pub control: UnboundedSender<Control>,
+    /// Told when a pause ends before its time.
+    pub unpaused: Notify,
+    /// Wakes the task that drives replication.
+    pub replication: Notify,
+    /// Told when a replica has acknowledged something, or the role has changed.
+    pub acknowledged: Notify,
+    /// Told when a slot migration needs a driver.
+    pub migration_begun: Notify,
+    /// The append-only file.
+    pub aof: Aof,
+    /// What is kept of data and files that are replaced.
+    pub aside: Aside,
+    /// The bus, in cluster mode.
+    pub cluster: Option<Arc<ClusterBus>>,
+    /// Up to which place of the stream the append-only file is as durable as `appendfsync` asks for.
+    pub on_disk: Watermark,
+    /// The rights to own a buffer for input.
+    pub(crate) owners: Arc<Semaphore>,
+    /// What the feed last said of slowing writers, to be read without the engine's lock.
+    pub(crate) write_delay_ms: AtomicU64,
+    /// The output sides of all replicas, to be written to without the engine's lock.
+    pub(crate) writers: RwLock<Vec<Arc<ReplicaWriter>>>,
+    /// Garbage for the pool.
+    pub trash: UnboundedSender<Vec<Trash>>,
+}
+
+/// What the lock guards.
+#[derive(Debug)]
+pub struct Core {
+    /// The database.
+    pub engine: Engine,
+    pub(crate) outboxes: HashMap<ClientId, Arc<Outbox>, ahash::RandomState>,
+    /// Who waits for the one cut of the dataset.
+    pub snapshot_points: SnapshotPoints,
+    /// The driver's part in replication.
+    pub(crate) feeding: Feeding,
+    /// The driver's part in the in-sync set.
+    pub(crate) insync: InSync,
+    pub(crate) client_memory: ClientMemory,
+}
+
+/// The engine's lock, held for one batch. It cannot be held across an `.await` of a task, since it must not move to another
+/// thread. A panic while it is held ends the process: see `fault.rs`.
+#[derive(Debug)]
+pub struct Locked<'a> {
+    // First, so that nobody gets the lock before the process has ended.
+    _vital: Vital,
+    core: MutexGuard<'a, Core>,
+}
+
+impl<'a> Locked<'a> {
+    #[inline]
+    fn new(core: MutexGuard<'a, Core>) -> Self {
+        Locked { _vital: Vital::new("a change under the engine's lock"), core }
+    }
+}
+
+impl Deref for Locked<'_> {
+    type Target = Core;
+
+    #[inline]
+    fn deref(&self) -> &Core {
+        &self.core
+    }
+}
+
+impl DerefMut for Locked<'_> {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut Core {
+        &mut self.core
+    }
+}
+
+/// A client's place among `maxclients`, which is given back when this is dropped, whatever becomes of its connection.
+#[derive(Debug)]
+pub struct Place {
+    /// Where the place is.
+    pub shared: Arc<Shared>,
+    /// The client's number.
+    pub id: ClientId,
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.shared.disconnect(self.id);
+    }
+}
+
+/// A request to the control thread.
+#[derive(Debug)]
+pub enum Control {
+    /// SHUTDOWN, or a signal that means it.
+    Shutdown {
+        /// How.
+        options: Shutdown,
+        /// The timer decides when a signal acts, so that DEBUG PAUSE-CRON holds it up.
+        by_signal: bool,
+        /// Gets the error reply, should the process go on.
+        answer: oneshot::Sender<String>,
+    },
+    /// SHUTDOWN ABORT.
+    AbortShutdown,
+}
+
+/// What became of the outputs of a batch, as far as the connection itself has to know.
+#[must_use]
+#[derive(Debug, Default)]
+pub struct Delivered {
+    /// The stream has become longer: call [`Shared::flush_replicas`] before anybody learns of it.
+    pub fed: bool,
+    /// The replies of the batch may leave when [`Shared::on_disk`] has reached this place.
+    pub on_disk_at: Option<u64>,
+    /// They wait for the in-sync set as well.
+    pub hold: Option<Hold>,
+}
+
+impl Shared {
+    /// Shares `engine`.
+    pub fn new(
+        engine: Engine,
+        config_file: Option<PathBuf>,
+        pidfile: Option<PidFile>,
+        service: Service,
+        control: UnboundedSender<Control>,
+        trash: UnboundedSender<Vec<Trash>>,
+    ) -> Self {
+        let core = Core::new(engine);
+        let aof = Aof::new(core.engine.facts.persistence.file.figures.clone());
+        Shared {
+            core: Mutex::new(core),
+            lock_priority: LockPriority::default(),
+            busy_script: BusyScript::default(),
+            acceptors: Mutex::default(),
+            config_file,
+            rewriting: Mutex::new(()),
+            pidfile,
+            service,
+            control,
+            unpaused: Notify::new(),
+            replication: Notify::new(),
+            acknowledged: Notify::new(),
+            migration_begun: Notify::new(),
+            aof,
+            aside: Aside::default(),
+            cluster: None,
+            on_disk: Watermark::default(),
+            owners: Arc::new(Semaphore::new(crate::connection::input::MOST_OWNERS)),
+            writers: RwLock::default(),
+            write_delay_ms: AtomicU64::new(0),
+            trash,
+        }
+    }
+
+    /// Takes the engine's lock, for one batch and never across an `.await`.
+    #[inline]
+    pub fn lock(&self) -> Locked<'_> {
+        Locked::new(self.core.try_lock().unwrap_or_else(|| self.busy_script.wait_outside(&self.core)))
+    }
+
+    /// As [`Shared::lock`], but does not wait for the end of a slow script (`lobby.rs`). The caller may then find half a script in
+    /// the engine, and nothing but the engine in the core.
+    #[inline]
+    pub fn visit(&self) -> Locked<'_> {
+        let core = self.core.try_lock().or_else(|| self.lock_priority.after_turn(|| self.core.try_lock()));
+        Locked::new(core.unwrap_or_else(|| self.busy_script.wait_inside(&self.core)))
+    }
+
+    /// One of the many turns with the lock of work that has a thread of its own. Clients go first (`right_of_way.rs`).
+    pub fn background_turn<T>(&self, work: impl FnOnce(&mut Core) -> T) -> T {
+        self.lock_priority.turn(|| self.lock(), |mut core| work(&mut core))
+    }
+
+    /// Sends what the engine has for the outside on its way.
+    pub fn deliver(&self, core: &mut Core) -> Delivered {
+        if core.engine.scripts.is_busy() {
+            return Delivered::default();
+        }
+        core.engine.settle_failover();
+        core.engine.redirect_idle_clients();
+        // Taking them serves clients that wait for keys, which the hold has to cover.
+        let outputs = core.engine.has_outputs().then(|| core.engine.take_outputs());
+        let hold = core.take_hold();
+        // Mail for clients goes last, when the stream has the batch and the place is known that the disk has to reach.
+        let mut mail = outputs.unwrap_or_default();
+        let is_mail = |output: &mut Output| {
+            matches!(output, Output::Push { .. } | Output::Unblock { .. } | Output::Close { .. })
+        };
+        for output in mail.extract_if(.., |output| !is_mail(output)) {
+            self.route(core, output, None);
+        }
+        for output in &mail {
+            if let Output::Close { client, .. } = output {
+                // What the same batch wrote must not reach it any more.
+                self.stop_feeding(core, *client);
+            }
+        }
+        let trash = core.engine.take_trash();
+        if !trash.is_empty() {
+            // With the pool gone the process is ending, and dropping here is as good.
+            let _ = self.trash.send(trash);
+        }
+        let delivered = self.feed_replicas(core);
+        for output in mail {
+            if let (Output::Push { client, .. } | Output::Unblock { client, .. }, Some(place)) =
+                (&output, delivered.on_disk_at)
+                && let Some(outbox) = core.outboxes.get(client)
+            {
+                outbox.hold_until(place);
+                // Not every caller goes on to flush.
+                self.aof.wake();
+            }
+            self.route(core, output, hold.as_ref());
+        }
+        core.engine.settle_cluster();
+        Delivered { hold, ..delivered }
+    }
+
+    /// What a client is sent waits for `hold`, as the replies of its batch do.
+    pub(crate) fn route(&self, core: &mut Core, output: Output, hold: Option<&Hold>) {
+        if let (Output::Push { client, .. } | Output::Unblock { client, .. }, Some(hold)) = (&output, hold)
+            && let Some(outbox) = core.outboxes.get(client)
+        {
+            outbox.hold_next(hold);
+        }
+        match output {
+            Output::Push { client, bytes } => {
+                let limits = &core.engine.config.client_output_buffer_limit;
+                if let (Some(outbox), Some(session)) =
+                    (core.outboxes.get(&client), core.engine.clients.get(client))
+                    && outbox.push(&bytes, session.output_limit(limits), core.engine.now_ms)
+                        == Verdict::TooMuch
+                {
+                    warn_of_output(&client::line(session, core.engine.now_ms));
+                    outbox.close(Close::Now);
+                }
+                core.weigh_client(client);
+            }
+            Output::Close { client, after_reply } => {
+                self.stop_feeding(core, client);
+                if let Some(outbox) = core.outboxes.get(&client) {
+                    outbox.close(if after_reply { Close::AfterReplies } else { Close::Now });
+                }
+            }
+            Output::Unblock { client, how } => {
+                if let Some(outbox) = core.outboxes.get(&client) {
+                    outbox.unblock(how);
+                }
+            }
+            Output::RoleChanged => {
+                self.replication.notify_one();
+                self.acknowledged.notify_waiters();
+            }
+            Output::AttachReplica { client, replica } => core.feeding.attach(client, replica),
+            Output::MigrationBegun => self.migration_begun.notify_one(),
+            Output::Acknowledged => self.acknowledged.notify_waiters(),
+            Output::NoLongerBusy => self.end_busy_script(core),
+            Output::Unpaused => {
+                self.unpaused.notify_waiters();
+                // The master's stream may have been held back.
+                self.replication.notify_one();
+            }
+            Output::FlushedAll => {
+                core.call_off_snapshot();
+                // A crash must not bring back what was deleted as a whole.
+                core.snapshot_points.save_waits |= !core.engine.config.save.is_empty();
+            }
+            Output::SetAside(data) => self.set_aside(core, data),
+            Output::AbortShutdown => drop(self.control.send(Control::AbortShutdown)),
+            Output::Log(text) => redoubt_wire::warning!("{text}"),
+            Output::ChangeReplicationId => core.engine.replication.feed.renew_history(),
+        }
+    }
+}
+
+/// Logs that a client is closed since it does not read what it is sent; `client` is its line of CLIENT LIST.
+pub fn warn_of_output(client: &str) {
+    warning!("Client {client} scheduled to be closed ASAP for overcoming of output buffer limits.");
+}
+
+impl Core {
+    pub(crate) fn new(engine: Engine) -> Core {
+        Core {
+            engine,
+            outboxes: HashMap::default(),
+            snapshot_points: SnapshotPoints::default(),
+            feeding: Feeding::default(),
+            insync: InSync::default(),
+            client_memory: ClientMemory::default(),
+        }
+    }
+
+    /// Registers a connection and its outbox.
+    pub fn connect(&mut self, addr: &str, laddr: &str, fd: i32, now_ms: i64) -> (ClientId, Arc<Outbox>) {
+        let id = self.engine.connect(addr, laddr, fd, now_ms);
+        let outbox = Arc::new(Outbox::default());
+        self.outboxes.insert(id, outbox.clone());
+        (id, outbox)
+    }
+
+    /// Forgets a connection.
+    pub fn disconnect(&mut self, id: ClientId) {
+        self.outboxes.remove(&id);
+        self.client_memory.set(id, 0);
+        self.engine.disconnect(id);
+    }
+}

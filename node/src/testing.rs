@@ -1,0 +1,61 @@
+//! A node without listeners, for tests of what serves its clients.
+
+use std::sync::Arc;
+
+use redoubt_engine::Engine;
+use redoubt_engine::config::Config;
+use redoubt_engine::session::ClientId;
+use redoubt_keyspace::Trash;
+use redoubt_wire::quoting::split;
+use redoubt_wire::resp::reply::{Protocol, Reply};
+use redoubt_wire::service::{LOADING, Service};
+use tokio::net::UnixStream;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+
+use super::connection::Connection;
+use super::shared::{Control, Place, Shared};
+use crate::process::clock;
+
+/// What the connections of a node share, and the ends of its channels.
+#[derive(Debug)]
+pub struct Stage {
+    /// As connections have it.
+    pub shared: Arc<Shared>,
+    _control: UnboundedReceiver<Control>,
+    _trash: UnboundedReceiver<Vec<Trash>>,
+}
+
+impl Stage {
+    /// An empty node with these directives.
+    pub fn new(config: Config) -> Stage {
+        let service = Service::start(config.supervised, LOADING);
+        let (control, requests) = unbounded_channel();
+        let (trash, garbage) = unbounded_channel();
+        let engine = Engine::new(config, 1, clock::monotonic_ns);
+        let shared = Arc::new(Shared::new(engine, None, None, service, control, trash));
+        Stage { shared, _control: requests, _trash: garbage }
+    }
+
+    /// A connection that nobody serves yet, its client's number, and the client's end.
+    pub fn connect(&self) -> (Connection<UnixStream>, ClientId, UnixStream) {
+        let (ours, theirs) = UnixStream::pair().expect("a pair of sockets");
+        let (id, outbox) = self.shared.lock().connect("/client:0", "/node:0", -1, clock::unix_ms());
+        let place = Place { shared: self.shared.clone(), id };
+        (Connection::new(place, ours, outbox), id, theirs)
+    }
+
+    /// Runs a command line as another client, and returns its encoded reply.
+    pub fn run(&self, line: &str) -> String {
+        let words = split(line.as_bytes()).expect("balanced quotes");
+        let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+        let mut reply = Reply::new(Protocol::Resp2);
+        let mut core = self.shared.lock();
+        let (id, _) = core.connect("/other:0", "/node:0", -1, clock::unix_ms());
+        let mut batch = core.engine.begin(id, clock::unix_ms()).expect("it is connected");
+        batch.execute(&args, &mut reply);
+        drop(batch);
+        let _ = self.shared.deliver(&mut core);
+        core.disconnect(id);
+        String::from_utf8_lossy(&reply.buf).into_owned()
+    }
+}

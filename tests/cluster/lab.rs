@@ -1,0 +1,90 @@
+//! The lab's verbs for cluster mode, as a user types them.
+
+use std::process::{Command, Stdio};
+
+use redoubt_lab::client::{self, PATIENT};
+use redoubt_lab::cluster::LIMIT;
+use redoubt_lab::scratch::Scratch;
+use redoubt_lab::wait;
+use serde_json::Value;
+use tokio::io::{AsyncBufReadExt, BufReader};
+
+pub fn lab(scratch: &Scratch, line: &str) -> Command {
+    let mut command = Command::new(redoubt_lab::binaries::built("redoubt-lab").unwrap());
+    // Under cargo the lab would build the servers first.
+    command
+        .args(line.split(' '))
+        .env_remove("CARGO")
+        .env("TMPDIR", scratch.path())
+        .current_dir(scratch.path());
+    command
+}
+
+/// What the command prints; it has to end with this status.
+pub fn ends(status: i32, command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(status), "{said}");
+    said
+}
+
+#[test]
+fn the_demo_loses_nothing_and_leaves_a_history_to_check() {
+    let scratch = crate::scratch();
+    let said = ends(0, &mut lab(&scratch, "demo --mode cluster --pace-ms 10 --keep"));
+    for step in ["0-5461, is killed", "node-4 is the new master", "node-1 is back as a replica", ", 0 lost."]
+    {
+        assert!(said.contains(step), "{said}");
+    }
+    let (_, file) = said.lines().find_map(|line| line.split_once("history check ")).unwrap();
+    let verdict = ends(0, lab(&scratch, "history check").arg(file));
+    assert!(
+        verdict.contains("key range 0 took no write") && verdict.contains("is linearizable"),
+        "{verdict}"
+    );
+}
+
+#[test]
+fn a_finding_is_told_apart_from_a_mistake_in_the_call() {
+    let scratch = crate::scratch();
+    let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/../lab/tests/stored/history.jsonl");
+    assert!(ends(3, lab(&scratch, "history check").arg(stored)).contains("acknowledged writes lost: 1"));
+    for (line, complaint) in [
+        ("history check .", "is a folder: name the history of one round"),
+        ("history check absent", "cannot open absent"),
+        ("up --mode cluster --sentinels 3", "--sentinels needs --mode sentinel"),
+        ("up --masters 4", "--masters needs --mode cluster"),
+        ("bench failover --mode cluster --down-on-refused 5", "needs --mode sentinel"),
+        ("demo --mode cluster --pace-ms 0", "fixed rate"),
+    ] {
+        assert!(ends(1, &mut lab(&scratch, line)).contains(complaint), "{line}");
+    }
+}
+
+#[tokio::test]
+async fn up_names_a_port_that_serves_until_the_lab_is_killed() {
+    let scratch = crate::scratch();
+    let mut command = tokio::process::Command::from(lab(&scratch, "up --mode cluster --masters 1"));
+    let mut up = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let mut lines = BufReader::new(up.stdout.take().unwrap()).lines();
+    let addr = loop {
+        if let Some((_, addr)) = lines.next_line().await.unwrap().unwrap().split_once("cluster check ") {
+            break addr.parse().unwrap();
+        }
+    };
+    let write = async || client::ask::<()>(addr, PATIENT, &["SET", "greeting", "hello"]).await;
+    write().await.unwrap();
+    up.kill().await.unwrap();
+    wait::until("the node is gone", LIMIT, async || write().await.err().ok_or("it serves")).await.unwrap();
+}
+
+#[test]
+fn a_reshard_under_load_only_redirects() {
+    let scratch = crate::scratch();
+    ends(0, &mut lab(&scratch, "bench reshard --keys 5000 --rate 1000 --replicas 1 --rounds 1 --json moves"));
+    let moves: Value = serde_json::from_slice(&std::fs::read(scratch.path().join("moves")).unwrap()).unwrap();
+    let noticed = &moves[1]["noticed"];
+    assert_eq!(moves[1]["way"], "atomic");
+    assert!(noticed["redirected"].as_u64() > Some(0), "{noticed}");
+    assert!(noticed["errors"] == 0 && noticed["not_linearizable"] == 0, "{noticed}");
+}
