@@ -182,10 +182,10 @@ impl Cluster {
         let asked_at = if self.master_forgot() { since } else { self.members[master].ailing_since };
         let all_told = siblings().all(|(_, node)| node.offset_at >= asked_at);
         let timeout = self.config.node_timeout_ms;
-        let patience = (timeout / 30).clamp(*SIBLINGS_MS.start(), *SIBLINGS_MS.end());
+        let wait_for_siblings = (timeout / 30).clamp(*SIBLINGS_MS.start(), *SIBLINGS_MS.end());
         let before = self.members.voters().filter(|(_, n)| n.has_failed() && n.id < self.members[master].id);
         let apart = PER_FAILED_MASTER_MS * before.count() as Ms;
-        (0, since + apart + if all_told { 0 } else { patience })
+        (0, since + apart + if all_told { 0 } else { wait_for_siblings })
     }
 
     fn ask_for_votes(&mut self, master: Key, by_hand: bool) {

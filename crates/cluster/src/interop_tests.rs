@@ -15,7 +15,7 @@ use super::codec::{decode, encode, frame_len};
 use super::*;
 
 const TIMEOUT_MS: Ms = 1000;
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What the threads of the connections say.
 enum Event {
@@ -59,7 +59,7 @@ impl Redis {
         let redis = Redis { process, port, bus_port, _dir: dir };
         let from = Instant::now();
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            assert!(from.elapsed() < PATIENCE, "redis-server does not answer");
+            assert!(from.elapsed() < TIMEOUT, "redis-server does not answer");
             thread::sleep(Duration::from_millis(20));
         }
         redis
@@ -134,7 +134,7 @@ impl Node {
         let from = Instant::now();
         while !done(self) {
             assert!(
-                from.elapsed() < PATIENCE,
+                from.elapsed() < TIMEOUT,
                 "gave up waiting: {what}\n{}",
                 self.cluster.describe_nodes(false)
             );

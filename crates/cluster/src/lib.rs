@@ -70,7 +70,7 @@ use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_wire::log::{Level, LogLine};
 use redoubt_wire::slot_set::SlotSet;
-pub use search::Place;
+pub use search::BusAddress;
 use slot_map::SlotMap;
 pub use views::{Audience, Endpoints};
 
@@ -121,7 +121,7 @@ pub struct Config {
     /// `cluster-replica-priority`: of replicas with the same data, the one with the lowest number stands first.
     pub replica_priority: u32,
     /// `cluster-seeds`.
-    pub seeds: Vec<Place>,
+    pub seeds: Vec<BusAddress>,
     /// `cluster-require-full-coverage`.
     pub require_full_coverage: bool,
     /// Whether the bus uses TLS (`tls-cluster`): it decides which of the two ports for clients comes first.

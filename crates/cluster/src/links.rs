@@ -86,8 +86,8 @@ impl Cluster {
         };
         let Some(asked_at) = node.asked_at else { return };
         // Both ends may live, and only the connection be broken: a new one tells.
-        let patience = if link.up { timeout } else { timeout / 2 };
-        let silent = (link.since + patience).max(asked_at.max(node.heard_at) + timeout / 2);
+        let link_timeout = if link.up { timeout } else { timeout / 2 };
+        let silent = (link.since + link_timeout).max(asked_at.max(node.heard_at) + timeout / 2);
         // A node that talks to us and never answers has lost the question.
         let end = silent.min(link.since.max(asked_at) + 2 * timeout);
         if end <= now {

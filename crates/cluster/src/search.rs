@@ -22,14 +22,14 @@ use super::{Cluster, ConnId, Level, Ms, Output};
 const FIRST_PAUSE_MS: Ms = 250;
 const LONGEST_PAUSE_MS: Ms = 5000;
 /// A knock is given up after this time, which leaves room for a slow name service.
-const PATIENCE_MS: Ms = 10_000;
+const KNOCK_TIMEOUT_MS: Ms = 10_000;
 
 /// A host's name or address, and a port of the bus.
-pub type Place = (Text, u16);
+pub type BusAddress = (Text, u16);
 
 #[derive(Debug, Default)]
 pub(super) struct Search {
-    knocks: BTreeMap<Place, Knock>,
+    knocks: BTreeMap<BusAddress, Knock>,
     next_round_at: Ms,
     pause_ms: Ms,
     /// While our own address is only what `nodes.conf` says: the connections that have brought a member's PING.
@@ -59,24 +59,26 @@ impl Cluster {
         let lost: Vec<&Node> =
             self.members.iter().map(|(_, node)| node).filter(|node| self.is_lost(node)).collect();
         let named = lost.iter().filter(|node| !node.hostname.is_empty() && node.bus_port != 0);
-        let mut places: Vec<Place> = named.map(|node| (node.hostname.clone(), node.bus_port)).collect();
+        let mut addresses: Vec<BusAddress> =
+            named.map(|node| (node.hostname.clone(), node.bus_port)).collect();
         // The minority looks for the majority. The failure of a few nodes is no reason to disturb the seeds.
         if lost.len() * 2 >= self.members.len() {
-            places.extend(self.config.seeds.iter().cloned());
+            addresses.extend(self.config.seeds.iter().cloned());
         }
         let all_found = lost.is_empty();
-        let over = self.search.knocks.values().filter(|knock| all_found || knock.at + PATIENCE_MS <= now);
+        let over =
+            self.search.knocks.values().filter(|knock| all_found || knock.at + KNOCK_TIMEOUT_MS <= now);
         for conn in over.map(|knock| knock.conn).collect::<Vec<_>>() {
             self.close(conn);
         }
-        self.search
-            .knocks
-            .retain(|_, knock| !all_found && (knock.answered_by.is_some() || now < knock.at + PATIENCE_MS));
+        self.search.knocks.retain(|_, knock| {
+            !all_found && (knock.answered_by.is_some() || now < knock.at + KNOCK_TIMEOUT_MS)
+        });
         let pause_ms = if all_found { 0 } else { self.search.pause_ms * 2 };
         self.search.pause_ms = pause_ms.clamp(FIRST_PAUSE_MS, LONGEST_PAUSE_MS);
         // No timer is set: the rounds of `links` come every second.
         self.search.next_round_at = now + self.search.pause_ms;
-        places.into_iter().for_each(|place| self.knock(place));
+        addresses.into_iter().for_each(|address| self.knock(address));
     }
 
     /// A connection stands. Sends the PING if it is a knock.
@@ -129,9 +131,9 @@ impl Cluster {
         !answers && !node.handshake && node.id != self.id() && node.heard_at + FIRST_PAUSE_MS <= self.now.ms
     }
 
-    fn knock(&mut self, place: Place) {
+    fn knock(&mut self, address: BusAddress) {
         let now = self.now.ms;
-        if let Some(last) = self.search.knocks.get(&place) {
+        if let Some(last) = self.search.knocks.get(&address) {
             // A node keeps one connection from us, so a knock at a member that we reach would close a good one.
             let found = last.answered_by.and_then(|id| self.members.find(&id));
             let is_reached = found.is_some_and(|key| !self.is_lost(&self.members[key]));
@@ -140,9 +142,9 @@ impl Cluster {
             }
         }
         self.next_conn += 1;
-        let (conn, (ip, port)) = (ConnId::Out(self.next_conn), place.clone());
+        let (conn, (ip, port)) = (ConnId::Out(self.next_conn), address.clone());
         self.conns.insert(conn, Conn { since: now, ..Conn::default() });
-        self.search.knocks.insert(place, Knock { conn, at: now, answered_by: None });
+        self.search.knocks.insert(address, Knock { conn, at: now, answered_by: None });
         self.log(Level::Verbose, format!("Looking for lost members at {ip}:{port}"));
         self.out.push_back(Output::Connect { conn, ip, port });
     }

@@ -116,8 +116,9 @@ impl Cluster {
     /// Whether we may have been replaced without knowing it: then our vote could be a second one of our shard, and a new
     /// epoch would take the slots back from our successor.
     pub(super) fn is_in_doubt(&self) -> bool {
-        let patience = self.config.node_timeout_ms.clamp(*AFTER_RETURN_MS.start(), *AFTER_RETURN_MS.end());
-        let since = self.state.returned_at.map_or(0, |at| at + patience);
+        let rejoin_delay =
+            self.config.node_timeout_ms.clamp(*AFTER_RETURN_MS.start(), *AFTER_RETURN_MS.end());
+        let since = self.state.returned_at.map_or(0, |at| at + rejoin_delay);
         let has_just_started =
             !self.state.was_elected && self.now.ms < self.state.started_at + AFTER_START_MS;
         self.state.cut_off || self.now.ms < since || has_just_started
@@ -154,8 +155,8 @@ impl Cluster {
             !self.config.require_full_coverage || covered == usize::from(redoubt_wire::slots::SLOT_COUNT);
         let mut ok = covered && !cut_off;
         if ok && self.members[self.me].is_master() {
-            let patience = timeout.clamp(*AFTER_RETURN_MS.start(), *AFTER_RETURN_MS.end());
-            let from = self.state.returned_at.map_or(0, |at| at + patience);
+            let rejoin_delay = timeout.clamp(*AFTER_RETURN_MS.start(), *AFTER_RETURN_MS.end());
+            let from = self.state.returned_at.map_or(0, |at| at + rejoin_delay);
             let from = if self.state.ok { from } else { from.max(self.state.started_at + AFTER_START_MS) };
             if now < from {
                 ok = false;

@@ -431,7 +431,7 @@ mod tests {
 
     fn asked(h: &mut Harness) -> Vec<String> {
         let mut sent = Vec::new();
-        while let Some(output) = h.engine.replication.poll_master_output(None) {
+        while let Some(output) = h.engine.replication.poll_output(None) {
             if let redoubt_replication::link::LinkOutput::Send(bytes) = output {
                 let text = String::from_utf8_lossy(&bytes).into_owned();
                 sent.push(
@@ -482,7 +482,7 @@ mod tests {
         is_replica(&mut h, "$7\r\nconnect\r\n");
         let info = h.run("INFO replication");
         assert!(info.contains("slave_repl_offset:1\r\n"), "it does not hold yet what the file does: {info}");
-        assert!(h.engine.replication.poll_master_output(None).is_none(), "it connects when it has loaded");
+        assert!(h.engine.replication.poll_output(None).is_none(), "it connects when it has loaded");
         h.engine.loading = Loading::No;
         h.engine.follow_from_start();
         is_replica(&mut h, "$10\r\nconnecting\r\n");
@@ -502,7 +502,7 @@ mod tests {
         start(&mut h);
         assert_eq!(h.run("REPLICAOF 10.0.0.1 6379"), "+OK\r\n");
         assert!(h.run("INFO replication").contains("role:slave\r\nmaster_host:10.0.0.1\r\n"));
-        assert!(h.engine.replication.poll_master_output(None).is_none(), "it connects when it has loaded");
+        assert!(h.engine.replication.poll_output(None).is_none(), "it connects when it has loaded");
         h.engine.loading = Loading::No;
         h.engine.follow_from_start();
         assert_eq!(shake_hands(&mut h), format!("PSYNC {SAVED} 100"));

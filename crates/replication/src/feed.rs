@@ -13,18 +13,20 @@
 //! A replica gets a [`Reader`] at the snapshot's cut, long before it can be sent stream bytes:
 //! the reader holds the backlog, so that nothing of what follows the cut is lost.
 
+mod replica;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use rand::RngCore;
 use rand::rngs::StdRng;
-use redoubt_insync::{CopyId, Member, Receipt, Settings, Terms};
+use redoubt_insync::{CopyId, Member, Settings, Terms};
 use redoubt_wire::log::{Level, LogLine};
+pub(super) use replica::{Replica, State};
 
 use super::acks::GETACK;
-use super::backlog::{Backlog, OutputLimit, Reader, ReaderProbe};
+use super::backlog::{Backlog, OutputLimit, Reader};
 use super::guard::Guard;
-use super::info::ReplicaInfo;
 use super::lineage::{Lineage, REPLID_LEN};
 use super::options::ReplicaOptions;
 use crate::stream::{Audience, FileReader, Name, Part, Stream, Stretch};
@@ -181,84 +183,6 @@ pub struct SyncRequest<'a> {
     pub peer_ip: &'a str,
     /// Whether replies to earlier commands are still unsent.
     pub pending_output: bool,
-}
-
-/// The states of a replica, as its master sees it. There is no reader for one that wants no stream.
-#[derive(Debug)]
-pub(super) enum State {
-    /// Waits for a snapshot that includes it.
-    WaitStart,
-    /// Takes part in the snapshot under way; what comes after the cut waits in the reader.
-    WaitEnd(Option<Reader>),
-    /// The file of a finished snapshot is being sent.
-    SendBulk(Option<Reader>),
-    /// The payload is sent, its end was marked: the stream is held until the first acknowledgement.
-    OnlineHeld(Reader),
-    /// Was told to open a second connection, and waits for the cut of the snapshot on that.
-    WaitSecond,
-    /// Takes the stream while its second connection takes the snapshot.
-    Beside,
-    /// Takes the stream.
-    Online,
-}
-
-/// One replica, as its master sees it.
-#[derive(Debug)]
-pub(super) struct Replica {
-    pub(super) options: ReplicaOptions,
-    pub(super) peer_ip: String,
-    pub(super) state: State,
-    /// Asked with SYNC: knows no offsets, and acknowledges at most the end of its payload.
-    pub(super) pre_psync: bool,
-    pub(super) attached_ms: u64,
-    pub(super) ack_offset: u64,
-    pub(super) fsynced_offset: u64,
-    pub(super) ack_ms: u64,
-    /// What it vouches for, and its name from when the in-sync set has to know of it.
-    pub(super) receipt: Option<Receipt>,
-    pub(super) address: Option<String>,
-    /// It has said that its data may differ from ours.
-    pub(super) may_differ: bool,
-    /// Acknowledged before the driver reported the end of its payload.
-    pub(super) early_ack: bool,
-    /// Where the reader is, wherever the reader is.
-    pub(super) probe: Option<ReaderProbe>,
-    pub(super) soft_limit_since: Option<u64>,
-    /// Since when a write of the snapshot has been stuck.
-    pub(super) stuck_since: Option<u64>,
-}
-
-impl Replica {
-    pub(super) fn is_online(&self) -> bool {
-        matches!(self.state, State::Online | State::OnlineHeld(_))
-    }
-
-    pub(super) fn ip(&self) -> &str {
-        self.options.ip_address.as_deref().unwrap_or(&self.peer_ip)
-    }
-
-    pub(super) fn info(&self, now_ms: u64) -> ReplicaInfo {
-        ReplicaInfo {
-            ip: self.ip().to_owned(),
-            port: self.options.listening_port,
-            state: match self.state {
-                State::WaitStart | State::WaitEnd(_) | State::WaitSecond | State::Beside => "wait_bgsave",
-                State::SendBulk(_) => "send_bulk",
-                State::OnlineHeld(_) | State::Online => "online",
-            },
-            ack_offset: self.ack_offset,
-            lag_seconds: if self.is_online() { now_ms.saturating_sub(self.ack_ms) / 1000 } else { 0 },
-        }
-    }
-
-    /// How log lines call it.
-    pub(super) fn name(&self) -> String {
-        match (self.ip(), self.options.listening_port) {
-            (ip, 0) => format!("{ip}:<unknown-replica-port>"),
-            (ip, port) if ip.contains(':') => format!("[{ip}]:{port}"),
-            (ip, port) => format!("{ip}:{port}"),
-        }
-    }
 }
 
 /// Figures for INFO stats.

@@ -1,9 +1,75 @@
 //! The figures that the two sides tell of themselves; `info.rs` words them for INFO and ROLE.
 
 use super::feed::{Feed, Replica, SyncStats};
-use super::info::{BacklogInfo, ReplicaInfo, TransferInfo};
+use super::info::{BacklogInfo, LinkState, ReplicaInfo, ReplicationInfo, Role, TransferInfo, UpstreamInfo};
 use super::link::{ReplicaLink, State};
 use super::payload::Framing;
+use super::role::{ReplicaSettings, Replication};
+
+impl Replication {
+    /// The section of INFO.
+    pub fn info(&self, now_ms: u64, settings: ReplicaSettings) -> ReplicationInfo {
+        let lineage = self.feed.lineage();
+        ReplicationInfo {
+            guarded: self.feed.is_guarded(),
+            forgot: self.feed.has_forgotten(),
+            restored: self.feed.is_restored(),
+            write_delay_ms: self.feed.write_delay_ms(),
+            upstream: self.link.as_ref().map(|link| self.upstream_info(now_ms, link, settings)),
+            connected_replicas: self.feed.replica_count(),
+            good_replicas: self.feed.good_replicas(),
+            replicas: self.feed.replica_infos(now_ms),
+            failover: self.failover_state(),
+            replid: lineage.replid(),
+            replid2: lineage.replid2(),
+            offset: lineage.offset(),
+            second_offset: lineage.second_offset(),
+            backlog: self.feed.backlog_info(),
+        }
+    }
+
+    fn upstream_info(&self, now_ms: u64, link: &ReplicaLink, settings: ReplicaSettings) -> UpstreamInfo {
+        // A node that still loads its file does not hold yet what the file's offset stands for.
+        let known = link.state() == LinkState::Connected || (link.resumable && !link.is_waiting());
+        let offset = self.feed.lineage.offset();
+        let (read_offset, applied_offset) =
+            if known { (offset + self.stream.unapplied(), offset) } else { (1, 1) };
+        UpstreamInfo {
+            host: link.config().host.clone(),
+            port: link.config().port,
+            state: link.state(),
+            last_io_seconds_ago: link.last_io_seconds_ago(now_ms),
+            read_offset,
+            applied_offset,
+            transfer: link.transfer(now_ms),
+            down_since_seconds: link.down_since_seconds(now_ms),
+            priority: settings.priority,
+            read_only: settings.read_only,
+            announced: settings.announced,
+            failed_commands: link.failed_commands(),
+            hold: self.hold(),
+            may_differ: self.may_differ(),
+            ahead_bytes: self.ahead_bytes,
+        }
+    }
+
+    /// The reply to ROLE.
+    pub fn role(&self, now_ms: u64) -> Role {
+        let offset = self.feed.lineage.offset();
+        let Some(link) = &self.link else {
+            let online =
+                self.feed.replica_infos(now_ms).into_iter().filter(|replica| replica.state == "online");
+            return Role::Master { offset, replicas: online.map(|r| (r.ip, r.port, r.ack_offset)).collect() };
+        };
+        let counts = link.state() == LinkState::Connected && link.is_numbered();
+        Role::Replica {
+            host: link.config().host.clone(),
+            port: link.config().port,
+            state: link.state(),
+            offset: if counts { offset as i64 } else { -1 },
+        }
+    }
+}
 
 impl Feed {
     /// Figures for INFO stats.

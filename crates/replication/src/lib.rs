@@ -8,7 +8,7 @@
 //!
 //! What a driver does, always ending with the outputs:
 //!
-//! - **Outputs.** After any call: `feed.poll_output()` and `poll_master_output()` until both are
+//! - **Outputs.** After any call: `feed.poll_output()` and `poll_output()` until both are
 //!   empty, each carried out in order. Then sleep until `poll_timeout()` and call
 //!   `handle_timeout`, but hand in first what has arrived meanwhile.
 //! - **A command wrote something.** Ask `feed.take_select_needed()` before wording an effect;

@@ -105,7 +105,7 @@ impl Retry {
 impl ReplicaLink {
     /// For how many ms the master may be silent now. A connection that hangs is soon tried anew, since the system's own
     /// attempts come ever more seldom. A name may take long to resolve, so for one the limit grows further.
-    pub(super) fn patience_ms(&self) -> u64 {
+    pub(super) fn silence_limit_ms(&self) -> u64 {
         let limit_ms = pause_ms(self.retry.hung_connects.saturating_add(1));
         self.config.timeout_ms.min(match self.state {
             State::Connecting if self.config.host.parse::<std::net::IpAddr>().is_ok() => {

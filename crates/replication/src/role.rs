@@ -3,7 +3,7 @@
 //! [`Replication`] joins the two sides where they touch: promotion and demotion, the adoption of
 //! a master's history, and the rule that what was applied from the master is, byte for byte and
 //! at the same offsets, what our own replicas get. It lives under the engine's lock. How a
-//! driver uses it is described at the top of `replication/mod.rs`.
+//! driver uses it is described at the top of `lib.rs`.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -15,7 +15,7 @@ use redoubt_wire::log::Level;
 use super::failover::{DIFFERS, Failover};
 use super::feed::{Feed, FeedConfig, Upstream};
 use super::hold::Custody;
-use super::info::{LinkState, ReplicationInfo, Role, UpstreamInfo};
+use super::info::LinkState;
 use super::lineage::ReplId;
 use super::link::{Applied, LinkConfig, LinkEvent, LinkOutput, ReplicaLink};
 use super::payload::Framing;
@@ -53,7 +53,7 @@ pub struct Replication {
     pub(super) custody: Custody,
     /// What a link that was given up still wants done.
     parting: VecDeque<LinkOutput>,
-    stream: StreamReader,
+    pub(super) stream: StreamReader,
     /// A GETACK is in the unit under way.
     ack_after_unit: bool,
     unit: Unit,
@@ -512,7 +512,7 @@ impl Replication {
 
     /// The next thing to do on the link to the master. `fsynced` is what [`Replication::set_fsynced`] was told, where nobody
     /// tells it. What the feed wants comes from `feed.poll_output()`.
-    pub fn poll_master_output(&mut self, fsynced: Option<u64>) -> Option<LinkOutput> {
+    pub fn poll_output(&mut self, fsynced: Option<u64>) -> Option<LinkOutput> {
         if let Some(output) = self.parting.pop_front() {
             return Some(output);
         }
@@ -550,68 +550,5 @@ impl Replication {
     /// The database that the stream has selected, for `repl-stream-db`.
     pub fn stream_db(&self) -> u32 {
         self.stream.db()
-    }
-
-    /// The section of INFO.
-    pub fn info(&self, now_ms: u64, settings: ReplicaSettings) -> ReplicationInfo {
-        let lineage = self.feed.lineage();
-        ReplicationInfo {
-            guarded: self.feed.is_guarded(),
-            forgot: self.feed.has_forgotten(),
-            restored: self.feed.is_restored(),
-            write_delay_ms: self.feed.write_delay_ms(),
-            upstream: self.link.as_ref().map(|link| self.upstream_info(now_ms, link, settings)),
-            connected_replicas: self.feed.replica_count(),
-            good_replicas: self.feed.good_replicas(),
-            replicas: self.feed.replica_infos(now_ms),
-            failover: self.failover_state(),
-            replid: lineage.replid(),
-            replid2: lineage.replid2(),
-            offset: lineage.offset(),
-            second_offset: lineage.second_offset(),
-            backlog: self.feed.backlog_info(),
-        }
-    }
-
-    fn upstream_info(&self, now_ms: u64, link: &ReplicaLink, settings: ReplicaSettings) -> UpstreamInfo {
-        // A node that still loads its file does not hold yet what the file's offset stands for.
-        let known = link.state() == LinkState::Connected || (link.resumable && !link.is_waiting());
-        let offset = self.feed.lineage.offset();
-        let (read_offset, applied_offset) =
-            if known { (offset + self.stream.unapplied(), offset) } else { (1, 1) };
-        UpstreamInfo {
-            host: link.config().host.clone(),
-            port: link.config().port,
-            state: link.state(),
-            last_io_seconds_ago: link.last_io_seconds_ago(now_ms),
-            read_offset,
-            applied_offset,
-            transfer: link.transfer(now_ms),
-            down_since_seconds: link.down_since_seconds(now_ms),
-            priority: settings.priority,
-            read_only: settings.read_only,
-            announced: settings.announced,
-            failed_commands: link.failed_commands(),
-            hold: self.hold(),
-            may_differ: self.may_differ(),
-            ahead_bytes: self.ahead_bytes,
-        }
-    }
-
-    /// The reply to ROLE.
-    pub fn role(&self, now_ms: u64) -> Role {
-        let offset = self.feed.lineage.offset();
-        let Some(link) = &self.link else {
-            let online =
-                self.feed.replica_infos(now_ms).into_iter().filter(|replica| replica.state == "online");
-            return Role::Master { offset, replicas: online.map(|r| (r.ip, r.port, r.ack_offset)).collect() };
-        };
-        let counts = link.state() == LinkState::Connected && link.is_numbered();
-        Role::Replica {
-            host: link.config().host.clone(),
-            port: link.config().port,
-            state: link.state(),
-            offset: if counts { offset as i64 } else { -1 },
-        }
     }
 }

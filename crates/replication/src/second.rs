@@ -44,7 +44,7 @@ pub(super) enum SecondStep {
     Auth,
     Options,
     /// Where in which history the snapshot stands.
-    Place,
+    Offset,
     /// The last two are Valkey's, on the first connection.
     Ticket(ReplId, u64),
     Continue(ReplId, u64),
@@ -54,7 +54,7 @@ impl ReplicaLink {
     /// The connection whose bytes [`ReplicaLink::handle_bytes`] takes now.
     pub fn listens_to(&self) -> Channel {
         match self.state {
-            State::Handshake(Step::Second(SecondStep::Auth | SecondStep::Options | SecondStep::Place)) => {
+            State::Handshake(Step::Second(SecondStep::Auth | SecondStep::Options | SecondStep::Offset)) => {
                 Channel::Second
             }
             State::Announce { .. } | State::Transfer { .. } if self.second.is_some() => Channel::Second,
@@ -111,13 +111,13 @@ impl ReplicaLink {
                     Dialect::Redis { .. } => command(&[b"PSYNC", b"?", b"-1"]),
                     Dialect::Valkey => command(&[b"SYNC"]),
                 }));
-                self.expect(SecondStep::Place);
+                self.expect(SecondStep::Offset);
             }
-            (SecondStep::Place, Dialect::Redis { .. }, ["+FULLRESYNC", replid, offset]) => {
+            (SecondStep::Offset, Dialect::Redis { .. }, ["+FULLRESYNC", replid, offset]) => {
                 self.await_snapshot(parse_place(replid, offset)?);
             }
             // The snapshot itself says which database is selected.
-            (SecondStep::Place, Dialect::Valkey, ["$ENDOFF", offset, replid, _, ticket]) => {
+            (SecondStep::Offset, Dialect::Valkey, ["$ENDOFF", offset, replid, _, ticket]) => {
                 let (replid, offset) = parse_place(replid, offset)?;
                 self.send(&[b"REPLCONF", b"set-rdb-client-id", ticket.as_bytes()]);
                 self.expect(SecondStep::Ticket(replid, offset));

@@ -219,7 +219,7 @@ impl Driver {
     fn carry_out(&mut self, core: &mut Core) {
         let receipt = core.receipt();
         core.engine.replication.set_receipt(receipt);
-        while let Some(output) = core.engine.replication.poll_master_output(None) {
+        while let Some(output) = core.engine.replication.poll_output(None) {
             match output {
                 LinkOutput::Connect => {
                     if let Some(link) = core.engine.replication.link() {

@@ -404,7 +404,7 @@ mod tests {
         {
             let mut core = stage.shared.lock();
             let replication = &mut core.engine.replication;
-            while replication.poll_master_output(None).is_some() {}
+            while replication.poll_output(None).is_some() {}
             replication.master_connected(0);
             let mut input: &[u8] = b"+PONG\r\n+OK\r\n+OK\r\n+OK\r\n+FULLRESYNC aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa 1\r\n$3\r\nabc";
             while replication.handle_master_bytes(0, &mut input).is_some() {}

@@ -56,7 +56,7 @@ fn replica() -> Replication {
     replica.follow(0, LinkConfig::default());
     replica.master_connected(0);
     loop {
-        match replica.poll_master_output(None) {
+        match replica.poll_output(None) {
             Some(LinkOutput::Send(bytes)) if bytes.starts_with(b"*3\r\n$5\r\nPSYNC") => return replica,
             Some(_) => {}
             None => drop(replica.handle_master_bytes(0, &mut &b"+OK\r\n"[..])),

@@ -203,17 +203,17 @@ impl<H: Host> Agent<H> {
     }
 
     fn due(&self) -> Now {
-        let holders = self.masters.values().map(|running| running.holder.next_wake());
+        let holders = self.masters.values().map(|running| running.holder.poll_timeout());
         let calls = self.waiting.iter().map(|waiting| waiting.until);
         holders.chain(calls).chain(self.stopping).fold(self.pulse, Now::min)
     }
 
     fn tick(&mut self) {
         let now = clock::now();
-        let due = |running: &&mut Running| running.holder.next_wake() <= now;
+        let due = |running: &&mut Running| running.holder.poll_timeout() <= now;
         let ids: Vec<MasterId> = self.masters.values_mut().filter(due).map(|running| running.id).collect();
         for id in ids {
-            self.with_holder(id, |holder, now| holder.tick(now));
+            self.with_holder(id, |holder, now| holder.handle_timeout(now));
         }
         if now >= self.pulse {
             self.pulse = now + self.service.watchdog_interval().unwrap_or(PULSE).min(PULSE);
@@ -299,7 +299,7 @@ impl<H: Host> Agent<H> {
     fn with_holder(&mut self, master: MasterId, act: impl FnOnce(&mut Holder, Now)) {
         let Some(running) = self.masters.get_mut(&master) else { return };
         act(&mut running.holder, clock::now());
-        while let Some(output) = running.holder.poll() {
+        while let Some(output) = running.holder.poll_output() {
             match output {
                 Output::AskNode { round } => running.node.ask(round),
                 Output::AskSentinel { round, sentinel, address } => {

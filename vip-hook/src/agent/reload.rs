@@ -145,7 +145,7 @@ impl<H: Host> Agent<H> {
         if maintenance {
             self.input(id, Input::Maintenance(true));
         }
-        self.with_holder(id, |holder, now| holder.tick(now));
+        self.with_holder(id, |holder, now| holder.handle_timeout(now));
     }
 
     /// Tells a master what is so of its addresses, from this index on.

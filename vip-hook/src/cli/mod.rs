@@ -218,7 +218,7 @@ fn run(args: Vec<OsString>) -> u8 {
 }
 
 /// With a file that is not valid any more, an agent that runs with what it was before is asked all the same: above all
-/// then somebody wants to see what is so, and a failover does not wait for the file to be mended. `None`: it cannot be.
+/// then somebody wants to see what is so, and a failover does not wait for the file to be fixed. `None`: it cannot be.
 fn without_config(cli: &Cli) -> Option<u8> {
     let socket = &Config::socket_of(&cli.config)?;
     let asks =

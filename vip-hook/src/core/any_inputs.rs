@@ -74,19 +74,19 @@ proptest! {
             holder.handle(now, input);
             let mut turns = 0;
             loop {
-                while let Some(output) = holder.poll() {
+                while let Some(output) = holder.poll_output() {
                     if let Output::Platform { action: Action::Hold { until }, .. } = output {
                         prop_assert!(until > now && until <= now + ms(400));
                     }
                 }
                 let view = holder.view(now);
                 prop_assert!(!view.holds || view.remaining.is_some_and(|left| left > ms(0)));
-                if holder.next_wake() > now {
+                if holder.poll_timeout() > now {
                     break;
                 }
                 turns += 1;
                 prop_assert!(turns < 5, "always due");
-                holder.tick(now);
+                holder.handle_timeout(now);
             }
         }
     }

@@ -1,8 +1,8 @@
 //! The state machine of one master's addresses: its state, its one entry for inputs, its clock.
 //!
-//! A driver hands over what happened ([`Holder::handle`]) and the passing of time ([`Holder::tick`], due at
-//! [`Holder::next_wake`]), and then carries out what [`Holder::poll`] gives until it gives nothing. Inputs that wait
-//! are handed over before a tick: an answer that is there must not be taken for missing because this process was late.
+//! A driver hands over what happened ([`Holder::handle`]) and the passing of time ([`Holder::handle_timeout`], due at
+//! [`Holder::poll_timeout`]), and then carries out what [`Holder::poll_output`] gives until it gives nothing. Inputs that wait
+//! are handed over before a timeout: an answer that is there must not be taken for missing because this process was late.
 //!
 //! Before anything else each call compares the clock with the lease. A process that was stopped for a minute and then
 //! reads a proof from its socket holds nothing by it: the old lease is over and dropped first, and the proof counts
@@ -148,13 +148,13 @@ impl Holder {
     }
 
     /// Does what only time makes due.
-    pub fn tick(&mut self, now: Now) {
+    pub fn handle_timeout(&mut self, now: Now) {
         let now = self.enter(now);
         self.go_on(now);
     }
 
     /// What is to be done next, until there is nothing.
-    pub fn poll(&mut self) -> Option<Output> {
+    pub fn poll_output(&mut self) -> Option<Output> {
         loop {
             let output = self.out.pop_front()?;
             // The address may have been let go of while what came before was carried out.
@@ -166,8 +166,8 @@ impl Holder {
         }
     }
 
-    /// When [`Holder::tick`] is due.
-    pub fn next_wake(&self) -> Now {
+    /// When [`Holder::handle_timeout`] is due.
+    pub fn poll_timeout(&self) -> Now {
         let proof = self.proof.map(|proof| self.let_go_at(proof));
         let probe = self.probe.wake(self.wants_probe(), self.takeable_since());
         let slots = self.slots.values().filter_map(Slot::wake);

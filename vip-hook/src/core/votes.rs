@@ -54,7 +54,7 @@ pub(super) struct Voter {
     last: Option<(u64, Now, Answer)>,
     /// The last epoch it said, and when.
     epoch: Option<(Now, u64)>,
-    series: Option<Series>,
+    agreement: Option<Agreement>,
     /// Up to this round it may have been asked over another connection, or another Sentinel in its place, and the
     /// answer may still come.
     asked_before: u64,
@@ -64,7 +64,7 @@ pub(super) struct Voter {
 
 /// A classic Sentinel's answers that named this host, since one came that did not, or none could be trusted.
 #[derive(Debug)]
-struct Series {
+struct Agreement {
     /// What the last of them named.
     address: SocketAddr,
     epoch: u64,
@@ -132,15 +132,15 @@ impl Votes {
         match &answer {
             // May be another's word, or one from before a restart: begins and breaks nothing.
             Answer::Names { .. } if round <= voter.asked_before => {}
-            Answer::Names { address, .. } if !is_ours(settings, *address) => voter.series = None,
-            Answer::Names { address, epoch } => match &mut voter.series {
-                Some(series) if series.epoch == *epoch => series.address = *address,
+            Answer::Names { address, .. } if !is_ours(settings, *address) => voter.agreement = None,
+            Answer::Names { address, epoch } => match &mut voter.agreement {
+                Some(agreement) if agreement.epoch == *epoch => agreement.address = *address,
                 // The epoch rose between two answers: another may have been master in between.
-                _ => voter.series = Some(Series { address: *address, epoch: *epoch, since: now }),
+                _ => voter.agreement = Some(Agreement { address: *address, epoch: *epoch, since: now }),
             },
-            Answer::Vouched { .. } => voter.series = None,
+            Answer::Vouched { .. } => voter.agreement = None,
             Answer::Refused { reason, .. } => {
-                voter.series = None;
+                voter.agreement = None;
                 if let Some(address) = named_in(reason, settings)
                     && address != voter.ask_about
                 {
@@ -148,7 +148,7 @@ impl Votes {
                     ask_again = true;
                 }
             }
-            // Silence breaks no series: epochs only go up, so the next answer on this connection tells.
+            // Silence ends no agreement: epochs only go up, so the next answer on this connection tells.
             Answer::Nothing(_) => {}
         }
         voter.last = Some((round, now, answer));
@@ -158,7 +158,7 @@ impl Votes {
     /// The connection is a new one: the Sentinel may have been restarted, with another idea.
     pub(super) fn reconnected(&mut self, sentinel: usize, last_round: u64) {
         if let Some(voter) = self.voters.get_mut(sentinel) {
-            voter.series = None;
+            voter.agreement = None;
             voter.asked_before = last_round;
         }
     }
@@ -188,7 +188,7 @@ impl Votes {
                 Vote::Other => tally.other += 1,
                 Vote::Young { old_at } => {
                     tally.young.push(old_at);
-                    tally.young_may_ripen_early |= self.voters[sentinel].series.is_none();
+                    tally.young_may_ripen_early |= self.voters[sentinel].agreement.is_none();
                 }
                 Vote::Stale | Vote::Refused | Vote::Nothing => {}
             }
@@ -219,7 +219,7 @@ impl Votes {
 impl Voter {
     fn new(settings: &Settings, last_round: u64) -> Self {
         let ask_about = settings.host_addresses.first().copied().unwrap_or(IpAddr::from([0, 0, 0, 0]));
-        Voter { last: None, epoch: None, series: None, asked_before: last_round, ask_about }
+        Voter { last: None, epoch: None, agreement: None, asked_before: last_round, ask_about }
     }
 
     /// The same Sentinel, maybe in another place of the list, and for a host with other addresses.
@@ -227,7 +227,7 @@ impl Voter {
         let fresh = Voter::new(settings, last_round);
         let known = settings.host_addresses.contains(&self.ask_about);
         Voter {
-            series: self.series.filter(|series| is_ours(settings, series.address)),
+            agreement: self.agreement.filter(|agreement| is_ours(settings, agreement.address)),
             asked_before: fresh.asked_before,
             ask_about: if known { self.ask_about } else { fresh.ask_about },
             ..self
@@ -246,9 +246,9 @@ impl Voter {
                 Some("other-master") if named_in(reason, settings).is_none() => Vote::Other,
                 _ => Vote::Refused,
             },
-            Answer::Names { address, .. } => match &self.series {
-                Some(series) if at.saturating_sub(series.since) >= age => Vote::Good,
-                Some(series) => Vote::Young { old_at: series.since + age },
+            Answer::Names { address, .. } => match &self.agreement {
+                Some(agreement) if at.saturating_sub(agreement.since) >= age => Vote::Good,
+                Some(agreement) => Vote::Young { old_at: agreement.since + age },
                 None if is_ours(settings, *address) => Vote::Young { old_at: at + age },
                 None => Vote::Other,
             },

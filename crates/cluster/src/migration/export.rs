@@ -80,8 +80,8 @@ impl Migrations {
     }
 
     /// The target and its replicas have just confirmed all keys, and few writes are left to send.
-    pub fn caught_up(&mut self, host: &mut Host<'_>, name: Name) {
-        if !matches!(self.step(host, name), Next::Copy) || !host.may_decide() {
+    pub(super) fn caught_up(&mut self, host: &mut Host<'_>, name: Name) {
+        if !matches!(self.poll_output(host, name), Next::Copy) || !host.may_decide() {
             return;
         }
         let Some(job) = self.jobs.iter_mut().find(|job| job.name == name && !job.progress.paused) else {

@@ -107,7 +107,7 @@ impl Migrations {
             job.enter(Phase::Taking(None), host.now);
         }
         if self.job(name).is_some_and(|job| matches!(job.phase, Phase::Taking(_))) {
-            self.step(host, name);
+            self.handle_timeout(host, name);
         }
         match self.job(name).map(|job| job.phase) {
             Some(Phase::Serving) => Ok(Answer::Taken),

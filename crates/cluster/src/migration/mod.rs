@@ -26,7 +26,8 @@
 //! 5. **The keys are on the target's disk before the source offers them.** A target that restarts from that state finds the record
 //!    "receiving". It keeps the keys if its `nodes.conf` claims the slots; otherwise nobody has heard a claim, and the source has them.
 //!
-//! A driver runs each job by itself: it calls [`Migrations::step`], does what that says, and reports back.
+//! A driver runs each job by itself: it calls [`Migrations::poll_output`], does what that says, and reports back to
+//! [`Migrations::handle`]. A job has no deadline to ask for: after [`Next::Wait`] the driver polls again.
 
 mod bus;
 mod export;
@@ -80,18 +81,29 @@ pub struct Host<'a> {
     pub pause_timeout_ms: Ms,
 }
 
+/// What the driver of a job reports.
+#[derive(Debug)]
+pub enum Input {
+    /// The other side has answered what [`Next::Ask`] asked; `Answer::Refused` also stands for a connection that failed.
+    Answered(Answer),
+    /// On either side: the target has written the keys to its disk, or has failed to for this reason.
+    Saved(Result<(), String>),
+    /// The target and its replicas have just confirmed all keys, and few writes are left to send.
+    CaughtUp,
+}
+
 /// What the driver of a job does next.
 #[derive(Debug)]
 pub enum Next {
-    /// Send a request to a node, behind all writes that are still to be sent; then call [`Migrations::answered`].
+    /// Send a request to a node, behind all writes that are still to be sent; then report [`Input::Answered`].
     Ask(NodeId, Request),
-    /// Send keys and writes; call [`Migrations::caught_up`] when the target has nearly all.
+    /// Send keys and writes; report [`Input::CaughtUp`] when the target has nearly all.
     Copy,
-    /// Write the dataset to disk, if the node's settings ask for persistence; then call [`Migrations::saved`].
+    /// Write the dataset to disk, if the node's settings ask for persistence; then report [`Input::Saved`].
     Save,
     /// Delete some keys of these slots.
     Delete(Arc<SlotSet>),
-    /// Step again in a moment.
+    /// Poll again in a moment.
     Wait,
     /// Nothing: the job is over.
     End,
@@ -213,8 +225,22 @@ impl Migrations {
         })
     }
 
-    /// Takes the steps that are due in a job.
-    pub fn step(&mut self, host: &mut Host<'_>, name: Name) -> Next {
+    /// Takes in what happened to a job.
+    pub fn handle(&mut self, host: &mut Host<'_>, name: Name, input: Input) {
+        match input {
+            Input::Answered(answer) => self.answered(host, name, answer),
+            Input::Saved(result) => self.saved(host, name, result),
+            Input::CaughtUp => self.caught_up(host, name),
+        }
+    }
+
+    /// Takes the steps that are due in a job, while its driver is busy with the last output.
+    pub fn handle_timeout(&mut self, host: &mut Host<'_>, name: Name) {
+        self.poll_output(host, name);
+    }
+
+    /// Takes the steps that are due in a job, and says what its driver does next.
+    pub fn poll_output(&mut self, host: &mut Host<'_>, name: Name) -> Next {
         let Some(at) = self.jobs.iter().position(|job| job.name == name) else { return Next::End };
         host.bus.look_at_clock(host.now);
         let (job, records) = (&mut self.jobs[at], &mut self.records);
@@ -236,8 +262,7 @@ impl Migrations {
         next
     }
 
-    /// The other side has answered what [`Next::Ask`] asked; `Answer::Refused` also stands for a connection that failed.
-    pub fn answered(&mut self, host: &mut Host<'_>, name: Name, answer: Answer) {
+    fn answered(&mut self, host: &mut Host<'_>, name: Name, answer: Answer) {
         let Some(job) = self.job(name) else { return };
         match &answer {
             Answer::Refused(why) if job.outcome.is_none() => job.message.clone_from(why),
@@ -253,8 +278,7 @@ impl Migrations {
         }
     }
 
-    /// On either side: the target has written the keys to its disk, or has failed to for this reason.
-    pub fn saved(&mut self, host: &Host<'_>, name: Name, result: Result<(), String>) {
+    fn saved(&mut self, host: &Host<'_>, name: Name, result: Result<(), String>) {
         let Some(job) = self.job(name) else { return };
         match result {
             Ok(()) => job.saving = Saving::Done,

@@ -451,14 +451,14 @@ impl Classic {
 
     fn stand(&mut self) {
         let Some(master) = self.me().master else { return };
-        let (now, patience) = (self.now, (2 * self.timeout).max(2000));
+        let (now, vote_timeout) = (self.now, (2 * self.timeout).max(2000));
         if self.peers[&master].failed_at.is_none() || self.peers[&master].slots.is_empty() {
             return;
         }
         let ahead = |peer: &&Peer| peer.master == Some(master) && peer.offset > self.offset;
         let rank = self.peers.values().filter(ahead).count() as u64;
         let quorum = self.quorum();
-        let Some(election) = self.election.as_mut().filter(|election| now < election.at + 2 * patience)
+        let Some(election) = self.election.as_mut().filter(|election| now < election.at + 2 * vote_timeout)
         else {
             let at = now + 500 + self.rng.random_range(0..500) + rank * 1000;
             self.election = Some(Election { at, rank, epoch: None, votes: 0 });
@@ -468,7 +468,7 @@ impl Classic {
             election.at += (rank - election.rank) * 1000;
             election.rank = rank;
         }
-        if now < election.at || now > election.at + patience {
+        if now < election.at || now > election.at + vote_timeout {
             return;
         }
         let Some(epoch) = election.epoch else {

@@ -85,7 +85,7 @@ impl World {
 
     pub(super) fn suffer(&mut self, fault: Fault) {
         match fault {
-            // Nothing new, but what is broken is mended in time.
+            // Nothing new, but what is broken is healed in time.
             Fault::Any | Fault::Kill { .. } | Fault::Unmask | Fault::Meet { .. }
                 if self.plan.faults_ms == 0 => {}
             Fault::Any => {

@@ -1,6 +1,6 @@
 //! `cluster-seeds`: places at which a node looks for its cluster, each written `host:port` or `host:port@bus-port`.
 
-use redoubt_cluster::Place;
+use redoubt_cluster::BusAddress;
 use redoubt_cluster::codec::is_address_char;
 use redoubt_cluster::nodes_conf::BUS_PORT_OFFSET;
 
@@ -33,12 +33,12 @@ impl Codec<Vec<String>> for Seeds {
 
 impl super::Config {
     /// The hosts of `cluster-seeds`, each with the port of its bus.
-    pub fn seed_places(&self) -> Vec<Place> {
+    pub fn seed_places(&self) -> Vec<BusAddress> {
         self.cluster_seeds.iter().filter_map(|seed| place(seed)).collect()
     }
 }
 
-fn place(seed: &str) -> Option<Place> {
+fn place(seed: &str) -> Option<BusAddress> {
     let (host, ports) = seed.rsplit_once(':')?;
     let host = host.trim_matches(['[', ']']);
     let port = |text: &str| text.parse::<u16>().ok().filter(|port| *port != 0);

@@ -284,7 +284,7 @@ impl World {
             let node = &mut self.nodes[who];
             if let Some(output) = node.repl.feed.poll_output() {
                 self.carry_out(who, output);
-            } else if let Some(output) = node.repl.poll_master_output(None) {
+            } else if let Some(output) = node.repl.poll_output(None) {
                 self.carry_out_link(who, output);
             } else if let Some(step) = {
                 let offset = node.repl.feed.lineage().offset();

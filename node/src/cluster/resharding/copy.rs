@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use redoubt_cluster::migration::{Answer, Phase, Progress, Request, Verb};
+use redoubt_cluster::migration::{Answer, Input, Phase, Progress, Request, Verb};
 use redoubt_engine::Engine;
 use redoubt_engine::resharding::libraries::Purpose;
 use redoubt_wire::warning;
@@ -152,7 +152,9 @@ impl Copier {
                 other => return Err(other),
             },
         }
-        self.shared.migration_turn(|engine| decide(engine, |all, host| all.saved(host, name, Ok(()))));
+        self.shared.migration_turn(|engine| {
+            decide(engine, |all, host| all.handle(host, name, Input::Saved(Ok(()))))
+        });
         Ok(true)
     }
 
@@ -166,7 +168,7 @@ impl Copier {
         let (name, most_bytes) = (self.sync.name, LAST_BYTES << (attempts / 2).min(16));
         self.shared.migration_turn(|engine| {
             if engine.export_backlog(name).is_some_and(|bytes| bytes <= most_bytes) {
-                decide(engine, |all, host| all.caught_up(host, name));
+                decide(engine, |all, host| all.handle(host, name, Input::CaughtUp));
             }
         });
         Ok(())

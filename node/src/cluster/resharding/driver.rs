@@ -5,7 +5,9 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use redoubt_cluster::id::NodeId;
-use redoubt_cluster::migration::{Answer, Job, Name, Next, Outcome, Phase, Progress, Request, Side, Verb};
+use redoubt_cluster::migration::{
+    Answer, Input, Job, Name, Next, Outcome, Phase, Progress, Request, Side, Verb,
+};
 use redoubt_wire::secret::Secret;
 use redoubt_wire::{notice, warning};
 
@@ -82,7 +84,7 @@ impl Driver {
                 Next::Save => match saver.turn(&self.shared) {
                     Ok(false) => sleep(growing_pause(self.since)),
                     done => self.shared.migration_turn(|engine| {
-                        decide(engine, |all, host| all.saved(host, self.name, done.map(drop)))
+                        decide(engine, |all, host| all.handle(host, self.name, Input::Saved(done.map(drop))))
                     }),
                 },
                 Next::Delete(_) => sleep(DELETE_PAUSE),
@@ -97,7 +99,7 @@ impl Driver {
     /// What to do next, the job as it is then, and this node's id.
     fn step(&self) -> Option<(Next, Job, NodeId)> {
         self.shared.migration_turn(|engine| {
-            let (next, me) = decide(engine, |all, host| (all.step(host, self.name), host.bus.id()));
+            let (next, me) = decide(engine, |all, host| (all.poll_output(host, self.name), host.bus.id()));
             if let (Next::Delete(slots), true) = (&next, engine.may_expire()) {
                 engine.delete_moved_keys(slots);
             }
@@ -132,8 +134,9 @@ impl Driver {
     }
 
     fn report(&self, answer: Answer) {
-        self.shared
-            .migration_turn(|engine| decide(engine, |all, host| all.answered(host, self.name, answer)));
+        self.shared.migration_turn(|engine| {
+            decide(engine, |all, host| all.handle(host, self.name, Input::Answered(answer)))
+        });
     }
 }
 

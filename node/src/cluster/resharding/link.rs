@@ -147,7 +147,7 @@ impl Link {
     fn is_wanted(&self) -> bool {
         self.shared.migration_turn(|engine| {
             decide(engine, |all, host| {
-                all.step(host, self.name);
+                all.handle_timeout(host, self.name);
                 all.job(self.name).is_some_and(|job| job.outcome.is_none() && job.peer == self.to)
             })
         })

@@ -19,9 +19,9 @@ use crate::config::{Endpoint, Login};
 use crate::core::types::{Hint, Input, NodeRole, QUESTION_LIMIT};
 
 /// A node that hangs is not asked over new connections all the time: each would wait in its queue.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// An attempt to connect has bounds of its own, but for the name service.
-const ATTEMPT_PATIENCE: Duration = Duration::from_secs(3600);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The link to a node; it ends when this is dropped.
 #[derive(Debug)]
@@ -95,7 +95,7 @@ struct Task {
 
 impl Task {
     async fn run(mut self) {
-        let mut waiting = Pipeline::new(ATTEMPT_PATIENCE);
+        let mut waiting = Pipeline::new(ATTEMPT_TIMEOUT);
         while let Some(opened) = self.connect(&mut waiting).await {
             match opened {
                 Ok(connection) => {
@@ -152,7 +152,7 @@ impl Task {
 
     /// Asks what is to be asked until the connection ends; why, or `None` when nobody asks any more.
     async fn serve(&mut self, mut connection: Connection, waiting: &mut Pipeline<u64>) -> Option<Ended> {
-        let mut asked = Pipeline::new(PATIENCE);
+        let mut asked = Pipeline::new(TIMEOUT);
         let mut was_of_use = false;
         let mut talk = Talk::default();
         while let Some((round, until)) = waiting.pop() {
@@ -195,7 +195,7 @@ impl Task {
                 () = sleep_until(asked.due()) => {
                     self.give_up_overdue(&mut asked, "no answer").await;
                     if asked.is_silent() {
-                        break format!("no answer for {} s", PATIENCE.as_secs());
+                        break format!("no answer for {} s", TIMEOUT.as_secs());
                     }
                 }
             }

@@ -23,12 +23,12 @@ struct Entry<T> {
 pub(super) struct Pipeline<T> {
     entries: VecDeque<Entry<T>>,
     /// After how long without an answer the connection is given up.
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl<T> Pipeline<T> {
-    pub(super) fn new(patience: Duration) -> Self {
-        Pipeline { entries: VecDeque::new(), patience }
+    pub(super) fn new(timeout: Duration) -> Self {
+        Pipeline { entries: VecDeque::new(), timeout }
     }
 
     /// Notes that something has been asked; `until`: when its answer is given up, if anybody waits for it.
@@ -56,8 +56,8 @@ impl<T> Pipeline<T> {
 
     /// When there is something to do without a reply.
     pub(super) fn due(&self) -> Option<Instant> {
-        let patience = self.entries.front().map(|entry| entry.since + self.patience);
-        self.entries.iter().filter_map(|entry| entry.until).chain(patience).min()
+        let oldest = self.entries.front().map(|entry| entry.since + self.timeout);
+        self.entries.iter().filter_map(|entry| entry.until).chain(oldest).min()
     }
 
     /// The questions for which nobody waits from now on, since their time is over.
@@ -72,7 +72,7 @@ impl<T> Pipeline<T> {
 
     /// Whether the oldest question was not answered for so long that the connection is of no use.
     pub(super) fn is_silent(&self) -> bool {
-        self.entries.front().is_some_and(|entry| entry.since + self.patience <= Instant::now())
+        self.entries.front().is_some_and(|entry| entry.since + self.timeout <= Instant::now())
     }
 
     /// The questions for which somebody waits; none is under way any more.

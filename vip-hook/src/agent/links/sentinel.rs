@@ -22,7 +22,7 @@ use crate::config::{Endpoint, Login};
 use crate::core::types::{Answer, Input, QUESTION_LIMIT};
 
 /// A connection that was silent for so long may have been cut, and its next packet be due in a minute.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a question is about, and for whom.
 #[derive(Clone, Debug)]
@@ -84,7 +84,7 @@ impl SentinelLink {
             events,
             queue,
             state: Arc::clone(&state),
-            asked: Pipeline::new(PATIENCE),
+            asked: Pipeline::new(TIMEOUT),
             name: None,
         };
         SentinelLink { requests, state, task: tokio::spawn(task.run()), subscription }
@@ -250,7 +250,7 @@ impl Task {
                 () = sleep_until(self.asked.due()) => {
                     self.give_up_overdue().await;
                     if self.asked.is_silent() {
-                        return Some(format!("no answer for {} ms", PATIENCE.as_millis()));
+                        return Some(format!("no answer for {} ms", TIMEOUT.as_millis()));
                     }
                 }
             }

@@ -17,7 +17,7 @@ use crate::config::{Endpoint, Login};
 /// How often the other end is asked whether it is there.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// After how long without a word the connection is made anew.
-const PATIENCE: Duration = Duration::from_millis(2_500);
+const TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// Subscribes, for as long as it is polled.
 pub(super) async fn run(link: LinkId, sentinel: Endpoint, login: Login, events: Events) {
@@ -83,7 +83,7 @@ async fn listen(
                 }
             }
             () = tokio::time::sleep_until(ping) => {
-                if last + PATIENCE <= Instant::now() {
+                if last + TIMEOUT <= Instant::now() {
                     return Err(Ended::Lost);
                 }
                 connection.send(&[&["PING"]]).await?;

@@ -22,13 +22,13 @@ use crate::control::{self, Fence, Notification, Reply, Request, Status};
 use crate::core::types::{Action, AddressState, Now, VirtualAddress};
 
 /// How long a test waits for what must happen.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits until something is so.
 pub(super) async fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
     let begun = clock::now();
     while !is_so() {
-        assert!(clock::now() - begun < PATIENCE, "it never came to be: {what}");
+        assert!(clock::now() - begun < TIMEOUT, "it never came to be: {what}");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
@@ -440,7 +440,7 @@ impl Stage {
     pub(super) async fn stop(&mut self) {
         self.events.send(Event::Stop).await.unwrap();
         let agent = self.agent.take().unwrap();
-        tokio::time::timeout(PATIENCE, agent).await.expect("the agent ends").unwrap();
+        tokio::time::timeout(TIMEOUT, agent).await.expect("the agent ends").unwrap();
         self.served = None;
     }
 

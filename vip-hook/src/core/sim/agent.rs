@@ -30,20 +30,20 @@ impl World {
         let held = it.holder.held;
         match input {
             Some(input) => it.holder.handle(now, input),
-            None => it.holder.tick(now),
+            None => it.holder.handle_timeout(now),
         }
         self.carry_outputs(host, held);
     }
 
     pub(super) fn carry_outputs(&mut self, host: usize, held_before: bool) {
-        while let Some(output) = self.hosts[host].holder.poll() {
+        while let Some(output) = self.hosts[host].holder.poll_output() {
             self.output(host, output);
         }
         self.note_taking(host, held_before);
         let it = &mut self.hosts[host];
         it.timer += 1;
         let (boot, timer) = (it.boot, it.timer);
-        let due = it.clock.when(it.holder.next_wake());
+        let due = it.clock.when(it.holder.poll_timeout());
         if due <= self.now {
             self.outcome.turns_at_once += 1;
             if self.outcome.turns_at_once > 1000 {

@@ -51,7 +51,7 @@ impl World {
                 self.tell_agents(leader, &Hint::Odown);
                 let voters = (0..self.sentinels.len()).filter(|other| self.meet(leader, *other));
                 for voter in voters.collect::<Vec<_>>() {
-                    self.sentinels[voter].patient_until =
+                    self.sentinels[voter].waits_until =
                         self.now + self.random.random_range(SECOND..4 * SECOND);
                 }
                 self.start_failover(leader);
@@ -84,7 +84,7 @@ impl World {
             && self.reaches(it.master, sentinel);
         let after = if refused { 30 * MS } else { DOWN_AFTER };
         it.process == Process::Runs
-            && self.now >= it.patient_until
+            && self.now >= it.waits_until
             && it.down_since.is_some_and(|since| self.now - since >= after)
     }
 

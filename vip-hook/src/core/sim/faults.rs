@@ -14,17 +14,17 @@ impl World {
             Fault::CutFromSentinels { host, lasts } => {
                 self.cut_from_sentinels[host] += 1;
                 self.give_up_cut_connections();
-                self.after(lasts, Event::Mend(fault));
+                self.after(lasts, Event::Heal(fault));
             }
             Fault::CutFromClients { host, lasts } => {
                 self.cut_from_clients[host] += 1;
-                self.after(lasts, Event::Mend(fault));
+                self.after(lasts, Event::Heal(fault));
             }
             Fault::CutFromAll { host, lasts } => {
                 self.cut_from_sentinels[host] += 1;
                 self.cut_from_clients[host] += 1;
                 self.give_up_cut_connections();
-                self.after(lasts, Event::Mend(fault));
+                self.after(lasts, Event::Heal(fault));
             }
             Fault::AgentKilled { host, lasts, epoch_lost } => {
                 self.hosts[host].agent = Process::Dead;
@@ -92,23 +92,23 @@ impl World {
             }
             Fault::PlatformFails { host, lasts } => {
                 self.hosts[host].platform_fails = true;
-                self.after(lasts, Event::Mend(fault));
+                self.after(lasts, Event::Heal(fault));
             }
             Fault::Intruder { lasts } => {
                 self.intruder = true;
                 self.intruder_claims();
-                self.after(lasts, Event::Mend(fault));
+                self.after(lasts, Event::Heal(fault));
             }
             Fault::LinkFlaps { host, lasts } => {
                 self.hosts[host].link_up = false;
                 self.tell_of_link(host);
-                self.after(lasts, Event::Mend(fault));
+                self.after(lasts, Event::Heal(fault));
             }
             Fault::ClockJumps { host, by } => self.hosts[host].clock.offset += by,
             Fault::Maintenance { host, lasts } => {
                 self.wish(host, Input::Maintenance(true));
                 self.hosts[host].maintenance = true;
-                self.after(lasts, Event::Mend(fault));
+                self.after(lasts, Event::Heal(fault));
             }
             Fault::Release { host } => {
                 self.wish(host, Input::Release);
@@ -119,7 +119,7 @@ impl World {
         self.begin_waiting_anew();
     }
 
-    pub(super) fn mend(&mut self, fault: Fault) {
+    pub(super) fn heal(&mut self, fault: Fault) {
         self.say(|_| format!("over: {fault:?}"));
         match fault {
             Fault::CutFromSentinels { host, .. } => self.cut_from_sentinels[host] -= 1,
@@ -147,7 +147,7 @@ impl World {
         self.begin_waiting_anew();
     }
 
-    /// Faults draw their ends within the run, so by now or soon after all is mended; what an operator left is put back.
+    /// Faults draw their ends within the run, so by now or soon after all is healed; what an operator left is put back.
     pub(super) fn calm(&mut self) {
         self.say(|_| "calm from here on".into());
         for host in 0..self.hosts.len() {
@@ -177,7 +177,7 @@ impl World {
         let settings = settings(&self.plan, host, addresses);
         let it = &mut self.hosts[host];
         let now = it.clock.show(self.now);
-        it.holder.tick(now);
+        it.holder.handle_timeout(now);
         let held = it.holder.held;
         self.carry_outputs(host, held);
         let it = &mut self.hosts[host];
@@ -185,7 +185,7 @@ impl World {
         let kept: Vec<Option<usize>> = (0..settings.sentinels).map(Some).collect();
         it.holder.reload(now, settings, &kept);
         let mut outputs = Vec::new();
-        while let Some(output) = it.holder.poll() {
+        while let Some(output) = it.holder.poll_output() {
             outputs.push(output);
         }
         let dropped = |output: &Output| match output {

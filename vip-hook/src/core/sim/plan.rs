@@ -19,7 +19,7 @@ pub(super) struct Plan {
     pub(super) down_on_refused: bool,
     pub(super) weather: Weather,
     pub(super) faults: Vec<(Us, Fault)>,
-    /// No more faults from here on; what is broken is mended.
+    /// No more faults from here on; what is broken is healed.
     pub(super) calm_from: Us,
     pub(super) end: Us,
 }

@@ -25,7 +25,7 @@ pub(super) struct Sentinel {
     /// Since when its master has been out of its sight.
     pub(super) down_since: Option<Us>,
     /// It voted, or led, and leaves the others time for the failover.
-    pub(super) patient_until: Us,
+    pub(super) waits_until: Us,
     /// Since when it has named what it names.
     pub(super) naming_since: Us,
 }

@@ -79,7 +79,7 @@ pub(super) enum Event {
     },
     Fault(Fault),
     /// A fault ends.
-    Mend(Fault),
+    Heal(Fault),
     Calm,
     /// The Sentinels look at their master.
     Look,
@@ -173,7 +173,7 @@ impl World {
                 first_connection: 0,
                 inbox: Vec::new(),
                 down_since: None,
-                patient_until: 0,
+                waits_until: 0,
                 naming_since: 0,
             })
             .collect();
@@ -259,7 +259,7 @@ impl World {
             Event::NodeReturns { host } => self.node_returns(host),
             Event::SentinelReturns { sentinel } => self.sentinel_returns(sentinel),
             Event::Fault(fault) => self.strike(fault),
-            Event::Mend(fault) => self.mend(fault),
+            Event::Heal(fault) => self.heal(fault),
             Event::Calm => self.calm(),
             Event::Look => self.look(),
             Event::Failover(failover) => self.go_on_with_failover(failover),

@@ -284,10 +284,10 @@ fn what_was_let_go_of_meanwhile_is_not_announced() {
     stage.says = vec![vouched(1, 60_000); 3];
     stage.run(99);
     stage.now += ms(1);
-    stage.holder.tick(stage.now);
+    stage.holder.handle_timeout(stage.now);
     let hold = |index| move |output: &Output| matches!(output, Output::Platform { index: i, action: Action::Hold { .. } } if *i == index);
     let next = |stage: &mut Stage, wanted: &dyn Fn(&Output) -> bool| {
-        std::iter::from_fn(|| stage.holder.poll()).any(|output| wanted(&output))
+        std::iter::from_fn(|| stage.holder.poll_output()).any(|output| wanted(&output))
     };
     let what = Action::Hold { until: stage.now + ms(300) };
     assert!(next(&mut stage, &hold(0)));

@@ -95,18 +95,18 @@ impl Stage {
     /// Lets time pass, in steps of a millisecond at most.
     pub(in crate::core) fn run(&mut self, span_ms: u64) {
         let end = self.now + ms(span_ms);
-        self.holder.tick(self.now);
+        self.holder.handle_timeout(self.now);
         self.settle();
         while self.now < end {
-            let wake = self.holder.next_wake();
+            let wake = self.holder.poll_timeout();
             self.now = if wake > self.now { wake.min(end).min(self.now + ms(1)) } else { self.now + ms(1) };
-            self.holder.tick(self.now);
+            self.holder.handle_timeout(self.now);
             self.settle();
         }
     }
 
     pub(in crate::core) fn settle(&mut self) {
-        while let Some(output) = self.holder.poll() {
+        while let Some(output) = self.holder.poll_output() {
             let answer = match &output {
                 Output::AskNode { round } => {
                     self.role.clone().map(|role| Input::Node { round: *round, role })

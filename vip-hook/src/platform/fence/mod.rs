@@ -46,7 +46,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use nix::errno::Errno;
-use rules::{Batch, Place, Set};
+use rules::{Batch, Set, TableFamily};
 
 use super::error::{PlatformError, Result};
 use super::netlink::message::Builder;
@@ -99,7 +99,7 @@ impl std::fmt::Display for Fence {
 }
 
 /// A table and what makes a chain in it.
-type Chain<'a> = (Place, &'a dyn Fn(&mut Batch<'_>));
+type Chain<'a> = (TableFamily, &'a dyn Fn(&mut Batch<'_>));
 
 /// The rules in the kernel.
 #[derive(Debug)]
@@ -108,7 +108,7 @@ pub struct Kernel {
     /// Whether the kernel has egress chains.
     egress: bool,
     /// The tables beside that of netdev which the kernel can have.
-    others: Vec<Place>,
+    others: Vec<TableFamily>,
     /// Until when each address's element lives that was set here. A transaction that fails costs the kernel some
     /// milliseconds, so what has ended is not renewed in vain.
     live: HashMap<IpAddr, Now>,
@@ -124,15 +124,15 @@ impl Kernel {
         let ingress = |batch: &mut Batch<'_>| batch.chain("lo", false);
         let egress = |batch: &mut Batch<'_>| batch.chain("lo", true);
         let everything: [Chain<'_>; 4] = [
-            (Place::Netdev, &ingress),
-            (Place::Netdev, &egress),
-            (Place::Arp, &|batch| batch.host_chain(Place::Arp)),
-            (Place::Inet, &|batch| batch.host_chain(Place::Inet)),
+            (TableFamily::Netdev, &ingress),
+            (TableFamily::Netdev, &egress),
+            (TableFamily::Arp, &|batch| batch.host_chain(TableFamily::Arp)),
+            (TableFamily::Inet, &|batch| batch.host_chain(TableFamily::Inet)),
         ];
         // Most kernels have all of it; taking a chain away again takes the kernel some milliseconds.
         if kernel.probe(&everything).is_ok() {
             kernel.egress = true;
-            kernel.others = vec![Place::Arp, Place::Inet];
+            kernel.others = vec![TableFamily::Arp, TableFamily::Inet];
             return Ok(kernel);
         }
         match kernel.probe(&everything[..1]) {
@@ -159,18 +159,18 @@ impl Kernel {
     /// Makes tables with these chains and takes them away again, in one transaction.
     fn probe(&mut self, chains: &[Chain<'_>]) -> Result<(), Errno> {
         let name = format!("{TABLE}_probe_{}", std::process::id());
-        let mut places: Vec<Place> = chains.iter().map(|(place, _)| *place).collect();
-        places.dedup();
+        let mut families: Vec<TableFamily> = chains.iter().map(|(family, _)| *family).collect();
+        families.dedup();
         let mut batch = Batch::new(&name);
-        for &place in &places {
-            batch.table(place);
-            batch.sets(place);
+        for &family in &families {
+            batch.table(family);
+            batch.sets(family);
         }
         for (_, chain) in chains {
             chain(&mut batch);
         }
-        for &place in &places {
-            batch.delete_table(place);
+        for &family in &families {
+            batch.delete_table(family);
         }
         self.connection.batch(batch.finish()).map_err(|error| error.errno)
     }
@@ -181,20 +181,20 @@ impl Kernel {
         let (egress, others) = (self.egress, self.others.clone());
         let build = || -> Builder {
             let mut batch = Batch::new(TABLE);
-            batch.table(Place::Netdev);
-            batch.sets(Place::Netdev);
+            batch.table(TableFamily::Netdev);
+            batch.sets(TableFamily::Netdev);
             for interface in interfaces {
                 batch.chain(interface, false);
                 if egress {
                     batch.chain(interface, true);
                 }
             }
-            batch.guard(Place::Netdev, addresses);
-            for &place in &others {
-                batch.table(place);
-                batch.sets(place);
-                batch.host_chain(place);
-                batch.guard(place, addresses);
+            batch.guard(TableFamily::Netdev, addresses);
+            for &family in &others {
+                batch.table(family);
+                batch.sets(family);
+                batch.host_chain(family);
+                batch.guard(family, addresses);
             }
             batch.finish()
         };
@@ -263,7 +263,7 @@ impl Kernel {
     /// Adds the element in `permit` on whose life an entry depends.
     pub fn permit(&mut self, address: IpAddr, until: Now) -> Result<()> {
         let mut batch = Batch::new(TABLE);
-        batch.add(Place::Netdev, Set::Permit, address, left(address, until)?);
+        batch.add(TableFamily::Netdev, Set::Permit, address, left(address, until)?);
         self.connection.batch(batch.finish()).map_err(refused(address))
     }
 
@@ -282,11 +282,11 @@ impl Kernel {
     fn opening(&self, condition: Set, address: IpAddr, until: Now) -> Result<Opening> {
         let left = left(address, until)?;
         let mut batch = Batch::new(TABLE);
-        batch.delete(Place::Netdev, condition, address);
+        batch.delete(TableFamily::Netdev, condition, address);
         // A predecessor's element may live.
-        batch.put(Place::Netdev, Set::Live, address, Some(left));
-        for &place in &self.others {
-            batch.put(place, Set::Live, address, Some(left));
+        batch.put(TableFamily::Netdev, Set::Live, address, Some(left));
+        for &family in &self.others {
+            batch.put(family, Set::Live, address, Some(left));
         }
         Ok(Opening { address, left, batch: batch.finish() })
     }
@@ -305,14 +305,14 @@ impl Kernel {
         // After a lease that has run out the address may well come back, and its connections with it.
         if self.is_open(address) {
             let mut batch = Batch::new(TABLE);
-            batch.put(Place::Netdev, Set::Left, address, Some(RESET_FOR));
+            batch.put(TableFamily::Netdev, Set::Left, address, Some(RESET_FOR));
             // By itself, so that its failure cannot keep the fence open.
             let _ = self.connection.batch(batch.finish());
         }
         let mut batch = Batch::new(TABLE);
-        batch.put(Place::Netdev, Set::Live, address, None);
-        for &place in &self.others {
-            batch.put(place, Set::Live, address, None);
+        batch.put(TableFamily::Netdev, Set::Live, address, None);
+        for &family in &self.others {
+            batch.put(family, Set::Live, address, None);
         }
         match self.connection.batch(batch.finish()) {
             // ENOENT: there are no rules at all.
@@ -329,14 +329,14 @@ impl Kernel {
     /// Removes the tables with everything in them, for who removes the product from a host. Whether there were any.
     pub fn uninstall(&mut self) -> Result<bool> {
         let mut any = false;
-        for place in [Place::Netdev, Place::Arp, Place::Inet] {
+        for family in [TableFamily::Netdev, TableFamily::Arp, TableFamily::Inet] {
             let mut batch = Batch::new(TABLE);
-            batch.delete_table(place);
+            batch.delete_table(family);
             match self.connection.batch(batch.finish()) {
                 Ok(()) => any = true,
                 Err(error) if error.errno == Errno::ENOENT => {}
                 // No table of ours can be in a family that the kernel does not have.
-                Err(_) if place != Place::Netdev && !self.others.contains(&place) => {}
+                Err(_) if family != TableFamily::Netdev && !self.others.contains(&family) => {}
                 Err(error) => {
                     return Err(PlatformError::kernel(format!("cannot remove the tables {TABLE}"))(
                         error.errno,

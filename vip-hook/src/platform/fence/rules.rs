@@ -40,7 +40,7 @@ const SET_TIMEOUT: u32 = 0x10;
 
 /// The tables of the fence: one name, three families, each with sets of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum TableFamily {
     /// At the interfaces of the addresses.
     Netdev,
     /// Where the host takes ARP, from whichever interface.
@@ -49,12 +49,12 @@ pub(super) enum Place {
     Inet,
 }
 
-impl Place {
-    fn family(self) -> u8 {
+impl TableFamily {
+    fn number(self) -> u8 {
         match self {
-            Place::Netdev => NFPROTO_NETDEV,
-            Place::Arp => NFPROTO_ARP,
-            Place::Inet => NFPROTO_INET,
+            TableFamily::Netdev => NFPROTO_NETDEV,
+            TableFamily::Arp => NFPROTO_ARP,
+            TableFamily::Inet => NFPROTO_INET,
         }
     }
 }
@@ -139,25 +139,25 @@ impl<'a> Batch<'a> {
     }
 
     /// The table, if it is not there.
-    pub(super) fn table(&mut self, place: Place) {
+    pub(super) fn table(&mut self, family: TableFamily) {
         let table = self.table;
-        self.push(place, NEWTABLE, NLM_F_CREATE, |a| {
+        self.push(family, NEWTABLE, NLM_F_CREATE, |a| {
             a.text(1, table);
             a.be32(2, 0);
         });
     }
 
-    pub(super) fn delete_table(&mut self, place: Place) {
+    pub(super) fn delete_table(&mut self, family: TableFamily) {
         let table = self.table;
-        self.push(place, DELTABLE, 0, |a| a.text(1, table));
+        self.push(family, DELTABLE, 0, |a| a.text(1, table));
     }
 
     /// The sets, if they are not there.
-    pub(super) fn sets(&mut self, place: Place) {
+    pub(super) fn sets(&mut self, family: TableFamily) {
         let table = self.table;
         let all = SETS.iter().flat_map(|&set| [(set, Kind::V4), (set, Kind::V6)]);
         for (number, (set, kind)) in all.enumerate() {
-            self.push(place, NEWSET, NLM_F_CREATE, |a| {
+            self.push(family, NEWSET, NLM_F_CREATE, |a| {
                 a.text(1, table);
                 a.text(2, set.name(kind));
                 a.be32(3, if set == Set::Guarded { 0 } else { SET_TIMEOUT });
@@ -172,25 +172,32 @@ impl<'a> Batch<'a> {
     pub(super) fn chain(&mut self, interface: &str, egress: bool) {
         let (hook, rules): (u32, &[Rule]) =
             if egress { (HOOK_EGRESS, &EGRESS) } else { (HOOK_FIRST, &INGRESS) };
-        self.base_chain(Place::Netdev, &chain_name(interface, egress), hook, Some(interface), rules);
+        self.base_chain(TableFamily::Netdev, &chain_name(interface, egress), hook, Some(interface), rules);
     }
 
     /// Puts the rules that reset connections before the others of an interface's ingress.
     pub(super) fn resets(&mut self, interface: &str) {
         for rule in RESETS {
-            self.rule(Place::Netdev, &chain_name(interface, false), 0, rule);
+            self.rule(TableFamily::Netdev, &chain_name(interface, false), 0, rule);
         }
     }
 
-    /// The chain of a place that knows no interfaces, likewise.
-    pub(super) fn host_chain(&mut self, place: Place) {
-        let rules: &[Rule] = if place == Place::Arp { &ARP_INPUT } else { &PREROUTING };
-        self.base_chain(place, "host", HOOK_FIRST, None, rules);
+    /// The chain of a family that knows no interfaces, likewise.
+    pub(super) fn host_chain(&mut self, family: TableFamily) {
+        let rules: &[Rule] = if family == TableFamily::Arp { &ARP_INPUT } else { &PREROUTING };
+        self.base_chain(family, "host", HOOK_FIRST, None, rules);
     }
 
-    fn base_chain(&mut self, place: Place, name: &str, hook: u32, interface: Option<&str>, rules: &[Rule]) {
+    fn base_chain(
+        &mut self,
+        family: TableFamily,
+        name: &str,
+        hook: u32,
+        interface: Option<&str>,
+        rules: &[Rule],
+    ) {
         let table = self.table;
-        self.push(place, NEWCHAIN, NLM_F_CREATE, |a| {
+        self.push(family, NEWCHAIN, NLM_F_CREATE, |a| {
             a.text(1, table);
             a.text(3, name);
             a.nest(4, |a| {
@@ -203,18 +210,18 @@ impl<'a> Batch<'a> {
             a.be32(5, NF_ACCEPT);
             a.text(7, "filter");
         });
-        self.push(place, DELRULE, 0, |a| {
+        self.push(family, DELRULE, 0, |a| {
             a.text(1, table);
             a.text(2, name);
         });
         for rule in rules {
-            self.rule(place, name, NLM_F_APPEND, *rule);
+            self.rule(family, name, NLM_F_APPEND, *rule);
         }
     }
 
-    fn rule(&mut self, place: Place, chain: &str, flags: u16, rule: Rule) {
+    fn rule(&mut self, family: TableFamily, chain: &str, flags: u16, rule: Rule) {
         let table = self.table;
-        self.push(place, NEWRULE, NLM_F_CREATE | flags, |a| {
+        self.push(family, NEWRULE, NLM_F_CREATE | flags, |a| {
             a.text(1, table);
             a.text(2, chain);
             a.nest(4, rule);
@@ -223,54 +230,61 @@ impl<'a> Batch<'a> {
 
     pub(super) fn delete_chain(&mut self, interface: &str, egress: bool) {
         let (table, name) = (self.table, chain_name(interface, egress));
-        self.push(Place::Netdev, DELRULE, 0, |a| {
+        self.push(TableFamily::Netdev, DELRULE, 0, |a| {
             a.text(1, table);
             a.text(2, &name);
         });
-        self.push(Place::Netdev, DELCHAIN, 0, |a| {
+        self.push(TableFamily::Netdev, DELCHAIN, 0, |a| {
             a.text(1, table);
             a.text(3, &name);
         });
     }
 
     /// Guards exactly these addresses.
-    pub(super) fn guard(&mut self, place: Place, addresses: &[IpAddr]) {
+    pub(super) fn guard(&mut self, family: TableFamily, addresses: &[IpAddr]) {
         let table = self.table;
         for kind in [Kind::V4, Kind::V6] {
-            self.push(place, DELSETELEM, 0, |a| {
+            self.push(family, DELSETELEM, 0, |a| {
                 a.text(1, table);
                 a.text(2, Set::Guarded.name(kind));
             });
         }
         for &address in addresses {
-            self.element(place, NEWSETELEM, Set::Guarded, address, None);
+            self.element(family, NEWSETELEM, Set::Guarded, address, None);
         }
     }
 
     /// Adds an element that ends after `timeout`, rounded down to milliseconds. One that lives already stays, before
     /// Linux 6.12 with its old time.
-    pub(super) fn add(&mut self, place: Place, set: Set, address: IpAddr, timeout: Duration) {
-        self.element(place, NEWSETELEM, set, address, Some(timeout));
+    pub(super) fn add(&mut self, family: TableFamily, set: Set, address: IpAddr, timeout: Duration) {
+        self.element(family, NEWSETELEM, set, address, Some(timeout));
     }
 
     /// Deletes an element; the transaction fails with ENOENT if there is none that lives.
-    pub(super) fn delete(&mut self, place: Place, set: Set, address: IpAddr) {
-        self.element(place, DELSETELEM, set, address, None);
+    pub(super) fn delete(&mut self, family: TableFamily, set: Set, address: IpAddr) {
+        self.element(family, DELSETELEM, set, address, None);
     }
 
     /// Sets an element, whether one lives or not; `None`: deletes it. After adding there is one to delete for sure.
-    pub(super) fn put(&mut self, place: Place, set: Set, address: IpAddr, timeout: Option<Duration>) {
-        self.add(place, set, address, timeout.unwrap_or(super::SHORTEST));
-        self.delete(place, set, address);
+    pub(super) fn put(&mut self, family: TableFamily, set: Set, address: IpAddr, timeout: Option<Duration>) {
+        self.add(family, set, address, timeout.unwrap_or(super::SHORTEST));
+        self.delete(family, set, address);
         if let Some(timeout) = timeout {
-            self.add(place, set, address, timeout);
+            self.add(family, set, address, timeout);
         }
     }
 
-    fn element(&mut self, place: Place, message: u16, set: Set, address: IpAddr, timeout: Option<Duration>) {
+    fn element(
+        &mut self,
+        family: TableFamily,
+        message: u16,
+        set: Set,
+        address: IpAddr,
+        timeout: Option<Duration>,
+    ) {
         let flags = if message == NEWSETELEM { NLM_F_CREATE } else { 0 };
         let table = self.table;
-        self.push(place, message, flags, |a| {
+        self.push(family, message, flags, |a| {
             a.text(1, table);
             a.text(2, set.name(Kind::of(address)));
             a.nest(3, |a| {
@@ -287,8 +301,14 @@ impl<'a> Batch<'a> {
         });
     }
 
-    fn push(&mut self, place: Place, message: u16, flags: u16, body: impl FnOnce(&mut Attributes<'_>)) {
-        self.builder.message(SUBSYSTEM_NFTABLES << 8 | message, flags, &nfgenmsg(place.family(), 0), body);
+    fn push(
+        &mut self,
+        family: TableFamily,
+        message: u16,
+        flags: u16,
+        body: impl FnOnce(&mut Attributes<'_>),
+    ) {
+        self.builder.message(SUBSYSTEM_NFTABLES << 8 | message, flags, &nfgenmsg(family.number(), 0), body);
     }
 }
 

@@ -9,7 +9,7 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use super::node::{Dataset, Node, SLOT};
 use super::{Blow, Fault};
 use crate::id::NodeId;
-use crate::migration::{Answer, Mark, Name, Next, Phase, Request, Verb};
+use crate::migration::{self, Answer, Mark, Name, Next, Phase, Request, Verb};
 use crate::mistakes::{Mistake, Planted};
 use crate::nodes_conf::NodesConf;
 use crate::sim::plan::{Plan, id, ip};
@@ -271,7 +271,7 @@ impl World {
                 }
                 let reports = node.fails_to_sync && self.disk_mistake != Some(DiskMistake::FailedSyncIgnored);
                 let result = if reports { Err("the sync failed".into()) } else { Ok(()) };
-                node.with(now, |all, host| all.saved(host, name, result));
+                node.with(now, |all, host| all.handle(host, name, migration::Input::Saved(result)));
             }
             Event::Stream(dataset) if node.store.master == Some(from) && !node.holds_back => {
                 let offset = dataset.offset;
@@ -322,12 +322,12 @@ impl World {
         self.nodes[host].with(self.now, |all, host| {
             let Some(name) = all.jobs().first().map(|job| job.name) else { return };
             match (verb, answer) {
-                (Verb::Save, Answer::Ok) => all.saved(host, name, Ok(())),
+                (Verb::Save, Answer::Ok) => all.handle(host, name, migration::Input::Saved(Ok(()))),
                 (Verb::Save, Answer::Open) => {}
-                (_, answer) => all.answered(host, name, answer),
+                (_, answer) => all.handle(host, name, migration::Input::Answered(answer)),
             }
             if verb == Verb::Sync {
-                all.caught_up(host, name);
+                all.handle(host, name, migration::Input::CaughtUp);
             }
         });
         self.aim(host);
@@ -423,7 +423,7 @@ impl World {
     fn step(&mut self, host: usize) {
         let node = &mut self.nodes[host];
         let Some(name) = node.migrations.jobs().first().map(|job| job.name) else { return };
-        let (to, request) = match node.with(self.now, |all, host| all.step(host, name)) {
+        let (to, request) = match node.with(self.now, |all, host| all.poll_output(host, name)) {
             Next::Ask(to, request) => (to, request),
             Next::Copy => {
                 let job = &node.migrations.jobs[0];
