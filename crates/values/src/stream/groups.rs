@@ -3,6 +3,7 @@
 //! What is pending is filed twice: in the group, with all that is known of it, and by its ID in the consumer that has it.
 //! Only this file changes the two, so that they always agree.
 
+use smallvec::SmallVec;
 use triomphe::Arc;
 
 use super::StreamId;
@@ -10,6 +11,9 @@ use super::sorted::{Keyed, Sorted};
 
 /// A name, shared by a consumer and all that is pending with it.
 pub type Name = Arc<Box<[u8]>>;
+
+/// A name as it is searched. Most names fit inline, so a search among thousands follows no pointer for each comparison.
+type SearchName = SmallVec<[u8; 24]>;
 
 /// An entry that was delivered and not acknowledged.
 #[derive(Clone, Debug)]
@@ -35,7 +39,9 @@ impl Keyed for Pending {
 /// One who reads for a group.
 #[derive(Clone, Debug)]
 pub struct Consumer {
-    name: Name,
+    name: SearchName,
+    /// The name again, for the consumer's pending entries to share. The first of them allocates it.
+    shared_name: Option<Name>,
     /// When it last tried to read or to claim, in Unix ms.
     pub seen_ms: i64,
     /// When it last got something, in Unix ms.
@@ -66,7 +72,7 @@ impl Consumer {
 /// A consumer group.
 #[derive(Clone, Debug)]
 pub struct Group {
-    name: Box<[u8]>,
+    name: SearchName,
     /// The last entry that was delivered.
     pub last_id: StreamId,
     /// How many entries were ever added up to that one, if it is known.
@@ -87,7 +93,7 @@ impl Group {
     /// A group that has read up to `last_id`.
     pub fn new(name: &[u8], last_id: StreamId, entries_read: Option<u64>) -> Group {
         let (pending, consumers) = (Sorted::default(), Sorted::default());
-        Group { name: name.into(), last_id, entries_read, pending, consumers }
+        Group { name: SearchName::from_slice(name), last_id, entries_read, pending, consumers }
     }
 
     /// Its name.
@@ -112,13 +118,8 @@ impl Group {
 
     /// Adds a consumer; returns whether there was none of this name.
     pub fn add_consumer(&mut self, name: &[u8], seen_ms: i64) -> bool {
-        if self.consumer(name).is_some() {
-            return false;
-        }
-        let name = Arc::new(name.into());
-        let consumer = Consumer { name, seen_ms, active_ms: None, pending: Sorted::default() };
-        self.consumers.insert(consumer);
-        true
+        let (name, pending) = (SearchName::from_slice(name), Sorted::default());
+        self.consumers.add(Consumer { name, shared_name: None, seen_ms, active_ms: None, pending })
     }
 
     /// Removes a consumer with all that is pending with it; returns how many entries those were.
@@ -155,7 +156,8 @@ impl Group {
     pub fn assign(&mut self, id: StreamId, consumer: &[u8], delivered_ms: i64, deliveries: u64) -> bool {
         let Some(holder) = self.consumers.get_mut(consumer) else { return false };
         holder.pending.insert(id);
-        let pending = Pending { id, delivered_ms, deliveries, consumer: Arc::clone(&holder.name) };
+        let shared = Arc::clone(holder.shared_name.get_or_insert_with(|| Arc::new(consumer.into())));
+        let pending = Pending { id, delivered_ms, deliveries, consumer: shared };
         if let Some(before) = self.pending.insert(pending).filter(|before| **before.consumer != *consumer) {
             self.with_consumer(&before.consumer, |consumer| {
                 consumer.pending.remove(id);

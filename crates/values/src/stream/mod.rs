@@ -73,7 +73,7 @@ impl Stream {
 
     /// Adds a group; returns whether there was none of its name.
     pub fn add_group(&mut self, group: Group) -> bool {
-        self.group(group.name()).is_none() && self.groups.insert(group).is_none()
+        self.groups.add(group)
     }
 
     /// Removes a group.

@@ -9,9 +9,6 @@ use super::StreamId;
 use crate::rope::{Leaf, Rope};
 use crate::steps::steps;
 
-/// The most items of a chunk.
-const CHUNK: usize = 64;
-
 /// An item that is sorted and found by a key.
 pub trait Keyed: Clone {
     /// An ID or a name.
@@ -52,6 +49,9 @@ impl<T: Keyed> Default for Sorted<T> {
 }
 
 impl<T: Keyed> Sorted<T> {
+    /// The maximum number of items in a chunk. Large items get smaller chunks, since an insertion moves half of one.
+    const CHUNK: usize = if size_of::<T>() <= 48 { 64 } else { 16 };
+
     /// Number of items.
     pub fn len(&self) -> usize {
         self.chunks.weight()
@@ -105,16 +105,30 @@ impl<T: Keyed> Sorted<T> {
 
     /// Puts an item in the place of the one with its key, which is returned, or between its neighbours.
     pub fn insert(&mut self, item: T) -> Option<T> {
-        let (rank, len) = (self.rank(item.key()), self.len());
+        let rank = self.rank(item.key());
         if self.at(rank).is_some_and(|found| found.key() == item.key()) {
             return self.chunks.update(rank, |chunk, inner| std::mem::replace(&mut chunk.0[inner], item));
         }
+        self.insert_at(rank, item);
+        None
+    }
+
+    /// Adds an item unless there is one with its key. Returns whether it was added.
+    pub fn add(&mut self, item: T) -> bool {
+        let rank = self.rank(item.key());
+        let is_new = self.at(rank).is_none_or(|found| found.key() != item.key());
+        if is_new {
+            self.insert_at(rank, item);
+        }
+        is_new
+    }
+
+    fn insert_at(&mut self, rank: usize, item: T) {
         // The chunk of the item before it, so that what comes at the end goes into the last one.
         let Some((chunk, inner)) = self.chunks.locate(rank.saturating_sub(1)) else {
-            self.chunks.push_back(Chunk(vec![item]));
-            return None;
+            return self.chunks.push_back(Chunk(vec![item]));
         };
-        let (begin, full) = (rank.saturating_sub(1) - inner, chunk.0.len() >= CHUNK);
+        let (begin, full) = (rank.saturating_sub(1) - inner, chunk.0.len() >= Self::CHUNK);
         if !full {
             self.chunks.update(begin, |chunk, _| {
                 if chunk.0.len() == chunk.0.capacity() {
@@ -123,14 +137,13 @@ impl<T: Keyed> Sorted<T> {
                 steps(chunk.0.len() + 1 - (rank - begin));
                 chunk.0.insert(rank - begin, item);
             });
-        } else if rank == len {
+        } else if rank == self.len() {
             self.chunks.push_back(Chunk(vec![item]));
         } else {
-            let behind = self.chunks.update(begin, |chunk, _| chunk.0.split_off(CHUNK / 2));
-            self.chunks.insert(begin + CHUNK / 2, Chunk(behind.unwrap_or_default()));
-            return self.insert(item);
+            let behind = self.chunks.update(begin, |chunk, _| chunk.0.split_off(Self::CHUNK / 2));
+            self.chunks.insert(begin + Self::CHUNK / 2, Chunk(behind.unwrap_or_default()));
+            self.insert_at(rank, item);
         }
-        None
     }
 
     /// Takes the item with this key out.
@@ -160,7 +173,7 @@ impl<T: Keyed> Sorted<T> {
 
     /// Bytes that the items take, judged from their number.
     pub fn memory_usage(&self) -> usize {
-        self.len() * size_of::<T>() + self.len().div_ceil(CHUNK) * Rope::<Chunk<T>>::LEAF_OVERHEAD
+        self.len() * size_of::<T>() + self.len().div_ceil(Self::CHUNK) * Rope::<Chunk<T>>::LEAF_OVERHEAD
     }
 }
 
@@ -222,6 +235,6 @@ mod tests {
     #[test]
     fn items_that_come_in_order_fill_their_chunks() {
         let set: Sorted<StreamId> = (0..6400).map(|ms| StreamId { ms, seq: 0 }).collect();
-        assert_eq!(set.chunks.leaf_count(), 6400 / CHUNK);
+        assert_eq!(set.chunks.leaf_count(), 6400 / Sorted::<StreamId>::CHUNK);
     }
 }
