@@ -13,7 +13,7 @@ use redoubt_values::entry::canonical_int;
 use redoubt_values::lzf::Compressor;
 
 use super::{
-    DEFAULT_VERSION, MAX_VERSION, MIN_WRITE_VERSION, VERSION_OF_EXPIRING_FIELDS, crc64, encoding, kind,
+    DEFAULT_VERSION, MAX_WRITE_VERSION, MIN_WRITE_VERSION, VERSION_OF_EXPIRING_FIELDS, crc64, encoding, kind,
     opcode, values,
 };
 
@@ -82,7 +82,7 @@ impl Encoder {
     pub fn new(options: &EncodeOptions) -> Self {
         Encoder {
             out: Vec::new(),
-            version: options.version.clamp(MIN_WRITE_VERSION, MAX_VERSION),
+            version: options.version.clamp(MIN_WRITE_VERSION, MAX_WRITE_VERSION),
             compressor: options.compression.then(Compressor::new),
         }
     }

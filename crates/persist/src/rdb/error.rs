@@ -16,7 +16,7 @@ pub enum RdbError {
     Library(String),
     /// A version this reader does not know.
     #[error(
-        "Can't handle RDB format version {0}. This server reads versions 1 to 12 of Redis's, and Valkey's 80 and 81: \
+        "Can't handle RDB format version {0}. This server reads versions 1 to 14 of Redis's, and Valkey's 80 and 81: \
          take the data from a server that writes one of these."
     )]
     Version(u32),

@@ -1,4 +1,4 @@
-//! The RDB format: reading every version up to 12 and Valkey's 80 and 81, writing version 10 or, if asked to, another
+//! The RDB format: reading every version up to 14 and Valkey's 80 and 81, writing version 10 or, if asked to, another
 //! from 9 to 12.
 //!
 //! A file is `REDIS` and four digits of version (for Valkey's own versions `VALKEY` and three), then records that start
@@ -44,7 +44,9 @@ pub use values::ValueLimits;
 pub use write::{Preamble, RdbWriter, Replication, WriteOptions};
 
 /// The newest version of Redis's that can be read.
-pub const MAX_VERSION: u32 = 12;
+pub const MAX_VERSION: u32 = 14;
+/// The newest version that can be written.
+pub const MAX_WRITE_VERSION: u32 = 12;
 /// Valkey's own versions that can be read: those of its releases 9.0 and 9.2. They share the types of
 /// values with Redis's version 11.
 pub const VALKEY_VERSIONS: RangeInclusive<u32> = 80..=81;
@@ -62,8 +64,8 @@ fn is_known_version(version: u32) -> bool {
 
 /// Record types that are not keys.
 mod opcode {
-    /// Valkey's; Redis's versions up to 12 have none of this number.
-    pub const SLOT_IMPORT: u8 = 243;
+    /// Valkey's record of a slot import, or since Redis's version 13 a module's metadata of a key.
+    pub const SLOT_IMPORT_OR_KEY_META: u8 = 243;
     pub const SLOT_INFO: u8 = 244;
     pub const FUNCTION: u8 = 245;
     pub const FUNCTION_PRE_RELEASE: u8 = 246;
@@ -102,12 +104,15 @@ mod kind {
     pub const VALKEY_HASH_EXPIRING: u8 = 22;
     pub const HASH_EXPIRING: u8 = 24;
     pub const HASH_LISTPACK_EXPIRING: u8 = 25;
+    pub const STREAM_LISTPACKS_4: u8 = 26;
+    pub const STREAM_LISTPACKS_5: u8 = 27;
 
     /// The name of a type that exists but is not held here.
     pub fn unsupported_name(kind: u8) -> Option<&'static str> {
         Some(match kind {
             22 | 23 => "hash of a release candidate of Redis 7.4",
             6 | 7 => "module value",
+            28 => "sparse array",
             _ => return None,
         })
     }

@@ -391,9 +391,10 @@ fn record_head(bytes: &[u8]) -> Parsed<RecordHead> {
     Ok(match first {
         opcode::AUX => Some((RecordHead::Aux, 1)),
         opcode::FUNCTION => Some((RecordHead::Function, 1)),
-        opcode::SLOT_IMPORT => {
+        opcode::SLOT_IMPORT_OR_KEY_META => {
             return Err("the data were written while slots were being moved here from another node. Write them again \
-                 when CLUSTER GETSLOTMIGRATIONS shows no import under way."
+                 when CLUSTER GETSLOTMIGRATIONS shows no import under way. (In a file of Redis 8.6 or later, this record is a \
+                 module's metadata of a key, which this server does not hold.)"
                 .into());
         }
         opcode::FUNCTION_PRE_RELEASE => return Err("Pre-release function format not supported.".into()),

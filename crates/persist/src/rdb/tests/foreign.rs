@@ -10,12 +10,40 @@ fn every_version_is_read_and_no_other() {
     }
     let error = |bytes: &[u8]| read(bytes).expect_err("refused").to_string();
     for (header, version) in
-        [("REDIS0013", 13), ("REDIS0000", 0), ("REDIS0080", 80), ("VALKEY079", 79), ("VALKEY082", 82)]
+        [("REDIS0015", 15), ("REDIS0000", 0), ("REDIS0080", 80), ("VALKEY079", 79), ("VALKEY082", 82)]
     {
         let text = error(header.as_bytes());
         assert!(text.starts_with(&format!("Can't handle RDB format version {version}. ")), "{text}");
     }
     assert_eq!(error(b"redis0009"), "Wrong signature trying to load DB from file");
+}
+
+/// An empty stream `s` with a group `g`, as Redis 8.6 and 8.8 write it. `end` is all that follows the group's consumers.
+fn newer_stream(kind: u8, end: &[u8]) -> Vec<u8> {
+    file(14, &[&[kind][..], b"\x01s", &[0; 9], b"\x01\x01g", &[0; 5], end].concat())
+}
+
+#[test]
+fn streams_of_redis_8_6_and_8_8_are_read() {
+    let expected = read(&newer_stream(21, b"")).expect("the older form");
+    for bytes in
+        [newer_stream(26, b"\x40\x64\x40\x64\x00\x02\x01"), newer_stream(27, b"\x00\x07\x09\x00\x02\x01")]
+    {
+        assert_eq!(read(&bytes).expect("known"), expected);
+        assert_eq!(read_in_chunks(&bytes, 1).expect("known"), expected);
+    }
+}
+
+#[test]
+fn data_of_redis_8_8_that_a_node_cannot_hold_are_refused_by_name() {
+    for (bytes, name) in [
+        (newer_stream(27, b"\x01"), "in key 's' -> the stream has entries that XNACK"),
+        (newer_stream(27, b"\x00\x07\x09\x01"), "in key 's' -> the stream has records of XADD IDMP"),
+        (file(14, b"\x1c\x01a\x01\x00\x00\x03\x01x"), "key 'a' in database 0 is a sparse array"),
+    ] {
+        let error = read(&bytes).expect_err("refused").to_string();
+        assert!(error.contains(name), "{error}");
+    }
 }
 
 #[test]

@@ -140,7 +140,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_records_never_panic(records in prop::collection::vec(any::<u8>(), 0..200), version in 1u32..13) {
+    fn arbitrary_records_never_panic(records in prop::collection::vec(any::<u8>(), 0..200), version in 1..=MAX_VERSION) {
         let bytes = file(version, &records);
         prop_assert_eq!(read(&bytes).is_ok(), read_in_chunks(&bytes, 1).is_ok());
     }
@@ -176,7 +176,7 @@ fn payload_faults() {
         payload
     };
     assert_eq!(parse(b""), "DUMP payload version or checksum are wrong");
-    assert_eq!(parse(&sealed(b"\x00\x01v", 13)), "DUMP payload version or checksum are wrong");
+    assert_eq!(parse(&sealed(b"\x00\x01v", 15)), "DUMP payload version or checksum are wrong");
     assert_eq!(parse(&sealed(b"", 10)), "Bad data format");
     assert_eq!(parse(&sealed(b"\x01\x00", 10)), "Bad data format");
     assert_eq!(parse(&sealed(b"\x03\x00", 10)), "Bad data format");

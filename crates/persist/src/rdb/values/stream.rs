@@ -6,7 +6,11 @@
 //! groups:    count, then for each its name, last ID, entries read (since version 10), what is pending, consumers
 //! pending:   count, then for each its ID (16 bytes), when it was delivered (8 bytes), how often
 //! consumers: count, then for each its name, when it was seen, when active (since version 11), the IDs it has pending
+//! released:  since version 14, behind each group's consumers: count, then the IDs that XNACK has released
+//! producers: since version 13, at the end: two settings of XADD IDMP, the count of producers with their records, two counters
 //! ```
+//!
+//! A stream with released entries or with producers is refused, since a node could not hold them.
 
 use redoubt_keyspace::object::Value;
 use redoubt_values::stream::{Consumer, Group, Node, StreamId};
@@ -93,12 +97,21 @@ fn id(out: &mut Encoder, id: StreamId) {
     out.length(id.seq);
 }
 
+const HAS_PRODUCERS: &str = "the stream has records of XADD IDMP, which this server does not hold. Stop using that option at the \
+    source, wait for the stream's idmp-duration, and save again.";
+const HAS_RELEASED: &str = "the stream has entries that XNACK has released, which this server does not hold. Claim or acknowledge \
+    them at the source, and save again.";
+
 /// A stream being read. It has a place of its own, since it is larger than what other types need.
 pub(super) struct Reader(Box<Loading>);
 
 impl Reader {
     pub(super) fn new(kind: u8) -> Option<Self> {
-        matches!(kind, kind::STREAM_LISTPACKS | kind::STREAM_LISTPACKS_2 | kind::STREAM_LISTPACKS_3)
+        use kind::{
+            STREAM_LISTPACKS, STREAM_LISTPACKS_2, STREAM_LISTPACKS_3, STREAM_LISTPACKS_4, STREAM_LISTPACKS_5,
+        };
+        [STREAM_LISTPACKS, STREAM_LISTPACKS_2, STREAM_LISTPACKS_3, STREAM_LISTPACKS_4, STREAM_LISTPACKS_5]
+            .contains(&kind)
             .then(|| Reader(Box::new(Loading::new(kind))))
     }
 
@@ -162,6 +175,11 @@ enum Step {
         left: u64,
         ids: u64,
     },
+    /// The settings of idempotent producers, and their count.
+    Producers,
+    /// The counters of idempotent adds.
+    ProducerCounters,
+    End,
 }
 
 /// A group whose pending entries have no consumers yet.
@@ -225,7 +243,16 @@ impl Loading {
                     self.read_whole(scanner)?;
                     Step::Groups
                 }
-                Step::Groups if self.groups_left == 0 => {
+                Step::Groups if self.groups_left == 0 && self.kind >= kind::STREAM_LISTPACKS_4 => {
+                    Step::Producers
+                }
+                Step::Groups if self.groups_left == 0 => Step::End,
+                Step::Producers => match self.numbers(scanner)? {
+                    [_, _, 0] => Step::ProducerCounters,
+                    _ => return Err(scanner.corrupt(HAS_PRODUCERS).into()),
+                },
+                Step::ProducerCounters => self.numbers::<2>(scanner).map(|_| Step::End)?,
+                Step::End => {
                     return Ok(Some(Value::Stream(Box::new(std::mem::take(&mut self.stream)))));
                 }
                 Step::Groups => {
@@ -257,6 +284,9 @@ impl Loading {
                 }
                 Step::ConsumerCount => Step::Consumers { left: scanner.number()? },
                 Step::Consumers { left: 0 } => {
+                    if self.kind >= kind::STREAM_LISTPACKS_5 && scanner.number()? > 0 {
+                        return Err(scanner.corrupt(HAS_RELEASED).into());
+                    }
                     self.end_group(scanner)?;
                     Step::Groups
                 }
@@ -267,7 +297,7 @@ impl Loading {
                 }
                 Step::Seen { left } => {
                     let seen_ms = i64::from_le_bytes(scanner.bytes()?);
-                    let has_active_time = self.kind == kind::STREAM_LISTPACKS_3;
+                    let has_active_time = self.kind >= kind::STREAM_LISTPACKS_3;
                     let LoadedGroup { group, consumers, .. } = self.group();
                     let name = consumers.last().map_or(&[][..], Vec::as_slice);
                     if !group.add_consumer(name, seen_ms) {
