@@ -66,14 +66,14 @@ async fn among_ours() {
 
 #[tokio::test]
 async fn with_peers_as_masters() {
-    for name in ["redis-8.2", "valkey-9.1"] {
+    for name in ["redis-8.8", "valkey-9.1"] {
         the_stream_flows_beside_the_snapshot(peer(name), ours()).await;
     }
 }
 
 #[tokio::test]
 async fn with_peers_as_replicas() {
-    for name in ["redis-8.2", "valkey-9.1"] {
+    for name in ["redis-8.8", "valkey-9.1"] {
         the_stream_flows_beside_the_snapshot(ours(), peer(name)).await;
     }
 }

@@ -4,7 +4,7 @@ use super::Contestant;
 use crate::binaries::find_in_path;
 
 /// How to get the peers that are not there.
-pub const HINT: &str = "`tests/peers` installs Valkey 9.1 and Redis 8.2 under target/peers; \
+pub const HINT: &str = "`tests/peers` installs Valkey 9.1 and Redis 8.8 under target/peers; \
                         `apt-get install redis-server` brings Debian's Redis";
 
 /// Debian's Redis, and the Valkey and Redis that `tests/peers` installs, as far as they are there.
@@ -12,7 +12,7 @@ pub fn installed() -> Vec<Contestant> {
     let debian =
         find_in_path("redis-server").map(|program| Contestant { name: "redis-debian".into(), program });
     let own = std::env::current_exe().unwrap_or_default();
-    let packaged = ["valkey-9.1", "redis-8.2"].into_iter().filter_map(|name| {
+    let packaged = ["valkey-9.1", "redis-8.8"].into_iter().filter_map(|name| {
         // Our own executable lies in target/<profile>, a test's one deeper, and the peers in target/peers.
         let mut places = own.ancestors().skip(2).take(2).map(|target| target.join("peers").join(name));
         Some(Contestant { name: name.into(), program: places.find(|program| program.is_file())? })

@@ -28,7 +28,7 @@ impl Program {
             Program::Ours => std::env::var_os("REDOUBT_NODE_BIN").map_or(ours.into(), PathBuf::from),
             Program::Redis7 => "redis-server".into(),
             // `tests/peers` installs these.
-            Program::Redis8 => ours.with_file_name("../peers/redis-8.2"),
+            Program::Redis8 => ours.with_file_name("../peers/redis-8.8"),
             Program::Valkey9 => ours.with_file_name("../peers/valkey-9.1"),
         }
     }

@@ -138,7 +138,7 @@ impl Twins {
                 self.expect_same("a value", concerned, [theirs, ours]);
             }
             let kind = self.servers[0].bytes("TYPE", &[key]);
-            // Small lists and sets are listpacks since 7.2 only, and 8.2 embeds other strings than 7.2.
+            // Small lists and sets are listpacks since 7.2 only, and 8.8 embeds other strings than 7.2.
             let differ: &[&[u8]] =
                 if self.peer == Program::Redis7 { &[b"list", b"set"] } else { &[b"string"] };
             // Redis's SORT makes a skiplist of what it reads.
