@@ -1,6 +1,7 @@
 # Builds the programs and installs them with their manual pages, documentation and systemd units.
 #
 #     make && sudo make install
+#     make demo                     # a quick build without optimisation, and a failover to watch
 #
 # A package is built with DESTDIR, the root under which the files are put, and PREFIX=/usr. Nothing is enabled or
 # started, and nothing outside of DESTDIR is touched: systemd-sysusers, systemd-tmpfiles --create and systemctl
@@ -36,8 +37,22 @@ put = sed -e 's|/usr/local/bin/|$(BINDIR)/|g' -e 's|/usr/local/share/doc/redoubt
     -e 's|/etc/redoubt|$(SYSCONFDIR)/redoubt|g' "$(2)" >"$(DESTDIR)$(3)" && chmod $(1) "$(DESTDIR)$(3)"
 
 .PHONY: all
-all:
+all: tools
 	$(CARGO) build --profile dist --locked $(PROGRAMS:%=--bin %)
+
+# The lab takes CARGO in its environment as a sign that `cargo run` started it.
+.PHONY: demo
+demo: tools
+	$(CARGO) build --locked $(PROGRAMS:%=--bin %)
+	env -u CARGO "$(or $(CARGO_TARGET_DIR),target)/debug/redoubt-lab" demo
+
+# Says what is missing before a build begins, and not minutes into it.
+.PHONY: tools
+tools:
+	@command -v $(firstword $(CARGO)) >/dev/null || \
+	    { echo "make: there is no cargo: install Rust, see https://rustup.rs" >&2; exit 1; }
+	@command -v $(firstword $(CC)) >/dev/null || \
+	    { echo "make: there is no C compiler ($(CC)): apt-get install build-essential, or dnf install gcc" >&2; exit 1; }
 
 .PHONY: install
 install:
