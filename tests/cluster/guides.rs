@@ -1,6 +1,6 @@
 //! What the guides to Redis Cluster have their readers type, with the real redis-cli and again with our verbs.
 //!
-//! redis-cli waits for a disk at each slot, so it moves 60 here. With `REDOUBT_LONG_GUIDES=1` it moves the guides' 3,000.
+//! redis-cli waits for a disk at each slot, so it moves 60 here. Under `tests/run --long` it moves the guides' 3,000.
 
 use redoubt_lab::cluster::{Cluster, LIMIT, Shape, Topology};
 
@@ -171,11 +171,8 @@ mod with_redis_tools {
 
     #[tokio::test]
     async fn a_cluster_grows_and_shrinks_by_redis_cli() {
-        grow_and_shrink(
-            Tool::RedisCli,
-            if std::env::var_os("REDOUBT_LONG_GUIDES").is_some() { 3000 } else { 60 },
-        )
-        .await;
+        grow_and_shrink(Tool::RedisCli, if std::env::var_os("REDOUBT_LONG").is_some() { 3000 } else { 60 })
+            .await;
     }
 
     #[tokio::test]

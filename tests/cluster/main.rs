@@ -2,6 +2,8 @@
 
 #[path = "../interpreters/mod.rs"]
 mod interpreters;
+#[path = "../repeats/mod.rs"]
+mod repeats;
 #[path = "../writers/mod.rs"]
 mod writers;
 

@@ -273,7 +273,7 @@ async fn a_target_with_save_points_saves_keys_and_functions_before_the_source_gi
 /// `REDOUBT_MIGRATION_ROUNDS` asks for more kills. The simulator reaches each step on purpose; here the moment is left to chance.
 #[tokio::test]
 async fn a_kill_around_the_handover_leaves_one_owner_with_all_keys() {
-    let rounds = std::env::var("REDOUBT_MIGRATION_ROUNDS").map_or(2, |text| text.parse().unwrap());
+    let rounds = crate::repeats::count("REDOUBT_MIGRATION_ROUNDS", 2, 16);
     let mut cluster = filled(1, &[]).await;
     for round in 0..rounds {
         let from = cluster.owner(SLOT).await.unwrap();

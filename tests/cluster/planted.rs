@@ -113,7 +113,7 @@ async fn run(deployment: &Deployment, planted: Planted) -> Findings {
 async fn the_checker_finds_what_is_planted_and_nothing_else() {
     let shape = Shape { replicas: 1, sentinels: 0, ..Shape::usual(Binaries::locate(None, None).unwrap()) };
     let deployment = Deployment::start(&shape, crate::scratch()).await.unwrap();
-    for _ in 0..std::env::var("REDOUBT_PLANTED_RUNS").map_or(1, |runs| runs.parse().unwrap()) {
+    for _ in 0..crate::repeats::count("REDOUBT_PLANTED_RUNS", 1, 10) {
         let clean = run(&deployment, Planted::Nothing).await;
         assert!(clean.is_clean() && clean.two_masters.is_empty(), "{clean}");
         let dropped = run(&deployment, Planted::DroppedWrites).await;

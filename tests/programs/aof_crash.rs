@@ -60,10 +60,11 @@ fn scratch() -> Scratch {
     Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
 
-/// How many rounds there are, and whether that was asked for.
+/// How many rounds there are, and whether these are more than usual.
 fn rounds() -> (u32, bool) {
-    let asked = std::env::var("REDOUBT_CRASH_ROUNDS").ok();
-    (asked.as_ref().map_or(8, |rounds| rounds.parse().expect("a number of rounds")), asked.is_some())
+    const USUAL: u64 = 8;
+    let rounds = crate::repeats::count("REDOUBT_CRASH_ROUNDS", USUAL, 40);
+    (rounds as u32, rounds > USUAL)
 }
 
 /// A program that is the node with the library loaded, and the file of its notes.

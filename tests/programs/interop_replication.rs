@@ -92,7 +92,7 @@ async fn partial_resync_after_a_cut_link(master: PathBuf, replica: PathBuf) {
 
 /// `REDOUBT_LINK_CUTS=200` is the long form.
 async fn continues_after_cuts_at_random_bytes_under_load(master: PathBuf, replica: PathBuf) {
-    let cuts: u64 = std::env::var("REDOUBT_LINK_CUTS").map_or(4, |text| text.parse().expect("a number"));
+    let cuts = crate::repeats::count("REDOUBT_LINK_CUTS", 4, 40);
     let scratch = scratch();
     let spec = ServerSpec::with_file("master", &master, &LINES).line("repl-backlog-size 16mb");
     let master = spec.start(&scratch).await.unwrap();

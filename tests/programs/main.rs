@@ -2,6 +2,8 @@
 
 #[path = "../interpreters/mod.rs"]
 mod interpreters;
+#[path = "../repeats/mod.rs"]
+mod repeats;
 
 mod acl;
 mod aof_crash;
@@ -15,6 +17,7 @@ mod configuration;
 mod difference;
 mod handover;
 mod interop_replication;
+mod links;
 mod promotion;
 mod relay;
 mod replica_trouble;
