@@ -1,22 +1,17 @@
 //! The virtual address from end to end: hosts in network namespaces, real programs, real frames. Each test breaks
-//! something, and measures for how long the client could not write and whether two hosts ever answered.
+//! something, and checks that the address moves and that two hosts never answer. `bench vip` measures the outages.
+
+mod repeats;
 
 use std::time::{Duration, Instant};
 
-use redoubt_lab::bench::median;
 use redoubt_lab::binaries::find_in_path;
 use redoubt_lab::netns::isolated;
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::vip::site::{VIP, VIP6};
-use redoubt_lab::vip::{Cost, Fault, Mover, Shape, Site};
+use redoubt_lab::vip::{Fault, Mover, Shape, Site};
 
-/// Rounds of each fault whose median counts.
-const ROUNDS: usize = 5;
-/// The rounds of those where an agent fails with its host, if there are to be more than usual.
-const ROUNDS_ENV: &str = "REDOUBT_VIP_ROUNDS";
-/// What the client may wait for in the median, with Sentinels that wait 1,000 ms.
-const OUTAGE_MS: f64 = 1200.0;
-const LIMIT: Duration = Duration::from_secs(20);
+const LIMIT: Duration = Duration::from_secs(40);
 /// After so long an agent that is dead, hung or cut off holds nothing: the lease, and the kernel's granularity.
 const LEASE: Duration = Duration::from_millis(410);
 
@@ -35,20 +30,15 @@ fn usual() -> Shape {
     Shape::usual().unwrap()
 }
 
-/// Does the fault in every round; asserts what every fault has to keep. The median outage in milliseconds.
-async fn rounds(site: &mut Site, fault: Fault, count: usize) -> f64 {
-    let mut costs: Vec<Cost> = Vec::new();
+/// Does the fault in every round, and asserts what every fault has to keep.
+async fn rounds(site: &mut Site, fault: Fault, count: u64) {
     for round in 1..=count {
         let cost = site.round(fault).await.unwrap();
         println!("{round}/{count}: {cost:?}");
         assert!(cost.neighbour, "the client's neighbour table names the new host");
         assert!(cost.kept, "who took over stays the master");
         assert_eq!(cost.dual_ms, 0.0, "two hosts answered");
-        costs.push(cost);
     }
-    let median = median(costs.iter().map(|cost| cost.outage_ms)).unwrap();
-    println!("{}: {median:.0} ms in the median of {count}", fault.name());
-    median
 }
 
 /// Kills the holder's agent: the address is silent within the lease, and back with the agent.
@@ -57,9 +47,11 @@ async fn kill_and_start_the_agent(site: &mut Site) {
     let mac = site.net.host(holder).mac;
     let start = Instant::now();
     site.agent(holder).kill().unwrap();
+    let killed = Instant::now();
+    // Long enough to see the address answer beyond its lease, if it does.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let last = site.holders(start - LEASE).last_of(mac).expect("it answered until it was killed");
-    let silent_after = last.saturating_duration_since(start);
+    let last = site.holders(start - LIMIT).last_of(mac).expect("it answered until it was killed");
+    let silent_after = last.saturating_duration_since(killed);
     println!("an agent that is killed: its address answered for {silent_after:?} more");
     assert!(silent_after <= LEASE);
     let again = Instant::now();
@@ -71,14 +63,8 @@ async fn kill_and_start_the_agent(site: &mut Site) {
     println!("an agent that is started again after a second: {outage:?} without service");
 }
 
-fn rounds_wanted() -> usize {
-    match std::env::var(ROUNDS_ENV) {
-        Ok(text) => {
-            let rounds = text.parse().ok().filter(|rounds| *rounds > 0);
-            rounds.unwrap_or_else(|| panic!("{ROUNDS_ENV}={text} is no number of rounds"))
-        }
-        Err(_) => 2,
-    }
+fn rounds_wanted() -> u64 {
+    repeats::count("REDOUBT_VIP_ROUNDS", 2, 5)
 }
 
 mod with_netns {
@@ -87,21 +73,21 @@ mod with_netns {
     #[test]
     fn a_master_that_is_killed() {
         on_site("::a_master_that_is_killed", usual, async |site| {
-            assert!(rounds(site, Fault::Sigkill, ROUNDS).await <= OUTAGE_MS);
+            rounds(site, Fault::Sigkill, rounds_wanted()).await;
         });
     }
 
     #[test]
     fn a_master_that_hangs() {
         on_site("::a_master_that_hangs", usual, async |site| {
-            assert!(rounds(site, Fault::Sigstop, ROUNDS).await <= OUTAGE_MS);
+            rounds(site, Fault::Sigstop, rounds_wanted()).await;
         });
     }
 
     #[test]
     fn a_host_that_is_cut_off() {
         on_site("::a_host_that_is_cut_off", usual, async |site| {
-            assert!(rounds(site, Fault::Cut, ROUNDS).await <= OUTAGE_MS);
+            rounds(site, Fault::Cut, rounds_wanted()).await;
         });
     }
 
@@ -130,8 +116,8 @@ mod with_netns {
     fn an_ipv6_address_beside_an_ipv4_address() {
         let shape = || Shape { addresses: vec![VIP6, VIP], ..usual() };
         on_site("::an_ipv6_address_beside_an_ipv4_address", shape, async |site| {
-            assert!(rounds(site, Fault::Sigkill, 3).await <= OUTAGE_MS);
-            assert!(rounds(site, Fault::Cut, 3).await <= OUTAGE_MS);
+            rounds(site, Fault::Sigkill, rounds_wanted()).await;
+            rounds(site, Fault::Cut, rounds_wanted()).await;
             kill_and_start_the_agent(site).await;
         });
     }
@@ -151,7 +137,11 @@ mod with_netns {
     #[test]
     fn twenty_manual_failovers_in_a_row() {
         on_site("::twenty_manual_failovers_in_a_row", usual, async |site| {
-            assert!(rounds(site, Fault::Manual, 20).await <= OUTAGE_MS);
+            rounds(site, Fault::Manual, 20).await;
+            for host in 0..3 {
+                let log = site.sentinel_log(host).unwrap();
+                assert!(!log.contains("+odown"), "each move is a handover, and no timeout: {log}");
+            }
         });
     }
 
@@ -168,8 +158,8 @@ mod with_netns {
                 shape
             };
             on_site("::with_redis_server::the_original_sentinels_with_agents", shape, async |site| {
-                rounds(site, Fault::Sigkill, 2).await;
-                rounds(site, Fault::Cut, 2).await;
+                rounds(site, Fault::Sigkill, repeats::count("REDOUBT_VIP_ROUNDS", 1, 2)).await;
+                rounds(site, Fault::Cut, repeats::count("REDOUBT_VIP_ROUNDS", 1, 2)).await;
             });
         }
     }

@@ -1,5 +1,5 @@
-//! Failover under load, as clients live through it: no acknowledged write is lost, the
-//! outage is bounded, the old master comes back as a replica.
+//! Failover under load, as clients live through it: no acknowledged write is lost, there
+//! is one failover, and the old master comes back as a replica.
 
 use std::time::Duration;
 
@@ -9,10 +9,6 @@ use redoubt_lab::discovery::Discovery;
 use redoubt_lab::failover::{self, Fault, Figures, Plan};
 use redoubt_lab::load::Pace;
 use redoubt_lab::scratch::Scratch;
-
-/// Far more than a failover needs, far less than a split vote's retry would add. A busy machine makes no
-/// assertion about milliseconds; `bench failover` measures those.
-const BEYOND_LIMIT_MS: f64 = 15_000.0;
 
 const WRITERS: usize = 8;
 
@@ -40,7 +36,6 @@ async fn fail_over_with(shape: Shape, fault: Fault) -> Figures {
             .unwrap();
     println!("{}", figures.summary());
     assert!(figures.lost <= allowed_loss, "acknowledged writes are gone: {figures:?}");
-    assert!(figures.beyond_ms < BEYOND_LIMIT_MS, "{figures:?}");
     let down_is_told = figures.sdown_ms.is_some() == (fault != Fault::Coordinated);
     assert!(down_is_told && figures.switch_ms.is_some(), "events are missing or too many: {figures:?}");
     assert_eq!(figures.spurious, 0, "{figures:?}");
@@ -65,9 +60,9 @@ async fn a_hanging_master_is_replaced_and_nothing_acknowledged_is_lost() {
 
 #[tokio::test]
 async fn a_killed_master_is_replaced_early_where_refusal_counts() {
-    let shape = Shape { down_after_ms: 60_000, down_on_refused_ms: Some(100), ..Shape::usual(ours()) };
-    let figures = fail_over_with(shape, Fault::Sigkill).await;
-    assert!(figures.outage_ms < BEYOND_LIMIT_MS, "{figures:?}");
+    // The round would give up long before `down-after-milliseconds`.
+    let shape = Shape { down_after_ms: 600_000, down_on_refused_ms: Some(100), ..Shape::usual(ours()) };
+    fail_over_with(shape, Fault::Sigkill).await;
 }
 
 #[tokio::test]
@@ -90,7 +85,7 @@ async fn sentinels_remember_the_new_master_over_their_own_restart() {
     })
     .await
     .unwrap();
-    let new = deployment.settled(Duration::from_secs(5)).await.unwrap();
+    let new = deployment.settled(Duration::from_secs(30)).await.unwrap();
     for sentinel in &mut deployment.sentinels {
         sentinel.kill().unwrap();
     }

@@ -98,6 +98,11 @@ impl Manager {
     }
 }
 
+/// The shortest time between two of these. A busy machine stretches some gaps, but this one shows the sender's period.
+pub fn shortest_gap(times: &[Instant]) -> Duration {
+    times.windows(2).map(|pair| pair[1] - pair[0]).min().expect("two signs of life")
+}
+
 /// The longest time between two of these.
 pub fn longest_gap(times: &[Instant]) -> Duration {
     times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()

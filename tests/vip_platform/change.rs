@@ -33,16 +33,15 @@ fn with_netns_a_held_address_answers_again_when_its_interface_was_down() {
             a.ip(&["link", "set", INTERFACE, "up"]).unwrap();
             a.ip(&["address", "replace", "fd00::1/64", "dev", INTERFACE, "nodad"]).unwrap();
             let probers = both.each_ref().map(|address| b.prober(address.address, ms(5)));
-            let deadline = Instant::now() + Duration::from_secs(5);
+            let deadline = Instant::now() + LIMIT;
             while probers.iter().any(|prober| prober.last().is_none()) {
                 assert!(Instant::now() < deadline, "both answer who asks where they are");
                 renew(platform, &both, ms(20)).await;
             }
             for address in &both {
-                platform.hold(address, clock::now() + Duration::from_secs(5)).unwrap();
+                platform.hold(address, clock::now() + LONG_LEASE).unwrap();
                 let to = SocketAddr::new(address.address, 7);
-                let answers = answered(b, to, ms(10), ms(300)).1.len();
-                assert!(answers > 0, "{} answers packets", address.address);
+                until(&format!("{to} answers packets"), || !answered(b, to, ms(10), ms(100)).is_empty());
             }
         });
     });
@@ -85,15 +84,15 @@ fn with_netns_a_client_that_comes_between_two_holders_is_refused_and_not_left_wa
             for address in [vip(), vip6()] {
                 let to = SocketAddr::new(address.address, 7);
                 let connect =
-                    || b.run(|| std::net::TcpStream::connect_timeout(&to, ms(5000)).map_err(|e| e.kind()));
+                    || b.run(|| std::net::TcpStream::connect_timeout(&to, LIMIT).map_err(|e| e.kind()));
                 on(a, vec![address.clone()], async |platform| {
                     for _ in 0..2 {
-                        platform.hold(&address, clock::now() + ms(30_000)).unwrap();
+                        platform.hold(&address, clock::now() + LONG_LEASE).unwrap();
                         let mut waiting = connect().unwrap();
                         let _served = listener.accept().unwrap();
                         platform.release(&address).unwrap();
                         assert_eq!(connect().unwrap_err(), std::io::ErrorKind::ConnectionRefused);
-                        waiting.set_read_timeout(Some(ms(5000))).unwrap();
+                        waiting.set_read_timeout(Some(LIMIT)).unwrap();
                         let end = std::io::Read::read(&mut waiting, &mut [0]).unwrap_err();
                         assert_eq!(end.kind(), std::io::ErrorKind::ConnectionReset);
                     }

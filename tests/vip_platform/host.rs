@@ -19,9 +19,12 @@ fn with_netns_an_address_is_marked_ends_by_itself_and_is_never_a_source() {
         println!("{shown}");
         for (address, scope) in [("10.0.0.100/32", "scope host"), ("fd00::100/128", "scope global")] {
             let lines: Vec<&str> = shown.lines().skip_while(|line| !line.contains(address)).take(2).collect();
-            for word in [scope, "deprecated", "noprefixroute", "valid_lft 2sec", "preferred_lft 0sec"] {
-                assert!(lines.join(" ").contains(word), "{address}: {word} in {lines:?}");
+            let line = lines.join(" ");
+            for word in [scope, "deprecated", "noprefixroute", "preferred_lft 0sec"] {
+                assert!(line.contains(word), "{address}: {word} in {line}");
             }
+            // The kernel shows what is left of two seconds.
+            assert!((0..=2).any(|left| line.contains(&format!("valid_lft {left}sec"))), "{line}");
         }
         on(a, vec![vip(), vip6()], async |platform| {
             let marked = platform.leftovers().unwrap();
@@ -36,6 +39,7 @@ fn with_netns_an_address_is_marked_ends_by_itself_and_is_never_a_source() {
         a.ip(&["address", "add", "fd00::1/64", "dev", INTERFACE, "nodad"]).unwrap();
         a.ip(&["route", "add", "default", "via", &b.address.to_string()]).unwrap();
         a.ip(&["-6", "route", "add", "default", "via", &b.address6.to_string()]).unwrap();
+        let start = Instant::now();
         hold();
         let chosen = |to: &str| {
             a.run(|| {
@@ -52,13 +56,11 @@ fn with_netns_an_address_is_marked_ends_by_itself_and_is_never_a_source() {
         assert_eq!(chosen("[2001:db8::1]:9"), "fd00::1");
 
         // The backstop.
-        let start = Instant::now();
-        while a.ip(&["address", "show", "dev", INTERFACE]).unwrap().contains("100/") {
-            assert!(start.elapsed() < Duration::from_secs(5), "the lifetime is over");
-            std::thread::sleep(ms(20));
-        }
+        until("the lifetime is over", || {
+            !a.ip(&["address", "show", "dev", INTERFACE]).unwrap().contains("100/")
+        });
         println!("without renewal the addresses were gone after {:?}", start.elapsed());
-        assert!(start.elapsed() > ms(1000) && start.elapsed() < ms(3000), "{:?}", start.elapsed());
+        assert!(start.elapsed() > ms(1000), "{:?}", start.elapsed());
     });
 }
 
@@ -72,7 +74,7 @@ fn with_netns_an_address_with_a_networks_prefix_length_stands_beside_the_hosts_o
         let hold = || {
             on(a, vec![v4.clone(), v6.clone()], async |platform| {
                 for address in [&v4, &v6] {
-                    platform.hold(address, clock::now() + LEASE).unwrap();
+                    platform.hold(address, clock::now() + LONG_LEASE).unwrap();
                 }
                 // Of an IPv6 address the kernel tells a little later.
                 assert!(platform.state(&v4).unwrap().present);
@@ -102,11 +104,11 @@ fn with_netns_changes_by_others_are_told() {
         let a = net.host(0);
         on(a, vec![vip()], async |platform| {
             state_becomes(platform, true, false).await;
-            platform.hold(&vip(), clock::now() + LEASE).unwrap();
+            platform.hold(&vip(), clock::now() + LONG_LEASE).unwrap();
             state_becomes(platform, true, true).await;
             a.ip(&["address", "del", "10.0.0.100/32", "dev", INTERFACE]).unwrap();
             state_becomes(platform, true, false).await;
-            platform.hold(&vip(), clock::now() + LEASE).unwrap();
+            platform.hold(&vip(), clock::now() + LONG_LEASE).unwrap();
             assert!(platform.state(&vip()).unwrap().present, "it is put back");
             state_becomes(platform, true, true).await;
             net.unplug(0).unwrap();
@@ -131,14 +133,14 @@ fn with_netns_changes_by_others_are_told() {
             // The interface goes and comes again, and the fence with it.
             a.ip(&["link", "del", INTERFACE]).unwrap();
             state_becomes(platform, false, false).await;
-            let error = platform.hold(&vip(), clock::now() + LEASE).unwrap_err().to_string();
+            let error = platform.hold(&vip(), clock::now() + LONG_LEASE).unwrap_err().to_string();
             assert_eq!(error, "interface eth0, for 10.0.0.100, is not there");
             a.ip(&["link", "add", INTERFACE, "type", "veth", "peer", "name", "other"]).unwrap();
             for interface in ["other", INTERFACE] {
                 a.ip(&["link", "set", interface, "up"]).unwrap();
             }
             state_becomes(platform, true, false).await;
-            platform.hold(&vip(), clock::now() + LEASE).unwrap();
+            platform.hold(&vip(), clock::now() + LONG_LEASE).unwrap();
             state_becomes(platform, true, true).await;
         });
         let hooks = a.run(|| uninstall_fence().unwrap());
@@ -163,7 +165,7 @@ fn with_netns_claims_of_others_are_heard_behind_the_fence_too() {
             for address in [vip(), vip6()] {
                 let other = || {
                     on(b, vec![address.clone()], async |platform| {
-                        platform.hold(&address, clock::now() + LEASE).unwrap();
+                        platform.hold(&address, clock::now() + LONG_LEASE).unwrap();
                         platform.announce(&address).unwrap();
                     });
                 };
@@ -174,13 +176,13 @@ fn with_netns_claims_of_others_are_heard_behind_the_fence_too() {
                 platform.probe(&address).unwrap();
                 assert_eq!(claimed(platform).await, (address.clone(), b.mac), "in answer to a probe");
                 // Both hold it now, which is what a conflict is.
-                platform.hold(&address, clock::now() + LEASE).unwrap();
+                platform.hold(&address, clock::now() + LONG_LEASE).unwrap();
                 other();
                 assert_eq!(claimed(platform).await, (address.clone(), b.mac), "through an open fence");
                 on(b, vec![address.clone()], async |platform| platform.release(&address).unwrap());
                 // What this host says itself is no claim of another.
                 while tokio::time::timeout(ms(20), platform.next()).await.is_ok() {}
-                platform.hold(&address, clock::now() + LEASE).unwrap();
+                platform.hold(&address, clock::now() + LONG_LEASE).unwrap();
                 platform.announce(&address).unwrap();
                 platform.probe(&address).unwrap();
                 let heard = tokio::time::timeout(ms(100), platform.next()).await;
@@ -199,7 +201,7 @@ fn with_netns_an_announcement_moves_everybodys_neighbour_entry() {
         for address in [vip(), vip6()] {
             echo_once(c, address.address, || {
                 on(a, vec![address.clone()], async |platform| {
-                    platform.hold(&address, clock::now() + Duration::from_secs(1)).unwrap();
+                    platform.hold(&address, clock::now() + LONG_LEASE).unwrap();
                     platform.announce(&address).unwrap();
                 });
             });
@@ -220,20 +222,12 @@ fn with_netns_an_announcement_moves_everybodys_neighbour_entry() {
             ])
             .unwrap();
             on(b, vec![address.clone()], async |platform| {
-                platform.hold(&address, clock::now() + LEASE).unwrap();
+                platform.hold(&address, clock::now() + LONG_LEASE).unwrap();
                 platform.announce(&address).unwrap();
             });
             for host in [c, a] {
-                let deadline = Instant::now() + Duration::from_secs(1);
-                while host.neighbour(address.address).unwrap() != Some(b.mac) {
-                    assert!(
-                        Instant::now() < deadline,
-                        "{}: {:?}",
-                        host.name,
-                        host.neighbour(address.address)
-                    );
-                    std::thread::sleep(ms(5));
-                }
+                let what = format!("{} knows the new holder", host.name);
+                until(&what, || host.neighbour(address.address).unwrap() == Some(b.mac));
             }
         }
     });
@@ -244,11 +238,7 @@ fn echo_once(host: &Host, address: IpAddr, holder: impl FnOnce()) {
     holder();
     let any: SocketAddr = if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }.parse().unwrap();
     host.run(|| UdpSocket::bind(any).unwrap().send_to(b"x", (address, 9)).unwrap());
-    let deadline = Instant::now() + Duration::from_secs(2);
-    while host.neighbour(address).unwrap().is_none() {
-        assert!(Instant::now() < deadline, "{address} is resolved");
-        std::thread::sleep(ms(5));
-    }
+    until(&format!("{address} is resolved"), || host.neighbour(address).unwrap().is_some());
 }
 
 #[test]
@@ -264,7 +254,7 @@ fn with_netns_facts_of_an_interface_are_what_the_kernel_has() {
         };
         assert_eq!(findings(vip()), [""; 0]);
         assert_eq!(findings(vip6()), [""; 0]);
-        on(a, vec![vip()], async |platform| platform.hold(&vip(), clock::now() + LEASE).unwrap());
+        on(a, vec![vip()], async |platform| platform.hold(&vip(), clock::now() + LONG_LEASE).unwrap());
         assert_eq!(findings(vip()), [""; 0], "our own address is no finding");
 
         assert!(

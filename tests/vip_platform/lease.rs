@@ -2,39 +2,44 @@
 
 use super::*;
 
-/// Judges after how long leases of 300 ms ended, each measured by somebody who asks every 2 ms: in [280, 310] ms in the
-/// median, as the one who asks may be late himself.
-fn assert_end_in_time(what: &str, mut ends: Vec<Duration>) {
-    println!("{what}: the last answers came {ends:?} after leases of 300 ms began");
-    ends.sort();
-    let median = ends[ends.len() / 2];
-    assert!((ms(280)..=ms(310)).contains(&median), "{what}: {ends:?}");
+/// Judges trials that each return when the last answered question was asked, and when the lease was to end. No trial may
+/// be answered beyond the end, and one has to be answered up to `early` before it: a busy machine may not ask in time.
+fn assert_ends_in_time(what: &str, early: Duration, mut trial: impl FnMut() -> (Option<Instant>, Instant)) {
+    until(&format!("{what} is answered until its lease ends"), || {
+        let (Some(last), end) = trial() else { return false };
+        assert!(last <= end + GRANULARITY, "{what} was answered {:?} after its lease", last - end);
+        last + early >= end
+    });
 }
 
-/// One hold of 300 ms by `h0`, then nothing: when `h1` was answered last.
+/// Holds an address for one lease, and returns when that ends.
+fn hold_once(platform: &mut Platform, address: &VirtualAddress) -> Instant {
+    let (until, end) = (clock::now() + LEASE, Instant::now() + LEASE);
+    platform.hold(address, until).unwrap();
+    end
+}
+
+fn sleep_past(end: Instant) {
+    std::thread::sleep(end + GRANULARITY - Instant::now());
+}
+
+/// One hold by `h0`, then nothing, while `h1` asks where the address is.
 fn lease_ends(address: VirtualAddress) {
     let net = Net::new(2).unwrap();
     let (a, b) = (net.host(0), net.host(1));
-    let ends = (0..3).map(|_| {
+    assert_ends_in_time("a question for the address", ms(20), || {
         let prober = b.prober(address.address, ms(2));
-        let start = on(a, vec![address.clone()], async |platform| {
+        let end = on(a, vec![address.clone()], async |platform| {
             assert_eq!(platform.fence(LEASE), Fence::Kernel);
-            let start = Instant::now();
-            platform.hold(&address, clock::now() + ms(300)).unwrap();
-            println!("the first hold took {:?}", start.elapsed());
-            start
+            hold_once(platform, &address)
         });
-        std::thread::sleep(ms(500));
-        let (_, heard) = prober.stop();
-        assert!(heard.iter().all(|heard| heard.by == a.mac));
-        let listed = a.ip(&["address", "show", "to", &address.address.to_string()]).unwrap();
-        assert!(
-            listed.contains(&address.address.to_string()),
-            "it was the fence that ended it, not the lifetime"
-        );
-        heard.last().unwrap().at - start
+        assert!(prober.is_silent_since(end + GRANULARITY));
+        assert!(prober.heard().iter().all(|heard| heard.by == a.mac));
+        // A trial counts only if the fence ended it, and not the address's lifetime.
+        let text = address.address.to_string();
+        let is_listed = a.ip(&["address", "show", "to", &text]).unwrap().contains(&text);
+        (prober.last().filter(|_| is_listed).map(|heard| heard.asked), end)
     });
-    assert_end_in_time("asked where it is", ends.collect());
 }
 
 #[test]
@@ -67,29 +72,11 @@ fn with_netns_a_lease_ends_for_packets_of_who_knows_the_way() {
                 INTERFACE,
             ])
             .unwrap();
-            let ends = (0..3).map(|_| {
-                let (ready, is_ready) = mpsc::channel();
-                let to = SocketAddr::new(address.address, 7);
-                let (start, answers) = std::thread::scope(|scope| {
-                    let asker = scope.spawn(move || {
-                        is_ready.recv().unwrap();
-                        answered(b, to, ms(2), ms(600)).1
-                    });
-                    let start = on(a, vec![address.clone()], async |platform| {
-                        ready.send(()).unwrap();
-                        std::thread::sleep(ms(50));
-                        let start = Instant::now();
-                        platform.hold(&address, clock::now() + ms(300)).unwrap();
-                        start
-                    });
-                    (start, asker.join().unwrap())
-                });
-                // When the last datagram was sent that was answered: nobody's lateness is in that.
-                let end = *answers.last().expect("datagrams are answered") - start;
-                assert!(end <= ms(310), "{end:?}");
-                end
+            let to = SocketAddr::new(address.address, 7);
+            assert_ends_in_time(&format!("a packet to {text}"), ms(20), || {
+                let end = on(a, vec![address.clone()], async |platform| hold_once(platform, &address));
+                (answered(b, to, ms(2), LEASE + ms(200)).last().copied(), end)
             });
-            assert_end_in_time(&format!("packets to {text}"), ends.collect());
         }
     });
 }
@@ -100,30 +87,17 @@ fn with_netns_renewing_opens_no_gap_and_an_ended_lease_can_be_had_again() {
         let net = Net::new(2).unwrap();
         let (a, b) = (net.host(0), net.host(1));
         echo(a, 7);
-        let (held, is_held) = mpsc::channel();
-        std::thread::scope(|scope| {
-            scope.spawn(|| {
-                on(a, vec![vip()], async |platform| {
-                    platform.hold(&vip(), clock::now() + ms(100)).unwrap();
-                    std::thread::sleep(ms(150));
-                    let (start, mut renewals, mut longest) = (Instant::now(), 0, Duration::ZERO);
-                    platform.hold(&vip(), clock::now() + LEASE).unwrap();
-                    held.send(()).unwrap();
-                    while start.elapsed() < ms(2500) {
-                        let before = Instant::now();
-                        platform.hold(&vip(), clock::now() + ms(60)).unwrap();
-                        longest = longest.max(before.elapsed());
-                        renewals += 1;
-                        std::thread::sleep(ms(1));
-                    }
-                    println!("{renewals} renewals, the longest {longest:?}");
-                });
+        on(a, vec![vip()], async |platform| {
+            sleep_past(hold_once(platform, &vip()));
+            platform.hold(&vip(), clock::now() + LONG_LEASE).unwrap();
+            std::thread::scope(|scope| {
+                let asker =
+                    scope.spawn(|| assert_all_answered(b, SocketAddr::new(vip().address, 7), ms(2200)));
+                while !asker.is_finished() {
+                    platform.hold(&vip(), clock::now() + LONG_LEASE).unwrap();
+                    std::thread::sleep(ms(1));
+                }
             });
-            is_held.recv().unwrap();
-            let (sent, answers) = answered(b, SocketAddr::new(vip().address, 7), ms(1), ms(2200));
-            println!("{} of {sent} datagrams answered", answers.len());
-            // The last one may still be under way.
-            assert!(answers.len() as u32 + 1 >= sent, "{} of {sent}", answers.len());
         });
     });
 }
@@ -138,34 +112,30 @@ fn with_netns_what_was_decided_before_a_pause_opens_nothing_after_it() {
         {
             a.ip(&[&["address", "add", "dev", INTERFACE][..], add].concat()).unwrap();
             let prober = b.prober(address, ms(2));
-            prober.wait_for(Duration::from_secs(1), |_| true).expect("without a fence the address answers");
+            prober.wait_for(LIMIT, |_| true).expect("without a fence the address answers");
             a.run(|| {
                 let mut kernel = fence::Kernel::open().unwrap();
                 kernel.install(&[INTERFACE], &[address]).unwrap();
-                std::thread::sleep(ms(20));
-                let before = prober.heard().len();
+                let installed = Instant::now();
                 // The agent is stopped between its decision and the kernel for longer than its proof was good.
-                kernel.permit(address, clock::now() + ms(50)).unwrap();
-                let entry = kernel.entry(address, clock::now() + LEASE).unwrap();
-                std::thread::sleep(ms(60));
+                kernel.permit(address, clock::now() + LEASE).unwrap();
+                let entry = kernel.entry(address, clock::now() + LONG_LEASE).unwrap();
+                sleep_past(Instant::now() + LEASE);
                 assert_eq!(kernel.carry_out(entry).unwrap(), None, "the permit has expired");
-                std::thread::sleep(ms(20));
-                assert_eq!(prober.heard().len(), before, "nothing was opened");
+                assert!(prober.is_silent_since(installed), "nothing was opened");
 
-                kernel.open_until(address, clock::now() + ms(50)).unwrap();
-                let renewal = kernel.renewal(address, clock::now() + LEASE).unwrap();
-                std::thread::sleep(ms(60));
-                let ended = prober.heard().len();
-                assert!(ended > before, "it was open");
+                kernel.open_until(address, clock::now() + LEASE).unwrap();
+                let renewal = kernel.renewal(address, clock::now() + LONG_LEASE).unwrap();
+                sleep_past(Instant::now() + LEASE);
+                let ended = Instant::now();
+                prober.wait_for(LIMIT, |heard| heard.asked > installed).expect("it was open");
                 assert_eq!(kernel.carry_out(renewal).unwrap(), None, "the element has expired");
-                std::thread::sleep(ms(60));
-                assert_eq!(prober.heard().len(), ended, "nothing was opened");
+                assert!(prober.is_silent_since(ended), "nothing was opened");
 
                 // A permit serves once, and opens nothing by itself.
-                kernel.permit(address, clock::now() + LEASE).unwrap();
-                std::thread::sleep(ms(20));
-                assert_eq!(prober.heard().len(), ended);
-                let entries = [(); 2].map(|()| kernel.entry(address, clock::now() + ms(50)).unwrap());
+                kernel.permit(address, clock::now() + LONG_LEASE).unwrap();
+                assert!(prober.is_silent_since(ended));
+                let entries = [(); 2].map(|()| kernel.entry(address, clock::now() + LONG_LEASE).unwrap());
                 let used = entries.map(|entry| kernel.carry_out(entry).unwrap().is_some());
                 assert_eq!(used, [true, false]);
                 kernel.close(address).unwrap();
@@ -194,34 +164,33 @@ fn with_netns_a_dead_agent_stops_answering() {
         let net = Net::new(2).unwrap();
         let (a, b) = (net.host(0), net.host(1));
         for signal in [nix::sys::signal::Signal::SIGKILL, nix::sys::signal::Signal::SIGSTOP] {
-            let mut agent = a
-                .command(std::env::current_exe().unwrap())
-                .args(["--exact", "lease::with_netns_a_dead_agent_stops_answering", "--nocapture"])
-                .env(AGENT, "1")
-                .stdout(Stdio::null())
-                .spawn()
-                .unwrap();
-            let prober = b.prober(vip().address, ms(2));
-            prober.wait_for(Duration::from_secs(10), |_| true).expect("the agent takes the address");
-            std::thread::sleep(ms(200));
-            let pid = nix::unistd::Pid::from_raw(agent.id() as i32);
-            nix::sys::signal::kill(pid, signal).unwrap();
-            let end = Instant::now();
-            std::thread::sleep(ms(600));
-            let (_, heard) = prober.stop();
-            agent.kill().unwrap();
-            agent.wait().unwrap();
-            let answered_for = heard.last().unwrap().at.saturating_duration_since(end);
-            println!("after {signal} the address answered for {answered_for:?}");
-            // By as much may the one who asks be late to hear the last answer.
-            assert!(answered_for <= LEASE + ms(10), "{signal}: {answered_for:?}");
-            assert!(answered_for >= ms(300), "{signal}: the lease was renewed each 50 ms: {answered_for:?}");
-            // The next agent finds what this one left.
-            on(a, vec![vip()], async |platform| {
-                let left = platform.leftovers().unwrap();
-                assert_eq!(left.len(), 1, "{left:?}");
-                platform.remove_leftover(&left[0]).unwrap();
-                assert_eq!(platform.leftovers().unwrap(), []);
+            // The agent renews its lease each 50 ms.
+            assert_ends_in_time(&format!("after {signal}, a question for the address"), ms(100), || {
+                let mut agent = a
+                    .command(std::env::current_exe().unwrap())
+                    .args(["--exact", "lease::with_netns_a_dead_agent_stops_answering", "--nocapture"])
+                    .env(AGENT, "1")
+                    .stdout(Stdio::null())
+                    .spawn()
+                    .unwrap();
+                let prober = b.prober(vip().address, ms(2));
+                prober.wait_for(LIMIT, |_| true).expect("the agent takes the address");
+                std::thread::sleep(ms(200));
+                let pid = nix::unistd::Pid::from_raw(agent.id() as i32);
+                nix::sys::signal::kill(pid, signal).unwrap();
+                let end = Instant::now() + LEASE;
+                let is_silent = prober.is_silent_since(end + GRANULARITY);
+                agent.kill().unwrap();
+                agent.wait().unwrap();
+                assert!(is_silent, "the address outlives its lease after {signal}");
+                // The next agent finds what this one left.
+                on(a, vec![vip()], async |platform| {
+                    let left = platform.leftovers().unwrap();
+                    assert_eq!(left.len(), 1, "{left:?}");
+                    platform.remove_leftover(&left[0]).unwrap();
+                    assert_eq!(platform.leftovers().unwrap(), []);
+                });
+                (prober.last().map(|heard| heard.asked), end)
             });
         }
     });
@@ -242,22 +211,19 @@ fn with_netns_a_successor_goes_on_without_a_gap() {
             let successors = scope.spawn(|| {
                 for _ in 0..20 {
                     // Each knows nothing of the one before, whose element still lives.
-                    hold(Duration::from_secs(5));
+                    hold(LONG_LEASE);
                     let _ = held.send(());
                 }
             });
             is_held.recv().unwrap();
             while !successors.is_finished() {
-                let (sent, answers) = answered(b, to, ms(1), ms(200));
-                println!("{} of {sent} datagrams answered", answers.len());
-                // The last one may still be under way.
-                assert!(answers.len() as u32 + 1 >= sent, "{} of {sent}", answers.len());
+                assert_all_answered(b, to, ms(200));
             }
         });
         // The last word counts, also if it is shorter.
-        hold(ms(200));
-        std::thread::sleep(ms(200));
-        assert!(answered(b, to, ms(5), ms(100)).1.is_empty());
+        hold(LEASE);
+        sleep_past(Instant::now() + LEASE);
+        assert!(answered(b, to, ms(5), ms(100)).is_empty());
     });
 }
 
@@ -268,18 +234,17 @@ fn with_netns_a_successor_that_starts_opens_nothing() {
     isolated("lease::with_netns_a_successor_that_starts_opens_nothing", || {
         let net = Net::new(2).unwrap();
         let (holder, client) = (net.host(0), net.host(1));
-        on(holder, vec![vip()], async |platform| platform.hold(&vip(), clock::now() + ms(50)).unwrap());
-        std::thread::sleep(ms(60));
+        sleep_past(on(holder, vec![vip()], async |platform| hold_once(platform, &vip())));
+        let start = Instant::now();
         let prober = client.prober(vip().address, ms(1));
         on(holder, Vec::new(), async |platform| {
-            tokio::time::sleep(ms(50)).await;
+            assert!(prober.is_silent_since(start), "behind the predecessor's rules");
             platform.configure(vec![vip()]).unwrap();
             assert!(platform.state(&vip()).unwrap().present, "the address outlives the lease");
-            tokio::time::sleep(ms(50)).await;
+            assert!(prober.is_silent_since(start), "behind the successor's rules");
             platform.release(&vip()).unwrap();
         });
-        let (asked, heard) = prober.stop();
-        assert!(asked > 20 && heard.is_empty(), "{} of {asked} questions were answered", heard.len());
+        assert_eq!(prober.heard(), []);
     });
 }
 
@@ -289,18 +254,15 @@ fn with_netns_letting_go_ends_at_once_and_removes_only_what_is_ours() {
         let net = Net::new(2).unwrap();
         let (a, b) = (net.host(0), net.host(1));
         let prober = b.prober(vip().address, ms(2));
-        on(a, vec![vip(), vip6()], async |platform| {
+        let refused = on(a, vec![vip(), vip6()], async |platform| {
             for address in [vip(), vip6()] {
                 // Never held: nothing to do.
                 platform.release(&address).unwrap();
-                platform.hold(&address, clock::now() + LEASE).unwrap();
+                platform.hold(&address, clock::now() + LONG_LEASE).unwrap();
             }
-            prober.wait_for(LEASE, |_| true).expect("the address answers");
+            prober.wait_for(LIMIT, |_| true).expect("the address answers");
             platform.release(&vip()).unwrap();
-            let released = Instant::now();
-            std::thread::sleep(ms(100));
-            let last = prober.last().unwrap().at.saturating_duration_since(released);
-            assert!(last < ms(20), "it answered for {last:?}");
+            assert!(prober.is_silent_since(Instant::now()));
             let shown = a.ip(&["address", "show", "dev", INTERFACE]).unwrap();
             assert!(!shown.contains("10.0.0.100") && shown.contains("fd00::100"), "{shown}");
             assert!(platform.hold(&vip(), clock::now()).unwrap_err().to_string().contains("was over before"));
@@ -313,11 +275,9 @@ fn with_netns_letting_go_ends_at_once_and_removes_only_what_is_ours() {
             platform.release(&vip()).unwrap();
             let shown = a.ip(&["address", "show", "dev", INTERFACE]).unwrap();
             assert!(shown.contains("10.0.0.100/24") && shown.contains("10.0.0.1/24"), "{shown}");
+            Instant::now()
         });
-        std::thread::sleep(ms(50));
-        let before = prober.heard().len();
-        std::thread::sleep(ms(50));
-        assert_eq!(prober.heard().len(), before, "the fence keeps the other program's address quiet");
+        assert!(prober.is_silent_since(refused), "the fence keeps the other program's address quiet");
     });
 }
 
@@ -333,8 +293,7 @@ fn with_netns_a_recreated_interface_is_fenced_again() {
             a.ip(&["link", "set", INTERFACE, "up"]).unwrap();
             a.ip(&["link", "set", "other", "up"]).unwrap();
             state_becomes(platform, true, false).await;
-            platform.hold(&vip(), clock::now() + ms(100)).unwrap();
-            std::thread::sleep(ms(150));
+            sleep_past(hold_once(platform, &vip()));
             // What comes in at eth0 now meets the fence: its counterpart asks, and nobody answers.
             let question = frames::probe(vip().address, [2, 0, 0, 0, 0, 99]);
             let socket =
@@ -344,10 +303,9 @@ fn with_netns_a_recreated_interface_is_fenced_again() {
             socket.send(other, &question).unwrap();
             let answer = tokio::time::timeout(ms(100), socket.heard()).await;
             assert!(answer.is_err(), "{answer:?}");
-            platform.hold(&vip(), clock::now() + ms(100)).unwrap();
+            platform.hold(&vip(), clock::now() + LONG_LEASE).unwrap();
             socket.send(other, &question).unwrap();
-            let answer =
-                tokio::time::timeout(ms(100), socket.heard()).await.expect("with a lease it answers");
+            let answer = tokio::time::timeout(LIMIT, socket.heard()).await.expect("with a lease it answers");
             assert_eq!(answer.unwrap().claim.address, vip().address);
         });
     });
@@ -368,28 +326,31 @@ fn with_netns_a_lease_ends_at_other_interfaces_and_on_the_host_itself() {
         on(a, vec![vip(), vip6()], async |platform| {
             let other = nix::net::if_::if_nametoindex("other").unwrap();
             let socket = PacketSocket::open(vip().address, &[vip().address]).unwrap();
-            let answers = async |host: &Host| {
+            // Each question waits this long at most for its answer.
+            let answers = async |limit: Duration| {
                 socket.send(other, &frames::probe(vip().address, [2, 0, 0, 0, 0, 99])).unwrap();
-                let arp = tokio::time::timeout(ms(40), socket.heard()).await.is_ok();
+                let arp = tokio::time::timeout(limit, socket.heard()).await.is_ok();
                 let packets = [vip(), vip6()].map(|address| {
                     let to = SocketAddr::new(address.address, 7);
-                    !answered(host, to, ms(5), ms(40)).1.is_empty()
+                    let deadline = Instant::now() + limit;
+                    let mut tries = (0..).take_while(|tries| *tries == 0 || Instant::now() < deadline);
+                    tries.any(|_| !answered(a, to, ms(5), ms(40)).is_empty())
                 });
                 (arp, packets)
             };
             for address in [vip(), vip6()] {
-                platform.hold(&address, clock::now() + ms(1000)).unwrap();
+                platform.hold(&address, clock::now() + LONG_LEASE).unwrap();
             }
-            assert_eq!(answers(a).await, (true, [true; 2]));
+            assert_eq!(answers(LIMIT).await, (true, [true; 2]));
             for address in [vip(), vip6()] {
-                platform.hold(&address, clock::now() + ms(50)).unwrap();
+                hold_once(platform, &address);
             }
-            std::thread::sleep(ms(60));
-            assert_eq!(answers(a).await, (false, [false; 2]));
+            sleep_past(Instant::now() + LEASE);
+            assert_eq!(answers(ms(40)).await, (false, [false; 2]));
             for address in [vip(), vip6()] {
-                platform.hold(&address, clock::now() + ms(1000)).unwrap();
+                platform.hold(&address, clock::now() + LONG_LEASE).unwrap();
             }
-            assert_eq!(answers(a).await, (true, [true; 2]));
+            assert_eq!(answers(LIMIT).await, (true, [true; 2]));
         });
     });
 }
@@ -406,10 +367,8 @@ fn with_netns_what_is_forwarded_to_the_holder_passes() {
         b.ip(&["address", "add", "10.0.0.100/32", "dev", INTERFACE]).unwrap();
         b.ip(&["route", "add", "10.2.0.0/24", "via", &a.address.to_string()]).unwrap();
         let guest = net.guest(0, "10.2.0.1/24", "10.2.0.2/24").unwrap();
-        let deadline = Instant::now() + Duration::from_secs(5);
-        while answered(&guest, SocketAddr::new(vip().address, 7), ms(10), ms(100)).1.is_empty() {
-            assert!(Instant::now() < deadline, "the guest reaches the holder");
-        }
+        let to = SocketAddr::new(vip().address, 7);
+        until("the guest reaches the holder", || !answered(&guest, to, ms(10), ms(100)).is_empty());
     });
 }
 
@@ -423,12 +382,9 @@ fn with_netns_rules_that_were_flushed_come_back_with_the_next_renewal() {
             assert!(uninstall_fence().unwrap());
             platform.release(&vip()).unwrap();
             let prober = b.prober(vip().address, ms(2));
-            platform.hold(&vip(), clock::now() + ms(100)).unwrap();
-            assert!(prober.wait_for(ms(300), |_| true).is_some());
-            std::thread::sleep(ms(200));
-            let before = prober.heard().len();
-            std::thread::sleep(ms(50));
-            assert_eq!(prober.heard().len(), before);
+            platform.hold(&vip(), clock::now() + LONG_LEASE).unwrap();
+            assert!(prober.wait_for(LIMIT, |_| true).is_some());
+            assert!(prober.is_silent_since(hold_once(platform, &vip()) + GRANULARITY));
         });
     });
 }
@@ -449,12 +405,12 @@ fn with_netns_a_host_whose_lease_is_over_names_itself_to_nobody() {
         // Asks nothing: it only listens.
         let listener = b.prober("10.0.0.100".parse().unwrap(), Duration::from_secs(3600));
         on(a, vec![vip()], async |platform| {
-            platform.hold(&vip(), clock::now() + LEASE).unwrap();
+            platform.hold(&vip(), clock::now() + LONG_LEASE).unwrap();
             speak();
             let named = |heard: &Heard| heard.by == a.mac;
-            assert!(listener.wait_for(ms(200), named).is_some(), "with a lease it does");
+            assert!(listener.wait_for(LIMIT, named).is_some(), "with a lease it does");
+            sleep_past(hold_once(platform, &vip()));
         });
-        std::thread::sleep(LEASE);
         let before = listener.heard().len();
         assert!(
             a.ip(&["address", "show", "dev", INTERFACE]).unwrap().contains("10.0.0.100"),

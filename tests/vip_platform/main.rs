@@ -21,6 +21,12 @@ mod lease;
 mod network;
 
 const LEASE: Duration = Duration::from_millis(400);
+/// A lease that outlasts the test, for tests that are not about its end.
+const LONG_LEASE: Duration = Duration::from_secs(600);
+/// By this much the kernel may end a lease late.
+const GRANULARITY: Duration = Duration::from_millis(10);
+/// For what has to happen, on a machine that is busy with other tests.
+const LIMIT: Duration = Duration::from_secs(30);
 
 fn virtual_address(address: &str) -> VirtualAddress {
     let address: IpAddr = address.parse().unwrap();
@@ -43,6 +49,15 @@ fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
+/// Tries until `is_so` says yes.
+fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+    let deadline = Instant::now() + LIMIT;
+    while !is_so() {
+        assert!(Instant::now() < deadline, "waited in vain until {what}");
+        std::thread::sleep(ms(5));
+    }
+}
+
 /// Runs code with a platform and a runtime in a host.
 fn on<T: Send>(
     host: &Host,
@@ -60,7 +75,7 @@ fn on<T: Send>(
 
 /// The next event that `wanted` makes something of.
 async fn event<T>(platform: &mut Platform, wanted: impl Fn(Event) -> Option<T>) -> T {
-    tokio::time::timeout(Duration::from_secs(5), async {
+    tokio::time::timeout(LIMIT, async {
         loop {
             if let Some(found) = wanted(platform.next().await.unwrap()) {
                 return found;
@@ -95,8 +110,25 @@ fn echo(host: &Host, port: u16) {
     is_ready.recv().unwrap();
 }
 
-/// Sends a datagram to `to` in each period for `time`, and takes down when each one that was answered was sent.
-fn answered(host: &Host, to: SocketAddr, period: Duration, time: Duration) -> (u32, Vec<Instant>) {
+/// Sends a datagram to `to` in each period for `time`, and returns when each one that was answered was sent.
+fn answered(host: &Host, to: SocketAddr, period: Duration, time: Duration) -> Vec<Instant> {
+    exchange(host, to, period, time, ms(50)).1
+}
+
+/// Sends a datagram to `to` each millisecond for `time`. Every one has to be answered.
+fn assert_all_answered(host: &Host, to: SocketAddr, time: Duration) {
+    let (sent, answers) = exchange(host, to, ms(1), time, LIMIT);
+    assert_eq!(answers.len(), sent, "datagrams that were answered");
+}
+
+/// The number of datagrams, and when those that were answered were sent. Late answers get `linger` to come.
+fn exchange(
+    host: &Host,
+    to: SocketAddr,
+    period: Duration,
+    time: Duration,
+    linger: Duration,
+) -> (usize, Vec<Instant>) {
     host.run(|| {
         let any: SocketAddr = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }.parse().unwrap();
         let socket = UdpSocket::bind(any).unwrap();
@@ -105,10 +137,11 @@ fn answered(host: &Host, to: SocketAddr, period: Duration, time: Duration) -> (u
         socket.set_nonblocking(true).unwrap();
         let (start, mut sent, mut answers) = (Instant::now(), Vec::new(), Vec::new());
         let mut buffer = [0; 8];
-        // On a busy machine the last answers take a while.
-        while start.elapsed() < time + ms(50) {
+        while start.elapsed() < time + if answers.len() < sent.len() { linger } else { Duration::ZERO } {
             let number = sent.len() as u32;
-            if start.elapsed() < time && start.elapsed() >= period * number {
+            // Many more without an answer would overflow the socket of an echo that is merely late.
+            let has_room = sent.len() - answers.len() < 100;
+            if start.elapsed() < time && start.elapsed() >= period * number && has_room {
                 sent.push(Instant::now());
                 let _ = socket.send_to(&number.to_le_bytes(), to);
             }
@@ -117,7 +150,7 @@ fn answered(host: &Host, to: SocketAddr, period: Duration, time: Duration) -> (u
             }
             std::thread::sleep(Duration::from_micros(200));
         }
-        (sent.len() as u32, answers)
+        (sent.len(), answers)
     })
 }
 

@@ -9,14 +9,13 @@ fn with_netns_the_network_itself_cuts_and_heals() {
         echo(net.host(3), 7);
         // A new cable takes up to a second until it carries something.
         let reach_becomes = |wanted: [bool; 3]| {
-            let deadline = Instant::now() + Duration::from_secs(5);
             let reached = |from: usize| {
                 let to = SocketAddr::new(net.host(3).address.into(), 7);
-                !answered(net.host(from), to, ms(20), ms(200)).1.is_empty()
+                !answered(net.host(from), to, ms(20), ms(200)).is_empty()
             };
-            while [0, 1, 2].map(reached) != wanted {
-                assert!(Instant::now() < deadline, "who reaches the last host becomes {wanted:?}");
-            }
+            until(&format!("the hosts that reach the last one are {wanted:?}"), || {
+                [0, 1, 2].map(reached) == wanted
+            });
         };
         reach_becomes([true; 3]);
         net.partition(&[&[0], &[1, 3]]).unwrap();

@@ -11,6 +11,7 @@
 //! a switch upstream fails; [`Net::unplug`] takes the carrier too; [`Net::silence`] keeps just two hosts from
 //! reaching each other's own addresses.
 
+mod prober;
 mod wiring;
 
 use std::fs::File;
@@ -18,16 +19,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
-use redoubt_vip_hook::platform::frames::{self, Mac};
-use redoubt_vip_hook::platform::packet::PacketSocket;
+pub use prober::{Heard, Prober};
+use redoubt_vip_hook::platform::frames::Mac;
 
 use crate::error::{LabError, Result};
 use crate::tool::output_of;
@@ -402,103 +401,10 @@ impl Host {
         Ok(words.find(|word| *word == "lladdr").and_then(|_| words.next()).and_then(mac_of))
     }
 
-    /// Asks for an address (ARP or neighbour discovery) in every period until stopped, and takes down who answers. The
+    /// Asks for an address (ARP or neighbour discovery) in every period until dropped, and records who answers. The
     /// answers come to this host alone, so that no other host's neighbour table is refreshed by them.
     pub fn prober(&self, address: IpAddr, period: Duration) -> Prober {
-        let stop = Arc::new(AtomicBool::new(false));
-        let heard = Arc::new(Mutex::new(Vec::new()));
-        let (stopped, answers) = (stop.clone(), heard.clone());
-        let question = match address {
-            IpAddr::V4(_) => frames::probe(address, self.mac),
-            IpAddr::V6(address) => frames::ndp::question(address, self.address6, self.mac),
-        };
-        let (ready, is_ready) = std::sync::mpsc::channel();
-        let thread = self.spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-            runtime.block_on(async {
-                let socket = PacketSocket::open(address, &[address]).expect("a packet socket in a namespace");
-                let interface =
-                    nix::net::if_::if_nametoindex(INTERFACE).expect("every host has its interface");
-                let mut ticks = tokio::time::interval(period);
-                ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
-                let mut asked = 0;
-                let _ = ready.send(());
-                while !stopped.load(Ordering::Relaxed) {
-                    tokio::select! {
-                        biased;
-                        heard = socket.heard() => {
-                            let heard = heard.expect("a packet socket hears");
-                            if heard.claim.address == address {
-                                let answer = Heard { at: Instant::now(), by: heard.claim.by };
-                                answers.lock().unwrap().push(answer);
-                            }
-                        }
-                        _ = ticks.tick() => {
-                            // Down or cut off: nobody answers then.
-                            let _ = socket.send(interface, &question);
-                            asked += 1;
-                        }
-                    }
-                }
-                asked
-            })
-        });
-        let _ = is_ready.recv();
-        Prober { stop, heard, thread: Some(thread) }
-    }
-}
-
-/// An answer, or an announcement that was heard between.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Heard {
-    /// When.
-    pub at: Instant,
-    /// Which host, by its link-layer address.
-    pub by: Mac,
-}
-
-/// Asks for an address again and again; see [`Host::prober`].
-#[derive(Debug)]
-pub struct Prober {
-    stop: Arc<AtomicBool>,
-    heard: Arc<Mutex<Vec<Heard>>>,
-    thread: Option<JoinHandle<usize>>,
-}
-
-impl Prober {
-    /// What was heard so far.
-    pub fn heard(&self) -> Vec<Heard> {
-        self.heard.lock().unwrap().clone()
-    }
-
-    /// Who answered last, and when.
-    pub fn last(&self) -> Option<Heard> {
-        self.heard.lock().unwrap().last().copied()
-    }
-
-    /// Waits until somebody answers for whom `which` is true; `None` after `limit`.
-    pub fn wait_for(&self, limit: Duration, which: impl Fn(&Heard) -> bool) -> Option<Heard> {
-        let deadline = Instant::now() + limit;
-        while Instant::now() < deadline {
-            if let Some(heard) = self.heard().into_iter().rev().find(&which) {
-                return Some(heard);
-            }
-            std::thread::sleep(Duration::from_millis(1));
-        }
-        None
-    }
-
-    /// Stops asking; how often it asked, and what it heard.
-    pub fn stop(mut self) -> (usize, Vec<Heard>) {
-        self.stop.store(true, Ordering::Relaxed);
-        let asked = self.thread.take().map_or(0, |thread| thread.join().expect("a prober does not panic"));
-        (asked, self.heard())
-    }
-}
-
-impl Drop for Prober {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
+        Prober::start(self, address, period)
     }
 }
 

@@ -11,8 +11,10 @@ const APART: Duration = Duration::from_millis(60);
 /// Somebody answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Answer {
-    /// When.
+    /// When the answer was read.
     pub at: Instant,
+    /// When the question was asked.
+    pub asked: Instant,
     /// For which address.
     pub address: IpAddr,
     /// Which host.
@@ -27,7 +29,9 @@ pub struct Holders(Vec<Holding>);
 struct Holding {
     address: IpAddr,
     by: Mac,
+    /// When the first answer was read: the holding began no later.
     first: Instant,
+    /// When the last answered question was asked: the holding ended no earlier.
     last: Instant,
 }
 
@@ -36,11 +40,11 @@ impl Holders {
     pub fn new(mut heard: Vec<Answer>) -> Holders {
         heard.sort();
         let mut holdings: Vec<Holding> = Vec::new();
-        for Answer { at, address, by } in heard {
+        for Answer { at, asked, address, by } in heard {
             let same = |holding: &&mut Holding| (holding.address, holding.by) == (address, by);
             match holdings.iter_mut().rev().find(same) {
-                Some(holding) if at - holding.last < APART => holding.last = at,
-                _ => holdings.push(Holding { address, by, first: at, last: at }),
+                Some(holding) if asked - holding.last < APART => holding.last = holding.last.max(asked),
+                _ => holdings.push(Holding { address, by, first: at, last: asked }),
             }
         }
         Holders(holdings)
@@ -51,8 +55,8 @@ impl Holders {
         let mut dual = Duration::ZERO;
         for (i, a) in self.0.iter().enumerate() {
             for b in self.0[i + 1..].iter().filter(|b| b.address == a.address && b.by != a.by) {
-                let (from, to) = (a.first.max(b.first), a.last.min(b.last));
-                if from <= to {
+                if a.first <= b.last && b.first <= a.last {
+                    let (from, to) = (a.first.max(b.first), a.last.min(b.last));
                     dual += (to - from).max(Duration::from_millis(1));
                 }
             }
@@ -60,7 +64,7 @@ impl Holders {
         dual
     }
 
-    /// When this host was last heard.
+    /// When the last question was asked that this host answered.
     pub fn last_of(&self, by: Mac) -> Option<Instant> {
         self.0.iter().filter(|holding| holding.by == by).map(|holding| holding.last).max()
     }
@@ -76,6 +80,7 @@ mod tests {
         let heard = |list: &[(u64, u8, u8)]| {
             let answer = |&(ms, address, by): &(u64, u8, u8)| Answer {
                 at: start + Duration::from_millis(ms),
+                asked: start + Duration::from_millis(ms),
                 address: IpAddr::from([10, 0, 0, address]),
                 by: [by; 6],
             };
@@ -89,5 +94,18 @@ mod tests {
         );
         assert_eq!(heard(&[(0, 9, 1), (10, 9, 2), (20, 9, 1)]), Duration::from_millis(1));
         assert_eq!(heard(&[(0, 9, 1), (10, 8, 2), (20, 9, 1), (30, 8, 2)]), Duration::ZERO, "two addresses");
+    }
+
+    #[test]
+    fn an_answer_that_is_read_late_is_no_second_holder() {
+        let start = Instant::now();
+        let answer = |(asked, at, by): (u64, u64, u8)| Answer {
+            at: start + Duration::from_millis(at),
+            asked: start + Duration::from_millis(asked),
+            address: IpAddr::from([10, 0, 0, 9]),
+            by: [by; 6],
+        };
+        let heard = [(0, 0, 1), (10, 45, 1), (20, 20, 2), (30, 30, 2), (50, 50, 2)];
+        assert_eq!(Holders::new(heard.map(answer).into()).dual(), Duration::ZERO);
     }
 }

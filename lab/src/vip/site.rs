@@ -410,8 +410,8 @@ impl Site {
 
     fn answers(&self, since: Instant) -> impl Iterator<Item = Answer> {
         self.probers.iter().flat_map(move |(address, prober)| {
-            let heard = prober.heard().into_iter().filter(move |heard| heard.at >= since);
-            heard.map(|heard| Answer { at: heard.at, address: *address, by: heard.by })
+            let heard = prober.heard().into_iter().filter(move |heard| heard.asked >= since);
+            heard.map(|heard| Answer { at: heard.at, asked: heard.asked, address: *address, by: heard.by })
         })
     }
 

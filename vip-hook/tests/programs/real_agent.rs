@@ -141,7 +141,7 @@ fn takes_keeps_and_lets_go() {
 
     let dir = tempfile::tempdir().unwrap();
     let notify = UnixDatagram::bind(dir.path().join("notify")).unwrap();
-    notify.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    notify.set_read_timeout(Some(Duration::from_secs(40))).unwrap();
     let file = dir.path().join("vip-hook.yaml");
     let write = |addresses: &str| {
         let text = format!(
@@ -265,15 +265,13 @@ fn follows_under_redis_sentinel() {
             ask.stdout.starts_with(b"OK")
         };
         // It needs to know the replica, and an end of the failover before.
-        until_within(Duration::from_secs(40), "a failover begins", &log, fail_over);
+        until("a failover begins", &log, fail_over);
         let master = || {
             let ask = ["-p", "26379", "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"];
             let output = Command::new("redis-cli").args(ask).output().unwrap();
             String::from_utf8_lossy(&output.stdout).contains(&to.to_string())
         };
-        until_within(Duration::from_secs(40), "the master is another", &log, || {
-            master() && addresses().contains(VIP) == is_on
-        });
+        until("the master is another", &log, || master() && addresses().contains(VIP) == is_on);
         until("the script was answered", &log, || read("log").contains(&format!("to the script: {said}")));
     }
 }
@@ -322,13 +320,9 @@ fn addresses() -> String {
 }
 
 fn until(what: &str, log: &dyn Fn() -> String, is_so: impl Fn() -> bool) {
-    until_within(Duration::from_secs(10), what, log, is_so);
-}
-
-fn until_within(limit: Duration, what: &str, log: &dyn Fn() -> String, is_so: impl Fn() -> bool) {
     let begun = Instant::now();
     while !is_so() {
-        assert!(begun.elapsed() < limit, "never: {what}\n{}", log());
+        assert!(begun.elapsed() < Duration::from_secs(40), "never: {what}\n{}", log());
         std::thread::sleep(Duration::from_millis(5));
     }
 }
