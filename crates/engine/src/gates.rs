@@ -140,7 +140,7 @@ impl Engine {
         Ok(())
     }
 
-    /// The gates for a command of a streak, after an earlier one has passed them all (a write, if this is one). Those left out depend
+    /// The gates under a cached verdict: an earlier plain command has passed them all (a write, if this is one). Those left out depend
     /// on the state of session and node, which no plain command changes. Only the lease of the in-sync set runs out by itself.
     #[inline(always)]
     pub(super) fn gates_again(

@@ -53,7 +53,6 @@ pub mod session;
 pub mod slowlog;
 pub mod snapshot;
 pub mod stats;
-pub mod streak;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod tracking;

@@ -75,12 +75,6 @@ impl Keyspace {
         self.known.ahead.extend(keys.iter().zip(&hashes).rev().map(|(key, hash)| Hashed::new(key, *hash)));
     }
 
-    /// So many of the next commands have run as a part of this one.
-    #[inline]
-    pub fn pass_ahead(&mut self, commands: usize) {
-        self.known.ahead.truncate(self.known.ahead.len().saturating_sub(commands));
-    }
-
     /// Other bytes may come to lie where the keys of the next commands did.
     #[inline]
     pub fn forget_ahead(&mut self) {

@@ -19,7 +19,6 @@ mod tests;
 use std::convert::Infallible;
 use std::ops::Range;
 
-pub use ends::EndNode;
 pub use node::{ListLimits, ListNode};
 
 use super::entry::{Entry, Needle};
@@ -200,18 +199,6 @@ impl List {
         let result = self.with(index, read)?;
         self.remove_range(index, 1, limits);
         Some(result)
-    }
-
-    /// Lends `pop` the node at one end, which spares each pop the way through the tree. `None` if there is no such node to lend.
-    #[inline(always)]
-    pub fn lend_end(
-        &mut self,
-        end: Towards,
-        limits: &ListLimits,
-        pop: impl FnOnce(EndNode<'_>),
-    ) -> Option<()> {
-        let Repr::Quick(rope) = self.repr_mut() else { return None };
-        ends::lend(rope, end, limits, pop)
     }
 
     /// Shows `read` the element at `index` from the head, if there is one.

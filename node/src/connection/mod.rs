@@ -34,7 +34,7 @@ use std::task::{Context, Poll};
 
 use redoubt_engine::commands::client;
 use redoubt_engine::config::OutputLimit;
-use redoubt_engine::execute::Executed;
+use redoubt_engine::execute::{Executed, Progress};
 use redoubt_engine::request::{Hole, Unblock};
 use redoubt_engine::session::{Buffers, Session};
 use redoubt_values::memory::LOOK_AHEAD;
@@ -428,31 +428,20 @@ impl<S: Socket> Connection<S> {
                 batch.look_ahead(pipeline, input.pending());
             }
             let room = most_output.min(self.limit.least_bytes()).saturating_sub(replies.charged());
-            let mut start = replies.position();
-            if let Some(streak) = batch.execute_streak(pipeline, input.pending(), replies.writer(), room) {
-                input.consume(pipeline.pop(streak.commands));
-                (start, done) = (streak.last_reply, done + streak.commands);
-                answered += streak.commands - 1;
-            } else {
-                let args = pipeline.args(input.pending());
-                let executed = if args.is_empty() {
-                    batch.keep_alive();
-                    Executed::Done
-                } else {
-                    batch.execute(&args, replies.writer())
+            let Progress { before_last, last, last_reply: start } =
+                batch.execute_pipeline(pipeline, input.pending(), replies.writer(), room);
+            let consumed = before_last + usize::from(last != Executed::Paused);
+            if consumed > 0 {
+                input.consume(pipeline.pop(consumed));
+            }
+            done += consumed;
+            answered += before_last;
+            if last != Executed::Done {
+                turn = match &batch.session().wait {
+                    Some(wait) => Turn::Waits(wait.deadline_ms),
+                    None => Turn::Paused,
                 };
-                drop(args);
-                if executed != Executed::Paused {
-                    input.consume(pipeline.pop(1));
-                }
-                if executed != Executed::Done {
-                    turn = match &batch.session().wait {
-                        Some(wait) => Turn::Waits(wait.deadline_ms),
-                        None => Turn::Paused,
-                    };
-                    break;
-                }
-                done += 1;
+                break;
             }
             answered += usize::from(replies.position() > start);
             // A client that is to be closed still gets what its last command answers.

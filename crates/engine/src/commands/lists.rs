@@ -10,7 +10,6 @@ use super::{Cx, Row, args, table};
 use crate::access::{as_list, as_list_mut};
 use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled, OUT_OF_RANGE, SYNTAX, WRONG_TYPE};
-use crate::streak::series::Steps;
 use crate::{Engine, error};
 
 #[cfg(test)]
@@ -132,28 +131,6 @@ fn push(cx: &mut Cx<'_>, args: &[&[u8]], end: End, reply: &mut Reply) -> Handled
     Ok(())
 }
 
-/// A series of LPUSH key element.
-pub fn lpush_series(cx: &mut Cx<'_>, key: &[u8], steps: &mut Steps<'_>) -> Option<()> {
-    push_series(cx, key, End::Left, steps)
-}
-
-/// A series of RPUSH key element.
-pub fn rpush_series(cx: &mut Cx<'_>, key: &[u8], steps: &mut Steps<'_>) -> Option<()> {
-    push_series(cx, key, End::Right, steps)
-}
-
-#[inline(always)]
-fn push_series(cx: &mut Cx<'_>, key: &[u8], end: End, steps: &mut Steps<'_>) -> Option<()> {
-    let limits = cx.engine.list_limits();
-    let mut object = cx.open(key)?;
-    let list = as_list_mut(&mut object).ok()?;
-    steps.take(usize::MAX, |element, reply| {
-        reply.integer(add(list, std::iter::once(element), end, &limits) as i64);
-        true
-    });
-    Some(())
-}
-
 /// LPUSHX and RPUSHX key element …
 fn push_to_existing(cx: &mut Cx<'_>, args: &[&[u8]], end: End, reply: &mut Reply) -> Handled {
     if cx.exists_for_write(args[1]) {
@@ -182,36 +159,6 @@ fn at_end(list: &List, end: End, count: usize) -> (std::ops::Range<usize>, Towar
 fn remove_end(list: &mut List, end: End, count: usize, limits: &ListLimits) -> Removed {
     let start = if end == End::Left { 0 } else { list.len() - count };
     list.remove_range(start, count, limits)
-}
-
-/// A series of LPOP key.
-pub fn lpop_series(cx: &mut Cx<'_>, key: &[u8], steps: &mut Steps<'_>) -> Option<()> {
-    pop_series(cx, key, End::Left, steps)
-}
-
-/// A series of RPOP key.
-pub fn rpop_series(cx: &mut Cx<'_>, key: &[u8], steps: &mut Steps<'_>) -> Option<()> {
-    pop_series(cx, key, End::Right, steps)
-}
-
-/// The last element is left to a command by itself, which deletes the key.
-#[inline(always)]
-fn pop_series(cx: &mut Cx<'_>, key: &[u8], end: End, steps: &mut Steps<'_>) -> Option<()> {
-    let limits = cx.engine.list_limits();
-    let mut object = cx.open(key)?;
-    let list = as_list_mut(&mut object).ok()?;
-    let lent = list.lend_end(end.towards(), &limits, |mut node| {
-        steps.take(node.spare(), |_, reply| {
-            node.pop(|entry| reply_entry(entry, reply));
-            true
-        });
-    });
-    if lent.is_none() {
-        steps.take(list.len() - 1, |_, reply| {
-            list.pop(end.towards(), &limits, |entry| reply_entry(entry, reply)).is_some()
-        });
-    }
-    Some(())
 }
 
 /// LPOP and RPOP key [count].

@@ -13,10 +13,9 @@ use redoubt_wire::resp::reply::Reply;
 
 use super::Engine;
 use super::error::{CommandError, Handled, unknown_command, unknown_subcommand};
+use super::execute::is_plain;
 use super::request::{Hole, Task};
 use super::session::Session;
-use super::streak::is_plain;
-use super::streak::series::Series;
 use crate::access::Access;
 use crate::config::KeyspaceEvents;
 
@@ -89,10 +88,8 @@ pub struct Command {
     pub index: usize,
     /// `container|subcommand` for a subcommand, else the name.
     pub full_name: String,
-    /// It may be part of a streak (`engine/streak.rs`).
+    /// A cached verdict of the gates may cover it (`execute/verdict.rs`).
     pub is_plain: bool,
-    /// How it runs as a series, if it can.
-    pub series: Option<Series>,
 }
 
 impl std::fmt::Debug for Command {
@@ -130,14 +127,7 @@ impl CommandTable {
             let index = table.rows.len();
             let twice = table.by_name.insert(full_name.as_bytes().into(), index);
             assert!(twice.is_none(), "{full_name} stands twice in the command table");
-            table.rows.push(Command {
-                spec,
-                handler,
-                index,
-                full_name,
-                is_plain: is_plain(spec),
-                series: Series::of(spec),
-            });
+            table.rows.push(Command { spec, handler, index, full_name, is_plain: is_plain(spec) });
         }
         table
     }

@@ -14,7 +14,6 @@ use super::{Cx, Row, args, table};
 use crate::Engine;
 use crate::config::KeyspaceEvents;
 use crate::error::{Handled, NOT_POSITIVE, SYNTAX};
-use crate::streak::series::Steps;
 use crate::typed::{as_set, as_set_mut};
 
 mod combine;
@@ -83,20 +82,6 @@ fn sadd(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     }
     reply.integer(added as i64);
     Ok(())
-}
-
-/// A series of SADD key member.
-pub fn sadd_series(cx: &mut Cx<'_>, key: &[u8], steps: &mut Steps<'_>) -> Option<()> {
-    let limits = cx.engine.set_limits();
-    let mut object = cx.open(key)?;
-    let set = as_set_mut(&mut object).ok()?;
-    steps.take(usize::MAX, |member, reply| {
-        set.prepare_growth(1, &limits);
-        let is_new = set.add(member, &limits);
-        reply.integer(is_new.into());
-        is_new
-    });
-    Some(())
 }
 
 /// SREM key member …

@@ -32,22 +32,22 @@ pub struct Latency {
 }
 
 impl Latency {
-    /// Counts calls that took `ns` each.
+    /// Counts a call that took `ns`.
     #[inline(always)]
-    pub fn record(&mut self, ns: u64, calls: u64) {
+    pub fn record(&mut self, ns: u64) {
         // Times come in whole µs, and most commands take less than one.
         let class = if ns == 0 { class_of(1) } else { class_of(ns.min(MAX_NS)) };
         match self.counts.get_mut(class) {
-            Some(count) => *count += calls,
-            None => self.begin_with(class, calls),
+            Some(count) => *count += 1,
+            None => self.begin_with(class),
         }
-        self.total += calls;
+        self.total += 1;
     }
 
     #[cold]
-    fn begin_with(&mut self, class: usize, calls: u64) {
+    fn begin_with(&mut self, class: usize) {
         self.counts = vec![0; class_of(MAX_NS.next_power_of_two() - 1) + 1];
-        self.counts[class] = calls;
+        self.counts[class] = 1;
     }
 
     /// How many calls were counted.
@@ -103,7 +103,7 @@ mod tests {
         let mut latency = Latency::default();
         assert_eq!((latency.percentile_ns(50.0), latency.levels()), (0, vec![]));
         for us in [0, 1, 1, 3, 30, 100, 2_000_000] {
-            latency.record(us * 1000, 1);
+            latency.record(us * 1000);
         }
         assert_eq!(latency.calls(), 7);
         assert_eq!(latency.percentile_ns(50.0), 3007);

@@ -56,43 +56,6 @@ pub(super) fn pop<R>(
     Some(result)
 }
 
-/// The node at one end of a list, lent for several pops.
-#[derive(Debug)]
-pub struct EndNode<'a> {
-    deque: &'a mut Deque,
-    end: Towards,
-}
-
-impl EndNode<'_> {
-    /// How many elements may leave: all but one.
-    pub fn spare(&self) -> usize {
-        self.deque.len() - 1
-    }
-
-    /// Shows `read` the outermost element, which must be spare, and removes it.
-    #[inline(always)]
-    pub fn pop<R>(&mut self, read: impl FnOnce(Entry<'_>) -> R) -> R {
-        assert!(self.spare() > 0, "the node keeps an element");
-        if self.end == Towards::Head { self.deque.pop_front(read) } else { self.deque.pop_back(read) }
-    }
-}
-
-/// Lends `pop` the node at one end, if the list has several and that one has an element to spare.
-#[inline(always)]
-pub(super) fn lend(
-    rope: &mut Rope<ListNode>,
-    end: Towards,
-    limits: &ListLimits,
-    pop: impl FnOnce(EndNode<'_>),
-) -> Option<()> {
-    size_at(rope, end).filter(|(_, count)| *count > 1)?;
-    rope.update(if end == Towards::Head { 0 } else { rope.weight() - 1 }, |node, _| {
-        pop(EndNode { deque: as_deque(node), end });
-    });
-    settle(rope, if end == Towards::Head { 0 } else { rope.weight() }, limits);
-    Some(())
-}
-
 #[inline(always)]
 fn node_at(rope: &Rope<ListNode>, end: Towards) -> Option<&ListNode> {
     if end == Towards::Head { rope.first() } else { rope.last() }
@@ -111,11 +74,7 @@ fn size_at(rope: &Rope<ListNode>, end: Towards) -> Option<(usize, usize)> {
 /// The node at one end, which [`size_at`] has allowed, and which is about to `gain` elements.
 #[inline(always)]
 fn deque_at(rope: &mut Rope<ListNode>, end: Towards, gain: isize) -> &mut Deque {
-    as_deque(if end == Towards::Head { rope.first_mut(gain) } else { rope.last_mut(gain) })
-}
-
-#[inline(always)]
-fn as_deque(node: &mut ListNode) -> &mut Deque {
+    let node = if end == Towards::Head { rope.first_mut(gain) } else { rope.last_mut(gain) };
     if let ListNode::Packed(pack) = node {
         *node = ListNode::End(Box::new(Deque::new(pack)));
     }

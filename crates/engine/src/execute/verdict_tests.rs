@@ -1,4 +1,4 @@
-//! A pipeline with streaks against the same commands one by one.
+//! A pipeline with a cached verdict against the same commands one by one, each through all gates.
 
 use proptest::prelude::*;
 use redoubt_wire::resp::reply::Protocol;
@@ -6,10 +6,9 @@ use redoubt_wire::resp::request::Limits;
 
 use super::*;
 use crate::commands::COMMANDS;
-use crate::execute::Executed;
 use crate::testing::Harness;
 
-/// Commands that streaks are made of, and some that fail.
+/// Plain commands, and some that fail.
 const PLAIN: &[&str] = &[
     "SET k v",
     "set k 1 PX 100",
@@ -24,9 +23,10 @@ const PLAIN: &[&str] = &[
     "GET",
     "MSET k 1 other 2",
     "TTL k",
+    "DEL k 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 l",
 ];
 
-/// Commands that make series where they follow each other, and some that cannot. An element comes for the `#`.
+/// Commands that a bulk load or a queue repeats on one key. An element comes for the `#`.
 const REPEATED: &[&str] = &[
     "LPUSH l #",
     "lpush l #",
@@ -43,8 +43,8 @@ const REPEATED: &[&str] = &[
     "LPUSH k #",
     "LPUSHX l #",
 ];
-/// What bears on a series besides.
-const AROUND_SERIES: &[&str] = &[
+/// Commands that change how the repeated ones store their elements.
+const AROUND_REPEATED: &[&str] = &[
     "OBJECT FREQ l",
     "PEXPIRE l 5",
     "CONFIG SET set-max-intset-entries 0",
@@ -55,7 +55,7 @@ const AROUND_SERIES: &[&str] = &[
     "CONFIG SET notify-keyspace-events KEA",
 ];
 
-/// Commands that change what a streak relies on, and those that change it back.
+/// Commands that change what a cached verdict relies on, and those that change it back.
 const OTHERS: &[&str] = &[
     "MULTI",
     "EXEC",
@@ -83,33 +83,43 @@ const OTHERS: &[&str] = &[
     "ACL SETUSER default allkeys +@all",
     "ACL LOG",
     "BLPOP l 0",
+    "SCAN 0",
+    "",
 ];
 
 fn encoded(lines: &[&str]) -> Vec<u8> {
     let mut requests = Reply::new(Protocol::Resp2);
     for line in lines {
-        requests.array(line.split(' ').count());
-        line.split(' ').for_each(|word| requests.bulk(word.as_bytes()));
+        requests.array(line.split_whitespace().count());
+        line.split_whitespace().for_each(|word| requests.bulk(word.as_bytes()));
     }
     requests.buf
 }
 
-/// Executes the lines in one batch, until one has to wait. Returns the replies, and the lengths of the streaks.
+/// Executes the lines in one batch, until one has to wait: as a pipeline with so much `room` for replies, or else one by one.
+/// Returns the replies, and how many requests each call has tried.
 fn run(h: &mut Harness, lines: &[&str], room: Option<usize>) -> (String, Vec<usize>) {
     let (bytes, mut pipeline) = (encoded(lines), Pipeline::new());
     pipeline.fill(&bytes, &Limits::default(), lines.len()).unwrap();
-    let (mut pending, mut reply, mut streaks) = (&bytes[..], Reply::new(Protocol::Resp2), Vec::new());
+    let (mut pending, mut reply, mut runs) = (&bytes[..], Reply::new(Protocol::Resp2), Vec::new());
     let mut batch = h.engine.begin(h.client, h.now_ms).unwrap();
     while !pipeline.is_empty() {
-        let streak = room.and_then(|room| batch.execute_streak(&pipeline, pending, &mut reply, room));
-        streaks.extend(streak.map(|streak| streak.commands));
-        if streak.is_none() && batch.execute(&pipeline.args(pending), &mut reply) != Executed::Done {
+        let (tried, last) = match (room, &pipeline.args(pending)[..]) {
+            (Some(room), _) => {
+                let progress = batch.execute_pipeline(&pipeline, pending, &mut reply, room);
+                (progress.before_last + 1, progress.last)
+            }
+            (None, []) => (1, Executed::Done),
+            (None, args) => (1, batch.execute(args, &mut reply)),
+        };
+        runs.push(tried);
+        if last != Executed::Done {
             break;
         }
         batch.engine.take_holes();
-        pending = &pending[pipeline.pop(streak.map_or(1, |streak| streak.commands))..];
+        pending = &pending[pipeline.pop(tried)..];
     }
-    (String::from_utf8_lossy(&reply.buf).into_owned(), streaks)
+    (String::from_utf8_lossy(&reply.buf).into_owned(), runs)
 }
 
 /// All that the lines show to anybody, and the data that they leave. They come twice, and what has a short life expires between.
@@ -143,7 +153,7 @@ fn outcome(lines: &[&str], others: &str, room: Option<usize>) -> [String; 6] {
 
 proptest! {
     #[test]
-    fn nobody_can_tell_a_streak_from_single_commands(
+    fn a_cached_verdict_changes_no_result(
         lines in prop::collection::vec(prop_oneof![4 => prop::sample::select(PLAIN), 1 => prop::sample::select(OTHERS)], 1..40),
         others in prop::sample::select(&["PING", "PING", "MONITOR", "BLPOP l 0", "WATCH k", "PSUBSCRIBE *", "CLIENT TRACKING on BCAST"][..]),
         room in prop::sample::select(&[0, 20, usize::MAX][..]),
@@ -152,11 +162,11 @@ proptest! {
     }
 
     #[test]
-    fn nor_a_series(
+    fn a_cached_verdict_changes_no_result_of_commands_that_repeat(
         parts in prop::collection::vec((
             prop::sample::select(REPEATED),
             prop::collection::vec("[0-9]|[a-c]", 1..20),
-            prop_oneof![prop::sample::select(PLAIN), prop::sample::select(OTHERS), prop::sample::select(AROUND_SERIES)],
+            prop_oneof![prop::sample::select(PLAIN), prop::sample::select(OTHERS), prop::sample::select(AROUND_REPEATED)],
         ), 1..12),
         others in prop::sample::select(&["PING", "PING", "MONITOR", "BLPOP l 0", "PSUBSCRIBE *"][..]),
         room in prop::sample::select(&[20, usize::MAX][..]),
@@ -172,65 +182,35 @@ proptest! {
     }
 }
 
-/// The slow log and INFO after three times `line` on a list of five, while each look at the clock takes 30 ms.
-fn slow_log(line: &str, prepare: impl FnOnce(&mut Harness)) -> String {
+#[test]
+fn each_command_of_a_pipeline_has_its_own_time() {
     thread_local!(static NS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) });
     let mut h = Harness::new();
-    h.run("LPUSH l a a a a a");
-    prepare(&mut h);
     h.engine.ticks = || NS.replace(NS.get() + 30_000_000);
-    run(&mut h, &[line; 3], Some(usize::MAX));
+    assert_eq!(run(&mut h, &["RPUSH l b"; 3], Some(usize::MAX)).1, [3]);
     h.engine.ticks = || 0;
-    (h.run("SLOWLOG GET") + &h.run("INFO commandstats")).replace("\r\n", " ")
+    assert_eq!(h.run("SLOWLOG LEN"), ":3\r\n");
+    assert!(h.run("INFO commandstats").contains("calls=3,usec=90000,"));
 }
 
 #[test]
-fn a_slow_series_is_one_entry_of_the_slow_log_and_its_commands_share_the_time() {
-    for (line, as_one) in
-        [("RPUSH l b", "*5 $5 RPUSH $1 l $1 b $1 b $1 b $"), ("RPOP l", "*3 $4 RPOP $1 l $1 3 $")]
-    {
-        let shown = slow_log(line, |_| ());
-        assert!(shown.starts_with("*1 ") && shown.contains(as_one), "{shown}");
-        assert!(shown.contains("calls=3,usec=30000,usec_per_call=10000.00"), "{shown}");
-    }
-}
-
-#[test]
-fn there_is_no_series_where_somebody_needs_each_command() {
-    for setting in ["slowlog-log-slower-than 999", "maxmemory 100gb", "cluster-slot-stats-enabled yes"] {
-        let shown =
-            slow_log("RPUSH l b", |h| drop([h.run(&format!("CONFIG SET {setting}")), h.run("LLEN l")]));
-        assert!(shown.starts_with("*3 "), "{setting}: {shown}");
-    }
-    // A pause may hold back the command behind ASKING, which then begins a streak.
-    let shown = slow_log("RPUSH l b", |h| h.engine.clients.get_mut(h.client).unwrap().asking = true);
-    assert!(shown.starts_with("*3 "), "{shown}");
-}
-
-#[test]
-fn a_series_ends_with_the_room_for_replies() {
-    let mut h = Harness::new();
-    h.run("RPUSH l a b c d e f");
-    assert_eq!(run(&mut h, &["LPOP l"; 5], Some(2 * "$1\r\na\r\n".len())).1, [2, 2, 1]);
-}
-
-#[test]
-fn a_streak_ends_before_another_kind_of_command_and_behind_a_refusal_or_its_room() {
+fn a_run_ends_behind_another_kind_of_command_a_refusal_or_its_room() {
     let mut h = Harness::new();
     let lines = ["GET k", "GET k", "SET k v", "LPUSH k a", "PING", "GET k", "GET k"];
-    assert_eq!(run(&mut h, &lines, Some(usize::MAX)).1, [3, 1]);
+    assert_eq!(run(&mut h, &lines, Some(usize::MAX)).1, [5, 2]);
     assert_eq!(run(&mut h, &["GET k"; 5], Some(2 * "$1\r\nv\r\n".len())).1, [2, 2, 1]);
     h.run("CONFIG SET min-replicas-to-write 1");
-    let (replies, streaks) = run(&mut h, &["GET k", "GET k", "DEL k", "GET k"], Some(usize::MAX));
+    h.engine.take_holes();
+    let (replies, runs) = run(&mut h, &["GET k", "GET k", "DEL k", "GET k"], Some(usize::MAX));
     assert!(replies.contains("-NOREPLICAS") && replies.ends_with("v\r\n"), "{replies}");
-    assert_eq!(streaks, [2, 1]);
+    assert_eq!(runs, [3, 1]);
 }
 
 #[test]
-fn what_a_monitor_sees_of_its_own_streak_goes_to_nobody_else() {
+fn what_a_monitor_sees_of_its_own_pipeline_goes_to_nobody_else() {
     let mut h = Harness::new();
-    let (replies, streaks) = run(&mut h, &["MONITOR", "GET k", "SET secret v"], Some(usize::MAX));
-    assert!(streaks == [1] && replies.ends_with("\"SET\" \"secret\" \"v\"\r\n"), "{replies}");
+    let (replies, runs) = run(&mut h, &["MONITOR", "GET k", "SET secret v"], Some(usize::MAX));
+    assert!(runs == [1, 2] && replies.ends_with("\"SET\" \"secret\" \"v\"\r\n"), "{replies}");
     let other = h.connect();
     assert_eq!(h.run_as(other, "PING"), "+PONG\r\n");
 }

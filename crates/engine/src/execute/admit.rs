@@ -1,0 +1,155 @@
+//! All checks before a client's command runs: finds its row, holds it against the gates, and queues it in an open transaction.
+//!
+//! A command that a gate (`gates.rs`) refuses while a MULTI is open spoils the transaction.
+
+use redoubt_wire::resp::http::is_http;
+use redoubt_wire::resp::reply::Reply;
+
+use super::Executed;
+use crate::Engine;
+use crate::commands::spec::Flags;
+use crate::commands::{COMMANDS, Command};
+use crate::error::{self, CommandError};
+use crate::request::Output;
+use crate::session::{Class, Session};
+use crate::transaction::Queued;
+
+impl Engine {
+    /// Finds the command that `args` call, and returns it if it is to run now. Otherwise says what became of it: it is refused,
+    /// queued or held back.
+    #[inline(never)]
+    pub(super) fn admit(
+        &mut self,
+        session: &mut Session,
+        args: &[&[u8]],
+        reply: &mut Reply,
+    ) -> Result<&'static Command, Executed> {
+        reply.protocol = session.protocol;
+        if session.tell_debugger(args) {
+            return Err(Executed::Done);
+        }
+        let command = match resolve(session, args) {
+            Ok(command) => command,
+            Err(_) if is_http(args[0]) => {
+                self.end_http(session);
+                return Err(Executed::Done);
+            }
+            Err(error) => {
+                session.last_command = None;
+                self.refuse(session, None, error, reply);
+                return Err(Executed::Done);
+            }
+        };
+        session.last_command = Some(command);
+        if self.holds.any() && self.holds.hold_back(session, command, args) {
+            session.blocked = true;
+            return Err(Executed::Paused);
+        }
+        let saw_keys = self.saw_keys;
+        let allowed = match command.spec.accepts(args.len()) {
+            true => self.gates(session, command, args),
+            false => Err(error::wrong_arity(&command.full_name)),
+        };
+        if let Err(error) = allowed {
+            if self.waits_for_debugger() {
+                return Err(Executed::Paused);
+            }
+            self.turn_away(session, command, error, reply);
+            return Err(Executed::Done);
+        }
+        if self.pauses.any() && self.held_back(session, command, args) {
+            // It has seen nothing yet, so it needs no proof from the in-sync set.
+            self.saw_keys = saw_keys;
+            session.blocked = true;
+            return Err(Executed::Paused);
+        }
+        if session.tx.open && !runs_in_multi(command) {
+            // EXEC would be judged by what it will never run.
+            if !session.tx.aborted && !session.tx.dirty {
+                session.tx.push(Queued::new(command, args));
+            }
+            reply.simple("QUEUED");
+            return Err(Executed::Done);
+        }
+        self.units_apart = command.has(Flags::TOUCHES_ARBITRARY_KEYS);
+        Ok(command)
+    }
+
+    /// A gate has refused the command.
+    #[cold]
+    pub(super) fn turn_away(
+        &mut self,
+        session: &mut Session,
+        command: &'static Command,
+        error: CommandError,
+        reply: &mut Reply,
+    ) {
+        if !self.sends_away(session, &error) {
+            self.refuse(session, Some(command), error, reply);
+        }
+    }
+
+    /// The client speaks HTTP: nothing of what follows is a command.
+    fn end_http(&mut self, session: &mut Session) {
+        session.close_asap = true;
+        let now_ms = self.monotonic_ms();
+        if let Some(line) = self.http_warnings.line(&session.addr, now_ms) {
+            self.output(Output::Log(line));
+        }
+    }
+
+    /// Answers a command that does not get to run.
+    pub(crate) fn refuse(
+        &mut self,
+        session: &mut Session,
+        command: Option<&'static Command>,
+        error: CommandError,
+        reply: &mut Reply,
+    ) {
+        if session.tx.open {
+            session.tx.aborted = true;
+        }
+        if let Some(command) = command {
+            self.stats.by_command[command.index].rejected += 1;
+            if command.spec.name == "exec" {
+                self.discard(session);
+            }
+            // A refused EXEC says that it ends its transaction. Clients of a cluster need their errors as they are.
+            if command.spec.name == "exec" && !error.is_of_routing() {
+                let text = format!("EXECABORT Transaction discarded because of: {}", error.0);
+                self.stats.count_error("EXECABORT");
+                return reply.error(&text);
+            }
+        }
+        self.stats.count_error(error.code());
+        reply.error(&error.0);
+    }
+}
+
+/// The row of the session's last command, if `name` calls it: a pipeline of one command looks it up once.
+#[inline(always)]
+fn repeated(session: &Session, name: &[u8]) -> Option<&'static Command> {
+    session.last_command.filter(|last| {
+        last.spec.subcommands.is_empty() && last.spec.parent.is_none() && COMMANDS.is_call_of(last, name)
+    })
+}
+
+/// The command, not a subcommand, that a client calls by `name`.
+#[inline(always)]
+pub(crate) fn called(session: &Session, name: &[u8]) -> Option<&'static Command> {
+    repeated(session, name).or_else(|| COMMANDS.called(name))
+}
+
+/// The row that `args` call.
+#[inline(always)]
+fn resolve(session: &Session, args: &[&[u8]]) -> Result<&'static Command, CommandError> {
+    if let Some(last) = repeated(session, args[0]) {
+        return Ok(last);
+    }
+    if session.class == Class::Master { COMMANDS.resolve_of_master(args) } else { COMMANDS.resolve(args) }
+}
+
+/// Commands that act on a transaction instead of being queued in it.
+fn runs_in_multi(command: &Command) -> bool {
+    matches!(command.full_name.as_str(), "exec" | "discard" | "multi" | "watch" | "quit" | "reset")
+}

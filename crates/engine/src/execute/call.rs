@@ -1,0 +1,108 @@
+//! Calls a handler, and does what is due for every call: statistics, the slow log, monitors, and the keys that clients cache.
+//!
+//! The commands of clients come through here, and so do those of EXEC, of scripts, and of clients that have waited for a key.
+
+use redoubt_wire::resp::reply::Reply;
+
+use super::{Caller, Executed};
+use crate::Engine;
+use crate::commands::{Command, Cx};
+use crate::error::Handled;
+use crate::request::{Hole, Task};
+use crate::session::Session;
+
+impl Engine {
+    /// Runs a command that has passed the gates.
+    #[inline(always)]
+    pub(crate) fn call(
+        &mut self,
+        session: &mut Session,
+        command: &'static Command,
+        args: &[&[u8]],
+        reply: &mut Reply,
+        caller: Caller,
+    ) -> Executed {
+        let start = reply.buf.len();
+        let holes = self.holes.len();
+        let (commits, effects) = (self.commits, self.effects_seen);
+        let mut cx = Cx { engine: self, session, command, in_exec: !caller.may_wait() };
+        let result = (command.handler)(&mut cx, args, reply);
+        debug_assert!(
+            (self.commits > commits) == (self.effects_seen > effects),
+            "{} made {} commits and {} effects",
+            command.full_name,
+            self.commits - commits,
+            self.effects_seen - effects
+        );
+        if self.has_key_observers {
+            if std::mem::take(&mut self.has_begun_to_wait) {
+                // It is counted when it is answered, and shown to monitors once.
+                if !self.is_serving {
+                    self.feed_monitors(session, command, args);
+                }
+                return Executed::Waits;
+            }
+            self.note_keys(session, command, args, self.effects_seen > effects);
+        }
+        let failed = result.is_err() || reply.buf.get(start) == Some(&b'-') && self.holes.len() == holes;
+        if failed {
+            self.fail(result, start, holes, reply);
+        }
+        let tick = (self.ticks)();
+        let mut spent = tick.saturating_sub(std::mem::replace(&mut self.last_tick, tick));
+        if let Some(Hole { task: Task::Freeze { us }, .. }) = self.holes.get(holes..).and_then(<[Hole]>::last)
+        {
+            // DEBUG SLEEP takes its time when the handler is long through.
+            spent += us * 1000;
+        }
+        self.count_call(session, command, args, spent);
+        if !self.monitors.is_empty() && !self.is_serving {
+            self.feed_monitors(session, command, args);
+        }
+        if failed {
+            self.stats.by_command[command.index].failed += 1;
+        }
+        Executed::Done
+    }
+
+    /// Counts a call that took `ns`, and gives it to the slow log.
+    #[inline(always)]
+    fn count_call(&mut self, session: &Session, command: &Command, args: &[&[u8]], ns: u64) {
+        self.stats.commands += 1;
+        let stats = &mut self.stats.by_command[command.index];
+        stats.calls += 1;
+        stats.ns += ns;
+        if self.config.latency_tracking {
+            stats.latency.record(ns / 1000 * 1000);
+        }
+        self.log_if_slow(session, command, args, ns / 1000);
+    }
+
+    /// Counts the error that a handler has written at `start`, or puts the one that it has returned in the place of all it wrote.
+    #[cold]
+    fn fail(&mut self, result: Handled, start: usize, holes: usize, reply: &mut Reply) {
+        if let Err(error) = result {
+            reply.buf.truncate(start);
+            self.holes.truncate(holes);
+            reply.error(&error.0);
+        }
+        if !std::mem::take(&mut self.scripts.error_is_counted) {
+            self.stats.count_error(error_code(&reply.buf[start + 1..]));
+        }
+    }
+
+    /// Notes what a command means to those who cache keys or wait for them, beyond what its commits have told.
+    fn note_keys(&mut self, session: &Session, command: &Command, args: &[&[u8]], has_changed: bool) {
+        self.remember_keys(session, command, args);
+        if has_changed && matches!(command.spec.name, "flushall" | "flushdb" | "swapdb") {
+            self.invalidate_all();
+            self.watch.make_all_ready();
+        }
+    }
+}
+
+/// The code of an encoded error, its marker left out: what stands before the first blank.
+fn error_code(error: &[u8]) -> &str {
+    let end = error.iter().position(|b| *b == b' ' || *b == b'\r').unwrap_or(error.len());
+    std::str::from_utf8(&error[..end]).unwrap_or("ERR")
+}
