@@ -233,33 +233,21 @@ impl<L: Layout> HashTrie<L> {
 
     /// The value of `key`.
     pub fn get(&self, key: &[u8]) -> Option<&[u8]> {
-        let found = ahead::find::<L>(&self.root, key);
-        let (leaf, index) = found.or_else(|| self.root.find::<L>(&self.hasher.hash(key)))?;
+        let (leaf, index) = self.root.find::<L>(&self.hasher.hash(key))?;
         Some(L::split(leaf.entry(index)).1)
     }
 
-    /// Starts loading the entries of `keys`, for lookups that will follow in this order.
+    /// Starts loading the entries of `keys`, for lookups that will follow.
     pub fn prefetch(&self, keys: &[&[u8]]) {
         ahead::look(&self.root, &self.hasher, keys);
     }
 
     /// Sets the value of `key`; says whether the key is new.
-    #[inline(always)]
     pub fn insert(&mut self, key: &[u8], value: &[u8]) -> bool {
-        match ahead::find::<L>(&self.root, key).map(|found| Change::to::<L>(value, found)) {
-            Some(Change::Nothing) => false,
-            known => self.write(key, value, known),
-        }
-    }
-
-    /// The rest of [`Self::insert`], which may know already what is to change.
-    #[inline(never)]
-    fn write(&mut self, key: &[u8], value: &[u8], known: Option<Change>) -> bool {
         let hashed = self.hasher.hash(key);
         // Looking first costs little, as the path is then in the cache, and spares a table that shares its
         // branches with a snapshot the copies where nothing changes.
-        let change =
-            known.or_else(|| self.root.find::<L>(&hashed).map(|found| Change::to::<L>(value, found)));
+        let change = self.root.find::<L>(&hashed).map(|found| Change::to::<L>(value, found));
         match change {
             None => self.root.insert::<L>(&hashed, value, 0),
             Some(Change::Nothing) => {}
@@ -275,7 +263,7 @@ impl<L: Layout> HashTrie<L> {
     /// Removes `key`; says whether it was there.
     pub fn remove(&mut self, key: &[u8]) -> bool {
         let hashed = self.hasher.hash(key);
-        let found = ahead::find::<L>(&self.root, key).or_else(|| self.root.find::<L>(&hashed)).is_some();
+        let found = self.root.find::<L>(&hashed).is_some();
         if found {
             self.root.remove::<L>(&hashed, 0);
         }

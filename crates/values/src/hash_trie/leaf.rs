@@ -110,16 +110,10 @@ impl Leaf {
         let mut tagged = self.tagged(tag_of(hashed.word));
         loop {
             let index = tagged.next()?;
-            if self.has_at::<L>(index, hashed.key) {
+            if same(L::split(self.entry(index)).0, hashed.key) {
                 return Some(index);
             }
         }
-    }
-
-    /// Whether there is an entry at `index`, and its key is `key`.
-    #[inline(always)]
-    pub(super) fn has_at<L: Layout>(&self, index: usize, key: &[u8]) -> bool {
-        index < self.len() && same(L::split(self.entry(index)).0, key)
     }
 
     /// The entries with this tag, found without reading them.

@@ -126,7 +126,7 @@ fn apply(op: &Op, trie: &mut HashTrie<Fields>, model: &mut Model, frozen: &mut (
             trie.prefetch(&keys);
             apply(between, trie, model, frozen);
             keys.iter().for_each(|key| insert(trie, model, key, &vec![b'p'; len]));
-            // These trails are of another table.
+            // This look ahead is at another table.
             frozen.0.prefetch(&keys);
             keys.iter().for_each(|key| assert_eq!(trie.get(key), Some(&model[*key][..])));
         }
@@ -254,24 +254,6 @@ fn memory_stays_near_the_bytes_of_the_keys() {
     let per_key = trie.memory_usage(0) as f64 / f64::from(count);
     assert!(per_key < 16.0 + 14.0, "{per_key} bytes for a key of 16");
     assert!(trie.memory_usage(50).abs_diff(trie.memory_usage(0)) < trie.memory_usage(0) / 5);
-}
-
-#[test]
-fn trails_lead_to_nearly_all_keys_and_to_no_other() {
-    for width in [0, 12] {
-        let mut trie = HashTrie::<Members>::new(7);
-        let member = |id: usize| format!("{id:0width$}").into_bytes();
-        (0..20_000).for_each(|id| assert!(trie.insert(&member(id), &[])));
-        let mut found = 0;
-        for first in (0..40_000).step_by(16) {
-            let keys: Vec<_> = (first..first + 16).map(member).collect();
-            trie.prefetch(&keys.iter().map(Vec::as_slice).collect::<Vec<_>>());
-            let led = keys.iter().filter(|key| ahead::find::<Members>(&trie.root, key).is_some()).count();
-            assert!(first < 20_000 || led == 0);
-            found += led;
-        }
-        assert!(found > 18_000, "{found} of 20,000");
-    }
 }
 
 #[test]
