@@ -52,18 +52,6 @@ impl Batch<'_> {
             _ => {}
         }
     }
-
-    /// Starts loading the objects at `keys`, which other clients will look up next.
-    pub fn prefetch<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) {
-        let db = self.session().db;
-        self.engine.keyspace.prefetch(db, keys);
-    }
-
-    /// How many keys the client's database has.
-    pub fn database_len(&mut self) -> usize {
-        let db = self.session().db;
-        self.engine.keyspace.table(db).visible_len()
-    }
 }
 
 impl Cx<'_> {

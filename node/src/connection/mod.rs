@@ -134,8 +134,6 @@ pub struct Connection<S> {
     output_ended: bool,
     /// To be closed when the replies are out.
     closing: bool,
-    /// The last turn had one command, on a large database.
-    looks_up_singly: bool,
     /// It has given up room for input that it did not use, and owns no buffer again until much comes at once.
     is_slow: bool,
 }
@@ -166,7 +164,6 @@ impl<S: Socket> Connection<S> {
             input_ended: false,
             output_ended: false,
             closing: false,
-            looks_up_singly: false,
             is_slow: false,
         }
     }
@@ -177,11 +174,7 @@ impl<S: Socket> Connection<S> {
         while !self.input_ended && !self.closing {
             match self.wait(wanted, usize::MAX).await {
                 Event::Read => {
-                    let pending = self.work.as_ref().map_or(&[][..], |work| work.input.pending());
-                    let input = pending.len();
-                    if together::join(self.looks_up_singly.then_some(pending)) {
-                        worker::queue_again().await;
-                    }
+                    let input = self.work.as_ref().map_or(0, |work| work.input.pending().len());
                     let Some(missing) = self.execute().await else { return };
                     wanted = missing;
                     if input >= READ_BYTES {
@@ -404,7 +397,6 @@ impl<S: Socket> Connection<S> {
         let mut turn = Turn::More;
         let first = replies.position();
         let mut answered = 0;
-        together::load(&mut batch);
         let mut done = 0;
         while done < COMMANDS_PER_TURN {
             if pipeline.is_empty() {
@@ -421,7 +413,6 @@ impl<S: Socket> Connection<S> {
                     }
                 };
                 if pipeline.is_empty() {
-                    self.looks_up_singly = done == 1 && batch.database_len() >= together::LEAST_KEYS;
                     turn = Turn::Idle(missing);
                     break;
                 }
