@@ -78,7 +78,8 @@ mod tests {
             println!("survived");
             return;
         }
-        let name = "server::fault::tests::a_panic_in_a_vital_scope_ends_the_process_and_others_do_not";
+        let (_, module) = module_path!().split_once("::").expect("the crate's name comes first");
+        let name = &format!("{module}::a_panic_in_a_vital_scope_ends_the_process_and_others_do_not");
         let program = std::env::current_exe().expect("a test has a program");
         let ended = Command::new(program).args(["--exact", name, "--nocapture"]).env(CHILD, "1").output();
         let ended = ended.expect("the program starts again");
