@@ -9,13 +9,13 @@
 use std::sync::{Arc, LazyLock};
 
 use redoubt_wire::acl::{
-    Access, Call, Catalog, Change, ChannelUses, Context, Denied, Event, KeyUse, KeyUses, Log, Reason, User,
-    Users,
+    Access, Call, Catalog, Change, ChannelUses, Context, Denials, Denied, Event, KeyUse, KeyUses, Log,
+    Reason, User, Users,
 };
 
 use super::Engine;
 use super::commands::keys::KeyFlags;
-use super::commands::spec::{ChannelArgs, Flags};
+use super::commands::spec::Flags;
 use super::commands::{COMMANDS, Command, client, redis};
 use super::session::{ClientId, Session};
 use crate::config::{AclPubsubDefault, Config};
@@ -27,25 +27,11 @@ pub static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
     Catalog::new(rows, redis::NAMES)
 });
 
-/// How often something was denied, for INFO. CONFIG RESETSTAT leaves these figures alone.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Denials {
-    /// Logging in.
-    pub auth: u64,
-    /// A command.
-    pub commands: u64,
-    /// A key.
-    pub keys: u64,
-    /// A channel.
-    pub channels: u64,
-}
-
 /// The users and what they were denied.
 #[derive(Debug)]
 pub struct Acl {
-    users: Users,
+    pub(super) users: Users,
     pub(super) log: Log,
-    denials: Denials,
 }
 
 impl Acl {
@@ -53,7 +39,7 @@ impl Acl {
     pub fn new(config: &Config) -> Acl {
         let mut users = Users::new(&CATALOG, all_channels(config));
         users.set_default_password(requirepass(config));
-        Acl { users, log: Log::default(), denials: Denials::default() }
+        Acl { users, log: Log::default() }
     }
 
     /// All users.
@@ -63,7 +49,7 @@ impl Acl {
 
     /// How often something was denied.
     pub fn denials(&self) -> &Denials {
-        &self.denials
+        self.log.denials()
     }
 }
 
@@ -80,12 +66,7 @@ pub fn all_channels(config: &Config) -> bool {
 impl Command {
     /// What the rules see of a call of this command, which has passed the check of its arity.
     fn seen<'a>(&self, words: &'a [&'a [u8]], keys: &'a dyn Fn() -> KeyUses) -> Call<'a> {
-        let channels = match self.spec.channels {
-            ChannelArgs::None => ChannelUses::default(),
-            ChannelArgs::First => ChannelUses { words: 1..words.len().min(2), are_patterns: false },
-            ChannelArgs::All => ChannelUses { words: 1..words.len(), are_patterns: false },
-            ChannelArgs::AllPatterns => ChannelUses { words: 1..words.len(), are_patterns: true },
-        };
+        let channels = ChannelUses::of(self.spec.channels, words.len());
         let before_login = self.has(Flags::NO_AUTH);
         Call { command: self.index, before_login, words, keys, channels }
     }
@@ -148,10 +129,7 @@ impl Engine {
     ) -> Result<(), Denied> {
         let user = session.user();
         command.check(user, words).inspect_err(|denied| {
-            let object = match denied {
-                Denied::Command => command.full_name.as_bytes(),
-                Denied::Key(at) | Denied::Channel(at) => words[*at],
-            };
+            let object = denied.object(&command.full_name, words);
             self.log_denial(session, (*denied).into(), context, object, user.name());
         })
     }
@@ -172,13 +150,6 @@ impl Engine {
         object: &[u8],
         user: &[u8],
     ) {
-        let denials = &mut self.acl.denials;
-        *match reason {
-            Reason::Auth => &mut denials.auth,
-            Reason::Command => &mut denials.commands,
-            Reason::Key => &mut denials.keys,
-            Reason::Channel => &mut denials.channels,
-        } += 1;
         let client = client::line(session, self.now_ms).trim_end().to_string();
         let event = Event { reason, context, object: object.to_vec(), user: user.to_vec(), client };
         self.acl.log.add(event, self.now_ms, self.config.acllog_max_len as usize);
@@ -223,25 +194,6 @@ impl Engine {
         }
     }
 
-    /// ACL SETUSER.
-    pub(super) fn set_user(
-        &mut self,
-        running: &mut Session,
-        name: &[u8],
-        rules: &[&[u8]],
-    ) -> Result<(), String> {
-        let change = self.acl.users.set(name, rules)?;
-        self.user_changed(Some(running), &change);
-        Ok(())
-    }
-
-    /// ACL DELUSER for one name: whether there was such a user. Its clients are closed.
-    pub(super) fn delete_user(&mut self, running: &mut Session, name: &[u8]) -> bool {
-        let Some(user) = self.acl.users.delete(name) else { return false };
-        self.close_clients_of(running, |gone| gone.name() == user.name());
-        true
-    }
-
     /// ACL LOAD by `client`: takes over the text of the ACL file, named `file`. As in Redis, whoever is
     /// logged in as another user than the default one is closed, whether that user has changed or not.
     ///
@@ -270,8 +222,8 @@ impl Engine {
 
     /// Hands a user's new rules to the sessions that have the old ones. Who listens to what the user
     /// may no longer listen to is closed.
-    fn user_changed(&mut self, running: Option<&mut Session>, change: &Change) {
-        let listeners_stay = change.before.as_ref().is_none_or(|before| change.now.keeps_channels_of(before));
+    pub(super) fn user_changed(&mut self, running: Option<&mut Session>, change: &Change) {
+        let listeners_stay = change.keeps_channels();
         let mut lost = Vec::new();
         let visit = |session: &mut Session| {
             if session.user().name() != change.now.name() {
@@ -294,7 +246,7 @@ impl Engine {
     }
 
     /// Closes the clients of users that are gone. The running one still gets its reply, as nobody.
-    fn close_clients_of(&mut self, running: &mut Session, is_gone: impl Fn(&User) -> bool) {
+    pub(super) fn close_clients_of(&mut self, running: &mut Session, is_gone: impl Fn(&User) -> bool) {
         let victims: Vec<ClientId> =
             self.clients.iter().filter(|session| is_gone(session.user())).map(|session| session.id).collect();
         victims.into_iter().for_each(|client| self.kill(client));

@@ -79,8 +79,6 @@ errors! {
     STRING_TOO_LONG = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
     /// Commands before AUTH.
     NO_AUTH = "NOAUTH Authentication required.";
-    /// A wrong name or password.
-    WRONG_PASS = redoubt_wire::acl::answers::WRONG_PASSWORD;
     /// Writes on a replica.
     READ_ONLY = "READONLY You can't write against a read only replica.";
     /// Writes on a master that was one before it was started (`master-rejoin-guard`). The code is the one
@@ -112,8 +110,6 @@ errors! {
     WATCH_IN_MULTI = "ERR WATCH inside MULTI is not allowed";
     /// A command that can't be queued.
     NO_MULTI = "ERR Command not allowed inside a transaction";
-    /// HELLO with a version other than 2 and 3.
-    NO_PROTO = "NOPROTO unsupported protocol version";
 }
 
 /// What the rules of a user deny.

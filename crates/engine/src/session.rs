@@ -12,6 +12,7 @@ use redoubt_replication::options::ReplicaOptions;
 use redoubt_wire::acl::User;
 use redoubt_wire::resp::reply::Protocol;
 use redoubt_wire::session::tracking::Tracking;
+pub use redoubt_wire::session::{Library, ReplyMode};
 
 use super::blocking::KeyWait;
 use super::commands::Command;
@@ -35,20 +36,6 @@ pub enum Class {
     Replica,
     /// The link to this node's master, whose stream is applied.
     Master,
-}
-
-/// How CLIENT REPLY has set the replies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub enum ReplyMode {
-    /// Every command is answered.
-    #[default]
-    On,
-    /// No command is answered.
-    Off,
-    /// The next command is not answered.
-    SkipNext,
-    /// The command that runs is not answered; then as `On`.
-    Skip,
 }
 
 /// One client's state.
@@ -124,15 +111,6 @@ pub struct Session {
     pub write_offset: u64,
     /// Bytes of requests not understood yet, and of replies not sent yet, as the driver last said.
     pub buffers: Buffers,
-}
-
-/// The client library that a client says it uses.
-#[derive(Clone, Debug, Default)]
-pub struct Library {
-    /// LIB-NAME.
-    pub name: Vec<u8>,
-    /// LIB-VER.
-    pub version: Vec<u8>,
 }
 
 /// Sizes of a connection's buffers in bytes, for CLIENT LIST.

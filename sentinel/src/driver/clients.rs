@@ -7,11 +7,12 @@ use redoubt_wire::acl::User;
 use redoubt_wire::commands::spec::CommandSpec;
 use redoubt_wire::glob::glob_match;
 use redoubt_wire::resp::reply::{Protocol, Reply};
+use redoubt_wire::session::tracking::{PrefixChange, Tracking};
+use redoubt_wire::session::{Library, ReplyMode};
 
 use super::roster::{Listeners, Roster};
 use super::server::{Connection, NewClient, Remote};
 use super::settings::{OutputLimit, Settings};
-use super::tracking::Tracking;
 use crate::core::ClientId;
 use crate::core::timers::Ms;
 
@@ -21,25 +22,13 @@ const CHECK_MS: Ms = 1000;
 /// What a client from elsewhere is told in protected mode.
 const PROTECTED: &[u8] = b"-DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the default user. In this mode connections are only accepted from the loopback interface. To let others connect, set 'protected-mode no' or a password ('requirepass', or an ACL user) in the configuration file of this Sentinel, and restart it.\r\n";
 
-/// Which replies a client wants (CLIENT REPLY).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReplyMode {
-    /// All.
-    On,
-    /// None.
-    Off,
-    /// All but the next.
-    SkipNext,
-}
-
 /// A client.
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) id: ClientId,
     pub(crate) remote: Remote,
-    pub(crate) name: String,
-    pub(crate) lib_name: String,
-    pub(crate) lib_version: String,
+    pub(crate) name: Arc<[u8]>,
+    pub(crate) library: Option<Box<Library>>,
     pub(crate) protocol: Protocol,
     pub(crate) authenticated: bool,
     /// The user it is logged in as, with the rules in force.
@@ -170,9 +159,8 @@ impl Clients {
         let client = Client {
             id: new.id,
             remote: new.remote,
-            name: String::new(),
-            lib_name: String::new(),
-            lib_version: String::new(),
+            name: Arc::default(),
+            library: None,
             protocol: Protocol::Resp2,
             authenticated: user.is_open(),
             user: user.clone(),
@@ -199,16 +187,18 @@ impl Clients {
         self.over_limit.remove(&id);
     }
 
-    /// Carries out CLIENT TRACKING.
+    /// Runs `change` on a client's tracking settings, and keeps the tables of prefixes and tracking clients in step.
     ///
     /// # Errors
-    /// The error that is the reply.
-    pub(super) fn set_tracking(&mut self, id: ClientId, words: &[&[u8]]) -> Result<(), String> {
+    /// The error of `change`.
+    pub(super) fn change_tracking(
+        &mut self,
+        id: ClientId,
+        change: impl FnOnce(&mut Tracking, &dyn Fn(u64) -> bool) -> Result<PrefixChange, String>,
+    ) -> Result<(), String> {
         let Some(client) = self.all.get_mut(&id) else { return Ok(()) };
         let mut tracking = std::mem::take(&mut client.tracking);
-        tracking.prefixes().iter().for_each(|prefix| self.prefixes.remove(prefix, id));
-        let outcome = tracking.set(words, |other| self.all.get(&ClientId(other)).is_some());
-        tracking.prefixes().iter().for_each(|prefix| self.prefixes.add(prefix, id));
+        let changed = change(&mut tracking, &|other| self.all.get(&ClientId(other)).is_some());
         if tracking.is_on() {
             self.tracking.insert(id);
         } else {
@@ -217,7 +207,10 @@ impl Clients {
         if let Some(client) = self.all.get_mut(&id) {
             client.tracking = tracking;
         }
-        outcome
+        let PrefixChange { added, removed } = changed?;
+        removed.iter().for_each(|prefix| self.prefixes.remove(prefix, id));
+        added.iter().for_each(|prefix| self.prefixes.add(prefix, id));
+        Ok(())
     }
 
     /// Queues bytes; a client that lets too many pile up is dropped. A push counts against the limit of subscribers.

@@ -1,26 +1,22 @@
 //! The commands a Sentinel knows, and COMMAND, which tells clients about them.
 //!
-//! Their specs are those of a data node, from the wire crate; only SENTINEL and the forms of CLIENT that
-//! nodes lack are the Sentinel's own.
+//! Their specs are those of a data node, from the wire crate; only SENTINEL and the list of CLIENT's
+//! subcommands are the Sentinel's own.
 
 use std::collections::HashMap;
 
 use redoubt_wire::commands::help;
 use redoubt_wire::commands::introspection::{COMMAND_HELP, Catalogue};
-use redoubt_wire::commands::spec::{
-    CommandSpec, Flags, Group, acl, command, flag, flags, integer, one_of, string,
-};
+use redoubt_wire::commands::spec::{CommandSpec, Group, command, flags};
 use redoubt_wire::commands::table::{
-    ACL, AUTH, CLIENT_GETNAME, CLIENT_GETREDIR, CLIENT_HELP, CLIENT_ID, CLIENT_INFO, CLIENT_KILL,
-    CLIENT_LIST, CLIENT_NO_EVICT, CLIENT_PAUSE, CLIENT_REPLY, CLIENT_SETINFO, CLIENT_SETNAME,
-    CLIENT_TRACKINGINFO, CLIENT_UNBLOCK, CLIENT_UNPAUSE, COMMAND, HELLO, INFO, PING, PSUBSCRIBE, PUBLISH,
-    PUNSUBSCRIBE, ROLE, SHUTDOWN, SUBSCRIBE, UNSUBSCRIBE,
+    ACL, AUTH, CLIENT_CACHING, CLIENT_GETNAME, CLIENT_GETREDIR, CLIENT_HELP, CLIENT_ID, CLIENT_INFO,
+    CLIENT_KILL, CLIENT_LIST, CLIENT_NO_EVICT, CLIENT_PAUSE, CLIENT_REPLY, CLIENT_SETINFO, CLIENT_SETNAME,
+    CLIENT_TRACKING, CLIENT_TRACKINGINFO, CLIENT_UNBLOCK, CLIENT_UNPAUSE, COMMAND, HELLO, INFO, PING,
+    PSUBSCRIBE, PUBLISH, PUNSUBSCRIBE, ROLE, SHUTDOWN, SUBSCRIBE, UNSUBSCRIBE,
 };
 use redoubt_wire::resp::reply::Reply;
 
 use crate::core::SENTINEL;
-
-const ON_CONNECTIONS: Flags = flags![NOSCRIPT LOADING STALE SENTINEL];
 
 /// `CLIENT`, without what concerns keys.
 pub(super) static CLIENT: CommandSpec = command(
@@ -50,42 +46,6 @@ pub(super) static CLIENT: CommandSpec = command(
     &CLIENT_TRACKINGINFO,
     &CLIENT_UNBLOCK,
     &CLIENT_UNPAUSE,
-]);
-
-/// `CLIENT CACHING`.
-static CLIENT_CACHING: CommandSpec = command(
-    "caching",
-    3,
-    Group::Connection,
-    "6.0.0",
-    "O(1)",
-    "Says whether the keys of the next command are tracked.",
-)
-.of("client")
-.flags(ON_CONNECTIONS)
-.acl(acl![CONNECTION])
-.args(&[one_of("mode", &[flag("yes", "YES"), flag("no", "NO")])]);
-
-/// `CLIENT TRACKING`.
-static CLIENT_TRACKING: CommandSpec = command(
-    "tracking",
-    -3,
-    Group::Connection,
-    "6.0.0",
-    "O(N) in the prefixes",
-    "Turns the tracking of keys for this connection on or off.",
-)
-.of("client")
-.flags(ON_CONNECTIONS)
-.acl(acl![CONNECTION])
-.args(&[
-    one_of("status", &[flag("on", "ON"), flag("off", "OFF")]),
-    integer("client-id").token("REDIRECT").optional(),
-    string("prefix").token("PREFIX").optional().multiple_token(),
-    flag("bcast", "BCAST").optional(),
-    flag("optin", "OPTIN").optional(),
-    flag("optout", "OPTOUT").optional(),
-    flag("noloop", "NOLOOP").optional(),
 ]);
 
 static TABLE: &[&CommandSpec] = &[
@@ -170,6 +130,8 @@ pub(super) fn answer(spec: &CommandSpec, words: &[&[u8]], reply: &mut Reply) {
 
 #[cfg(test)]
 mod tests {
+    use redoubt_wire::commands::spec::Flags;
+
     use super::*;
 
     #[test]

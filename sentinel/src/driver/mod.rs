@@ -7,6 +7,7 @@
 //! this process was stopped for a while.
 
 pub(crate) mod acl;
+mod caller;
 mod client_command;
 mod clients;
 mod command_table;
@@ -23,7 +24,6 @@ pub(crate) mod server;
 mod session;
 pub mod settings;
 pub(crate) mod state_file;
-mod tracking;
 mod watchdog;
 
 #[cfg(test)]

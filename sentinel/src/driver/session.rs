@@ -1,13 +1,13 @@
 //! Commands of clients: what concerns the connection is answered here, what concerns the
 //! monitored masters by the state machine.
 
-use redoubt_wire::acl::{DEFAULT_USER, answers};
 use redoubt_wire::commands::spec::{CommandSpec, Flags};
 use redoubt_wire::resp::http::is_http;
 use redoubt_wire::resp::reply::{Protocol, Reply};
-use redoubt_wire::session::hello::{self, Hello};
+use redoubt_wire::session::{client, login};
 
 use super::acl::Acl;
+use super::caller::Caller;
 use super::clients::Client;
 use super::command_table::{self, Renames};
 use super::roster::Listeners;
@@ -118,19 +118,24 @@ impl Driver {
         argv: &[Vec<u8>],
         now: Ms,
     ) -> Then {
-        match name {
-            "client" => return self.client_command(id, spec, argv, now),
-            "acl" => return self.acl_command(id, argv),
-            "shutdown" => return self.shutdown(id, argv),
-            _ => {}
+        if name == "shutdown" {
+            return self.shutdown(id, argv);
         }
         let Some(client) = self.clients.all.get_mut(&id) else { return Then::Silence };
         let mut reply = Reply::new(client.protocol);
         let words: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
         match name {
             "ping" => ping(client, argv, &mut reply),
-            "auth" => auth(client, &mut self.acl, argv, now, &mut reply),
-            "hello" => hello(client, &mut self.acl, argv, now, &mut reply),
+            "auth" | "hello" | "client" | "acl" => {
+                let mut caller = Caller::new(self, id, now);
+                let outcome = match name {
+                    "auth" => login::auth(&mut caller, &words, &mut reply),
+                    "hello" => login::hello(&mut caller, &words, &mut reply),
+                    "client" => client::run(&mut caller, spec, &words, &mut reply),
+                    _ => return caller.acl_command(spec, &words, reply),
+                };
+                return caller.finish(outcome, reply);
+            }
             "command" => command_table::answer(spec, &words, &mut reply),
             "subscribe" | "psubscribe" => {
                 let listeners =
@@ -245,55 +250,6 @@ fn ping(client: &Client, argv: &[Vec<u8>], reply: &mut Reply) {
             None => reply.simple("PONG"),
         }
     }
-}
-
-fn auth(client: &mut Client, acl: &mut Acl, argv: &[Vec<u8>], now: Ms, reply: &mut Reply) {
-    let (user, password) = match argv {
-        [_, _] if acl.default_user().needs_no_password() => return reply.error(answers::NO_PASSWORD_SET),
-        [_, password] => (DEFAULT_USER, password),
-        [_, user, password] => (user.as_slice(), password),
-        _ => return reply.error("ERR syntax error"),
-    };
-    if acl.log_in(client, &argv[0], user, password, now) {
-        reply.ok();
-    } else {
-        reply.error(answers::WRONG_PASSWORD);
-    }
-}
-
-fn hello(client: &mut Client, acl: &mut Acl, argv: &[Vec<u8>], now: Ms, reply: &mut Reply) {
-    let words: Vec<&[u8]> = argv[1..].iter().map(Vec::as_slice).collect();
-    let Hello { protocol, login, name } = match Hello::parse(&words) {
-        Ok(hello) => hello,
-        Err(error) => return reply.error(&error),
-    };
-    if let Some((user, password)) = login
-        && !acl.log_in(client, &argv[0], user, password, now)
-    {
-        return reply.error(answers::WRONG_PASSWORD);
-    }
-    if !client.authenticated && !acl.default_user().is_open() {
-        return reply.error(hello::NO_AUTH);
-    }
-    if let Some(name) = name {
-        client.name = String::from_utf8_lossy(name).into_owned();
-    }
-    let protocol = protocol.unwrap_or(client.protocol);
-    client.protocol = protocol;
-    reply.protocol = protocol;
-    reply.map(6);
-    for (field, value) in [("server", "redis"), ("version", redoubt_wire::REDIS_VERSION)] {
-        reply.bulk(field.as_bytes());
-        reply.bulk(value.as_bytes());
-    }
-    reply.bulk(b"proto");
-    reply.integer(if protocol == Protocol::Resp3 { 3 } else { 2 });
-    reply.bulk(b"id");
-    reply.integer(client.id.0 as i64);
-    reply.bulk(b"mode");
-    reply.bulk(b"sentinel");
-    reply.bulk(b"modules");
-    reply.array(0);
 }
 
 fn confirm(client: &Client, kind: &str, channel: Option<&[u8]>, reply: &mut Reply) {

@@ -114,3 +114,10 @@ async fn info_measures_buffers_subscriptions_and_tracking() {
     bench.driver.take(Event::ClientGone(ClientId(0)));
     assert_eq!(names.map(|name| bench.field(name)), [1, 0, 0, 0]);
 }
+
+#[tokio::test]
+async fn a_killed_client_leaves_the_table_at_once() {
+    let mut bench = Bench::with_clients(3).await;
+    bench.request(0, "CLIENT KILL ID 2").await;
+    assert_eq!(bench.field("connected_clients"), 2);
+}

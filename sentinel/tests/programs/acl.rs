@@ -196,3 +196,13 @@ fn a_default_user_that_was_opened_by_hand_stays_open_beside_a_password() {
     wait_for("the Sentinel", || ask(s.port, "PING").is_some());
     assert_eq!(text(&ask(s.port, "PING").unwrap()), "PONG");
 }
+
+#[test]
+fn dryrun_help_and_errors_use_the_new_names_of_renamed_commands() {
+    let (s, _dir) = start("rename-command info facts\nrename-command acl rules\n", "");
+    let mut admin = Client::connect(s.port).unwrap();
+    assert_eq!(say(&mut admin, "RULES DRYRUN default FACTS"), "OK");
+    assert_eq!(say(&mut admin, "RULES DRYRUN default INFO"), "ERR Command 'INFO' not found");
+    assert!(texts(&admin.ask(&["rules", "HELP"]).unwrap())[0].starts_with("RULES <subcommand>"));
+    assert!(say(&mut admin, "RULES CAT a b").ends_with("for 'CAT'. Try RULES HELP."));
+}

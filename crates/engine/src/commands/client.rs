@@ -1,132 +1,145 @@
 //! CLIENT: what is known of the connections, and what may be done to them.
+//!
+//! A Sentinel has all subcommands but NO-TOUCH too, so their handler is in [`redoubt_wire::session::client`].
 
-use std::sync::Arc;
-
-use redoubt_wire::commands::client_help::client_help;
 use redoubt_wire::resp::reply::Reply;
-use redoubt_wire::session::kill::{Candidate, ClientType, KillFilter};
+use redoubt_wire::session::client::{self, ClientHost};
+use redoubt_wire::session::kill::{Candidate, ClientType};
 use redoubt_wire::session::line::ClientLine;
-use redoubt_wire::session::options::{
-    BAD_NAME, LibraryField, PauseRequest, UnblockRequest, is_printable, on_or_off,
-};
+use redoubt_wire::session::options::{PauseRequest, UnblockRequest, on_or_off};
 use redoubt_wire::session::tracking::{PrefixChange, Tracking};
 
-use super::args::{self, is};
 use super::help::container;
+use super::spec::CommandSpec;
 use super::{Cx, Row, table};
 use crate::Engine;
-use crate::error::{CommandError, Handled, SYNTAX};
+use crate::error::{CommandError, Handled};
 use crate::pause::{Pause, Reason};
 use crate::request::{EndOfWait, Output, Unblock};
-use crate::session::{Class, ClientId, ReplyMode, Session};
+use crate::session::{Class, ClientId, Session};
 
 /// The rows of this family.
 pub const ROWS: &[Row] = &[
     (&table::CLIENT, container),
-    (&table::CLIENT_CACHING, caching),
-    (&table::CLIENT_GETNAME, getname),
-    (&table::CLIENT_GETREDIR, getredir),
-    (&table::CLIENT_HELP, help),
-    (&table::CLIENT_ID, id),
-    (&table::CLIENT_INFO, info),
-    (&table::CLIENT_KILL, kill),
-    (&table::CLIENT_LIST, list),
-    (&table::CLIENT_NO_EVICT, no_evict),
+    (&table::CLIENT_CACHING, run),
+    (&table::CLIENT_GETNAME, run),
+    (&table::CLIENT_GETREDIR, run),
+    (&table::CLIENT_HELP, run),
+    (&table::CLIENT_ID, run),
+    (&table::CLIENT_INFO, run),
+    (&table::CLIENT_KILL, run),
+    (&table::CLIENT_LIST, run),
+    (&table::CLIENT_NO_EVICT, run),
     (&table::CLIENT_NO_TOUCH, no_touch),
-    (&table::CLIENT_PAUSE, pause),
-    (&table::CLIENT_REPLY, reply_mode),
-    (&table::CLIENT_SETINFO, setinfo),
-    (&table::CLIENT_SETNAME, setname),
-    (&table::CLIENT_TRACKING, tracking),
-    (&table::CLIENT_TRACKINGINFO, trackinginfo),
-    (&table::CLIENT_UNBLOCK, unblock),
-    (&table::CLIENT_UNPAUSE, unpause),
+    (&table::CLIENT_PAUSE, run),
+    (&table::CLIENT_REPLY, run),
+    (&table::CLIENT_SETINFO, run),
+    (&table::CLIENT_SETNAME, run),
+    (&table::CLIENT_TRACKING, run),
+    (&table::CLIENT_TRACKINGINFO, run),
+    (&table::CLIENT_UNBLOCK, run),
+    (&table::CLIENT_UNPAUSE, run),
 ];
 
-/// CLIENT HELP.
-fn help(_: &mut Cx<'_>, _: &[&[u8]], reply: &mut Reply) -> Handled {
-    client_help(&table::CLIENT, reply);
-    Ok(())
+/// Every subcommand that a Sentinel has too.
+fn run(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let spec = cx.command.spec;
+    client::run(cx, spec, args, reply).map_err(CommandError::new)
 }
 
-/// What a session is, as TYPE filters know it.
-fn type_of(session: &Session) -> ClientType {
-    match session.class {
-        Class::Master => ClientType::Master,
-        Class::Replica => ClientType::Replica,
-        Class::Normal if session.in_pubsub() => ClientType::Pubsub,
-        Class::Normal => ClientType::Normal,
-    }
-}
-
-/// A connection's name as SETNAME takes it: no blanks, no special characters.
-fn valid_name(name: &[u8]) -> Result<Arc<[u8]>, CommandError> {
-    if is_printable(name) { Ok(Arc::from(name)) } else { Err(CommandError::new(BAD_NAME)) }
-}
-
-/// CLIENT ID.
-fn id(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    reply.integer(cx.session.id as i64);
-    Ok(())
-}
-
-/// CLIENT GETNAME.
-fn getname(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let name = &cx.session.name;
-    reply.bulk_or_null((!name.is_empty()).then_some(name));
-    Ok(())
-}
-
-/// CLIENT SETNAME name.
-fn setname(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.session.name = valid_name(args[2])?;
+/// CLIENT NO-TOUCH ON|OFF.
+fn no_touch(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    cx.session.no_touch = on_or_off(args[2]).map_err(CommandError::new)?;
     reply.ok();
     Ok(())
 }
 
-/// CLIENT SETINFO LIB-NAME|LIB-VER value.
-fn setinfo(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let field = LibraryField::parse(args[2], args[3]).map_err(CommandError::new)?;
-    let library = cx.session.library.get_or_insert_default();
-    match field {
-        LibraryField::Name => library.name = args[3].to_vec(),
-        LibraryField::Version => library.version = args[3].to_vec(),
-    }
-    reply.ok();
-    Ok(())
-}
+impl ClientHost for Cx<'_> {
+    type Client = Session;
 
-/// CLIENT INFO.
-fn info(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let mut text = String::new();
-    describe(cx.session, cx.engine.now_ms, &mut text);
-    reply.verbatim("txt", text.as_bytes());
-    Ok(())
-}
+    const SPEC: &'static CommandSpec = &table::CLIENT;
 
-/// CLIENT LIST [TYPE type] [ID client-id …].
-fn list(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let mut text = String::new();
-    let now_ms = cx.engine.now_ms;
-    match args[2..] {
-        [] => cx.sessions().into_iter().for_each(|s| describe(s, now_ms, &mut text)),
-        [option, wanted] if is(option, "type") => {
-            let wanted = ClientType::parse(wanted).map_err(CommandError::new)?;
-            let sessions = cx.sessions().into_iter().filter(|s| type_of(s) == wanted);
-            sessions.for_each(|s| describe(s, now_ms, &mut text));
-        }
-        [option, ref ids @ ..] if is(option, "id") && !ids.is_empty() => {
-            for id in ids {
-                let id = args::int(id).map_err(|_| CommandError::new("ERR Invalid client ID"))?;
-                if let Some(session) = cx.session_by_id(id as ClientId) {
-                    describe(session, now_ms, &mut text);
-                }
-            }
-        }
-        _ => return Err(SYNTAX),
+    fn clients(&self) -> Vec<&Session> {
+        let mut sessions = self.engine.clients.sorted();
+        let index = sessions.partition_point(|s| s.id < self.session.id);
+        sessions.insert(index, self.session);
+        sessions
     }
-    reply.verbatim("txt", text.as_bytes());
-    Ok(())
+
+    fn client(&self, id: ClientId) -> Option<&Session> {
+        if id == self.session.id { Some(self.session) } else { self.engine.clients.get(id) }
+    }
+
+    fn candidate(session: &Session) -> Candidate<'_> {
+        Candidate {
+            id: session.id,
+            kind: match session.class {
+                Class::Master => ClientType::Master,
+                Class::Replica => ClientType::Replica,
+                Class::Normal if session.in_pubsub() => ClientType::Pubsub,
+                Class::Normal => ClientType::Normal,
+            },
+            addr: &session.addr,
+            laddr: &session.laddr,
+            user: (session.class != Class::Master).then(|| &**session.user().name()),
+        }
+    }
+
+    fn line(&self, session: &Session) -> String {
+        line(session, self.now_ms())
+    }
+
+    /// A Sentinel closes all clients of a master that hands over. The client whose SHUTDOWN began the handover stays connected,
+    /// so that it hears of a failure.
+    fn is_spared(&self, session: &Session) -> bool {
+        self.engine.hands_over
+            && session.blocked
+            && session.last_command.is_some_and(|last| last.spec.name == "shutdown")
+    }
+
+    fn close(&mut self, id: ClientId) {
+        if id == self.session.id {
+            self.session.close_asap = true;
+        } else {
+            self.engine.kill(id);
+        }
+    }
+
+    fn pause_clock_ms(&self) -> i64 {
+        self.now_ms()
+    }
+
+    fn pause(&mut self, PauseRequest { until_ms, all }: PauseRequest) {
+        self.engine.pause(Reason::Command, Pause { until_ms, all });
+    }
+
+    fn unpause(&mut self) {
+        self.engine.unpause(Reason::Command);
+    }
+
+    /// Ends a wait for replicas or for keys. A client that waits for the end of a pause keeps waiting.
+    fn unblock(&mut self, UnblockRequest { id, error }: UnblockRequest) -> bool {
+        let (client, how) = (id as ClientId, if error { Unblock::Error } else { Unblock::Timeout });
+        let waits_for_keys = self.engine.end_wait(client, how);
+        let waits = self.engine.clients.get(client).is_some_and(|session| session.in_wait);
+        if waits {
+            self.engine.output(Output::Unblock { client, how: EndOfWait::Order(how) });
+        }
+        waits || waits_for_keys
+    }
+
+    fn tracking(&self) -> Option<&Tracking> {
+        self.engine.tracker.as_deref()
+    }
+
+    fn change_tracking(
+        &mut self,
+        change: impl FnOnce(&mut Tracking, &dyn Fn(u64) -> bool) -> Result<PrefixChange, String>,
+    ) -> Result<(), String> {
+        self.engine.change_tracking(self.session, |tracking, clients| {
+            change(tracking, &|id| clients.get(id).is_some())
+        })
+    }
 }
 
 /// One line of CLIENT LIST, as log lines name a client.
@@ -180,161 +193,6 @@ pub fn line(session: &Session, now_ms: i64) -> String {
         lib_version: library.map_or(&[], |library| &library.version),
     }
     .to_string()
-}
-
-/// Appends a client's line of CLIENT LIST.
-fn describe(session: &Session, now_ms: i64, text: &mut String) {
-    text.push_str(&line(session, now_ms));
-    text.push('\n');
-}
-
-/// A session as filters see it.
-fn candidate(session: &Session) -> Candidate<'_> {
-    Candidate {
-        id: session.id,
-        kind: type_of(session),
-        addr: &session.addr,
-        laddr: &session.laddr,
-        user: (session.class != Class::Master).then(|| &**session.user().name()),
-    }
-}
-
-/// CLIENT KILL addr, and CLIENT KILL filter value …
-fn kill(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let users = cx.engine.acl.users();
-    let filter =
-        KillFilter::parse(&args[2..], |user| users.get(user).is_some()).map_err(CommandError::new)?;
-    let own = cx.session.id;
-    // A Sentinel closes all clients of a master that hands over. The one that asked for it is still to hear of a failure.
-    let hands_over = cx.engine.hands_over;
-    let has_asked = |session: &Session| {
-        hands_over && session.blocked && session.last_command.is_some_and(|last| last.spec.name == "shutdown")
-    };
-    let sessions = filter.id().map_or_else(|| cx.sessions(), |id| cx.session_by_id(id).into_iter().collect());
-    let sessions = sessions.into_iter().filter(|session| !has_asked(session));
-    let victims: Vec<ClientId> =
-        sessions.filter(|session| filter.fits(&candidate(session), own)).map(|session| session.id).collect();
-    for &victim in &victims {
-        if victim == own {
-            cx.session.close_asap = true;
-        } else {
-            cx.engine.kill(victim);
-        }
-    }
-    filter.answer(victims.len(), reply);
-    Ok(())
-}
-
-/// CLIENT NO-EVICT ON|OFF.
-fn no_evict(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.session.no_evict = on_or_off(args[2]).map_err(CommandError::new)?;
-    reply.ok();
-    Ok(())
-}
-
-/// CLIENT NO-TOUCH ON|OFF.
-fn no_touch(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.session.no_touch = on_or_off(args[2]).map_err(CommandError::new)?;
-    reply.ok();
-    Ok(())
-}
-
-/// CLIENT REPLY ON|OFF|SKIP: only ON is answered itself.
-fn reply_mode(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let mode = &mut cx.session.reply_mode;
-    match args[2].to_ascii_lowercase().as_slice() {
-        b"on" => {
-            *mode = ReplyMode::On;
-            reply.ok();
-        }
-        b"off" => *mode = ReplyMode::Off,
-        b"skip" if *mode == ReplyMode::Off => {}
-        b"skip" => *mode = ReplyMode::SkipNext,
-        _ => return Err(SYNTAX),
-    }
-    Ok(())
-}
-
-/// CLIENT PAUSE timeout [WRITE|ALL]: a later pause never shortens or weakens one in force.
-fn pause(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let request = PauseRequest::parse(&args[2..], cx.now_ms()).map_err(CommandError::new)?;
-    let PauseRequest { until_ms, all } = request;
-    cx.engine.pause(Reason::Command, Pause { until_ms, all });
-    reply.ok();
-    Ok(())
-}
-
-/// CLIENT UNPAUSE.
-fn unpause(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.unpause(Reason::Command);
-    reply.ok();
-    Ok(())
-}
-
-/// CLIENT UNBLOCK client-id [TIMEOUT|ERROR]: ends a client's wait for replicas or for keys. A pause is not the client's to wait for, and stays.
-fn unblock(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let UnblockRequest { id, error } = UnblockRequest::parse(&args[2..]).map_err(CommandError::new)?;
-    let (client, how) = (id as ClientId, if error { Unblock::Error } else { Unblock::Timeout });
-    let waits_for_keys = cx.engine.end_wait(client, how);
-    let waits = cx.engine.clients.get(client).is_some_and(|session| session.in_wait);
-    if waits {
-        cx.engine.output(Output::Unblock { client, how: EndOfWait::Order(how) });
-    }
-    reply.integer(i64::from(waits || waits_for_keys));
-    Ok(())
-}
-
-/// What the running client has asked for with CLIENT TRACKING.
-fn settings(cx: &Cx<'_>) -> Arc<Tracking> {
-    cx.engine.tracker.clone().unwrap_or_default()
-}
-
-/// CLIENT TRACKING ON|OFF [REDIRECT client-id] [PREFIX prefix …] [BCAST] [OPTIN] [OPTOUT] [NOLOOP].
-fn tracking(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let own = cx.session.id;
-    let changed = cx.engine.change_tracking(cx.session, |tracking, clients| {
-        tracking.change(&args[2..], |id| id == own || clients.get(id).is_some())
-    });
-    changed.map_err(CommandError::new)?;
-    reply.ok();
-    Ok(())
-}
-
-/// CLIENT CACHING YES|NO.
-fn caching(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let changed = cx.engine.change_tracking(cx.session, |tracking, _| {
-        tracking.set_caching(args[2]).map(|()| PrefixChange::default())
-    });
-    changed.map_err(CommandError::new)?;
-    reply.ok();
-    Ok(())
-}
-
-/// CLIENT GETREDIR.
-fn getredir(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    reply.integer(settings(cx).redirection());
-    Ok(())
-}
-
-/// CLIENT TRACKINGINFO.
-fn trackinginfo(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    settings(cx).describe(reply);
-    Ok(())
-}
-
-impl Cx<'_> {
-    /// Every session, the running one included, in order of their numbers.
-    pub fn sessions(&self) -> Vec<&Session> {
-        let mut sessions = self.engine.clients.sorted();
-        let place = sessions.partition_point(|s| s.id < self.session.id);
-        sessions.insert(place, self.session);
-        sessions
-    }
-
-    /// A session by its number, be it the running one.
-    pub fn session_by_id(&self, id: ClientId) -> Option<&Session> {
-        if id == self.session.id { Some(self.session) } else { self.engine.clients.get(id) }
-    }
 }
 
 impl Engine {

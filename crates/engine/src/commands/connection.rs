@@ -1,22 +1,23 @@
 //! Commands on the connection itself: PING, ECHO, AUTH, HELLO, RESET, QUIT.
+//!
+//! A Sentinel has the same AUTH and HELLO, so their handlers are in [`redoubt_wire::session::login`].
 
 use std::sync::Arc;
 
-use redoubt_wire::acl::{DEFAULT_USER, answers};
+use redoubt_wire::acl::Users;
 use redoubt_wire::resp::reply::{Protocol, Reply};
-use redoubt_wire::session::hello::{self, Hello};
+use redoubt_wire::session::login::{self, LoginHost};
+use redoubt_wire::session::{Host, Settings};
 
 use super::{Cx, Row, table};
-use crate::error;
-use crate::error::{CommandError, Handled, SYNTAX, wrong_arity};
-use crate::facts::REDIS_VERSION;
-use crate::session::{Class, ReplyMode};
+use crate::error::{CommandError, Handled, wrong_arity};
+use crate::session::{Class, ReplyMode, Session};
 
 /// The rows of this family.
 pub const ROWS: &[Row] = &[
-    (&table::AUTH, auth),
+    (&table::AUTH, |cx, args, reply| login::auth(cx, args, reply).map_err(CommandError::new)),
     (&table::ECHO, echo),
-    (&table::HELLO, hello),
+    (&table::HELLO, |cx, args, reply| login::hello(cx, args, reply).map_err(CommandError::new)),
     (&table::PING, ping),
     (&table::QUIT, quit),
     (&table::RESET, reset),
@@ -78,61 +79,44 @@ fn reset(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// AUTH [username] password.
-fn auth(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    match args[1..] {
-        [_] if cx.engine.acl.users().default_user().needs_no_password() => {
-            Err(CommandError::new(answers::NO_PASSWORD_SET))
-        }
-        [password] => authenticate(cx, args[0], DEFAULT_USER, password),
-        [user, password] => authenticate(cx, args[0], user, password),
-        _ => Err(SYNTAX),
-    }?;
-    reply.ok();
-    Ok(())
+impl Host for Cx<'_> {
+    fn caller_id(&self) -> u64 {
+        self.session.id
+    }
+
+    fn settings(&mut self) -> Settings<'_> {
+        let Session { name, library, reply_mode, no_evict, .. } = &mut *self.session;
+        Settings { name, library, reply_mode, no_evict }
+    }
+
+    fn users(&self) -> &Users {
+        self.engine.acl.users()
+    }
 }
 
-/// Logs the client in if the password is right. `by` is the command as it was typed.
-fn authenticate(cx: &mut Cx<'_>, by: &[u8], user: &[u8], password: &[u8]) -> Handled {
-    if cx.engine.log_in(cx.session, by, user, password) { Ok(()) } else { Err(error::WRONG_PASS) }
-}
+impl LoginHost for Cx<'_> {
+    fn log_in(&mut self, command: &[u8], user: &[u8], password: &[u8]) -> bool {
+        self.engine.log_in(self.session, command, user, password)
+    }
 
-/// HELLO [protover [AUTH username password] [SETNAME clientname]].
-fn hello(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let Hello { protocol, login, name } = Hello::parse(&args[1..]).map_err(CommandError::new)?;
-    if let Some((user, password)) = login {
-        authenticate(cx, args[0], user, password)?;
+    fn may_command(&self) -> bool {
+        self.engine.may_command(self.session)
     }
-    if !cx.engine.may_command(cx.session) {
-        return Err(CommandError::new(hello::NO_AUTH));
-    }
-    if let Some(name) = name {
-        cx.session.name = Arc::from(name);
-    }
-    let protocol = protocol.unwrap_or(cx.session.protocol);
-    cx.session.protocol = protocol;
-    cx.engine.current = Some((cx.session.id, protocol));
-    reply.protocol = protocol;
-    greet(cx, reply);
-    Ok(())
-}
 
-fn greet(cx: &Cx<'_>, reply: &mut Reply) {
-    reply.map(7);
-    reply.bulk(b"server");
-    reply.bulk(b"redis");
-    reply.bulk(b"version");
-    reply.bulk(REDIS_VERSION.as_bytes());
-    reply.bulk(b"proto");
-    reply.integer(if reply.resp3() { 3 } else { 2 });
-    reply.bulk(b"id");
-    reply.integer(cx.session.id as i64);
-    reply.bulk(b"mode");
-    reply.bulk(cx.engine.mode().as_bytes());
-    reply.bulk(b"role");
-    reply.bulk(if cx.engine.is_master() { b"master" } else { b"replica" });
-    reply.bulk(b"modules");
-    reply.array(0);
+    fn switch_protocol(&mut self, wanted: Option<Protocol>) -> Protocol {
+        let protocol = wanted.unwrap_or(self.session.protocol);
+        self.session.protocol = protocol;
+        self.engine.current = Some((self.session.id, protocol));
+        protocol
+    }
+
+    fn mode(&self) -> &'static str {
+        self.engine.mode()
+    }
+
+    fn role(&self) -> Option<&'static str> {
+        Some(if self.engine.is_master() { "master" } else { "replica" })
+    }
 }
 
 #[cfg(test)]

@@ -18,11 +18,5 @@ pub fn container(cx: &mut Cx<'_>, _args: &[&[u8]], _reply: &mut Reply) -> Handle
 
 /// The error of a subcommand with arguments that it does not take.
 pub fn unknown_form(args: &[&[u8]]) -> CommandError {
-    let container = String::from_utf8_lossy(args[0]).to_uppercase();
-    let sub = args
-        .get(1)
-        .map_or(String::new(), |sub| String::from_utf8_lossy(&sub[..sub.len().min(128)]).into_owned());
-    CommandError::new(format!(
-        "ERR unknown subcommand or wrong number of arguments for '{sub}'. Try {container} HELP."
-    ))
+    CommandError::new(redoubt_wire::commands::unknown_form(args))
 }

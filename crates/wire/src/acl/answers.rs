@@ -1,7 +1,7 @@
 //! What the subcommands of ACL answer, the same in every program.
 //!
-//! The words that follow the subcommand come in, and replies of Redis 7.2 go out. What a
-//! subcommand changes, and what it needs of the outside, is for the program.
+//! The words that follow the subcommand come in, and replies of Redis 7.2 go out. The handlers that
+//! call them are in [`crate::session::acl`].
 
 use super::catalog::{Catalog, Categories};
 use super::log::Log;

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 use super::catalog::CommandId;
 use super::selector::Access;
 use super::user::User;
+use crate::commands::spec::ChannelArgs;
 
 /// A key that a call touches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +29,18 @@ pub struct ChannelUses {
     pub words: Range<usize>,
     /// They are patterns, as for PSUBSCRIBE.
     pub are_patterns: bool,
+}
+
+impl ChannelUses {
+    /// The channels of a call of `words` words, for a command whose spec says `channels`.
+    pub fn of(channels: ChannelArgs, words: usize) -> ChannelUses {
+        match channels {
+            ChannelArgs::None => ChannelUses::default(),
+            ChannelArgs::First => ChannelUses { words: 1..words.min(2), are_patterns: false },
+            ChannelArgs::All => ChannelUses { words: 1..words, are_patterns: false },
+            ChannelArgs::AllPatterns => ChannelUses { words: 1..words, are_patterns: true },
+        }
+    }
 }
 
 /// A call to be checked.
@@ -57,6 +70,14 @@ pub enum Denied {
 }
 
 impl Denied {
+    /// The name that the ACL log shows: of the command, the key or the channel.
+    pub fn object<'a>(self, command: &'a str, words: &[&'a [u8]]) -> &'a [u8] {
+        match self {
+            Denied::Command => command.as_bytes(),
+            Denied::Key(at) | Denied::Channel(at) => words[at],
+        }
+    }
+
     /// The error without its code, as a client is told.
     pub fn text(self, user: &User, command: &str) -> String {
         match self {

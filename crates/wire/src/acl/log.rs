@@ -99,16 +99,36 @@ const NAME_BYTES: usize = 1024;
 /// So long after its last denial an entry takes one more, in ms.
 const TOGETHER_MS: i64 = 60_000;
 
+/// How often something was denied, for INFO. ACL LOG RESET and CONFIG RESETSTAT leave these figures alone.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Denials {
+    /// Logging in.
+    pub auth: u64,
+    /// A command.
+    pub commands: u64,
+    /// A key.
+    pub keys: u64,
+    /// A channel.
+    pub channels: u64,
+}
+
 /// The entries, the latest first.
 #[derive(Debug, Default)]
 pub struct Log {
     entries: VecDeque<Entry>,
     next_id: u64,
+    denials: Denials,
 }
 
 impl Log {
-    /// Enters a denial at Unix time `now_ms`, and keeps no more than `limit` entries.
+    /// Counts and enters a denial at Unix time `now_ms`, and keeps no more than `limit` entries.
     pub fn add(&mut self, mut event: Event, now_ms: i64, limit: usize) {
+        *match event.reason {
+            Reason::Auth => &mut self.denials.auth,
+            Reason::Command => &mut self.denials.commands,
+            Reason::Key => &mut self.denials.keys,
+            Reason::Channel => &mut self.denials.channels,
+        } += 1;
         for name in [&mut event.object, &mut event.user] {
             name.truncate(NAME_BYTES);
             name.shrink_to_fit();
@@ -135,6 +155,11 @@ impl Log {
     /// Keeps no more than `limit` entries.
     pub fn trim(&mut self, limit: usize) {
         self.entries.truncate(limit);
+    }
+
+    /// How often something was denied.
+    pub fn denials(&self) -> &Denials {
+        &self.denials
     }
 
     /// Forgets all entries; numbers go on.

@@ -31,7 +31,7 @@ mod users;
 
 pub use catalog::{Catalog, Categories, CommandId};
 pub use check::{Call, ChannelUses, Denied, KeyUse, KeyUses};
-pub use log::{Context, Entry, Event, Log, Reason};
+pub use log::{Context, Denials, Entry, Event, Log, Reason};
 pub use password::PasswordHash;
 pub use selector::{Access, KeyPattern, Selector};
 pub use user::User;

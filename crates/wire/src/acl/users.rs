@@ -24,6 +24,13 @@ pub struct Change {
     pub now: Arc<User>,
 }
 
+impl Change {
+    /// Whether every subscription that the user was allowed before is still allowed.
+    pub fn keeps_channels(&self) -> bool {
+        self.before.as_ref().is_none_or(|before| self.now.keeps_channels_of(before))
+    }
+}
+
 /// All users.
 #[derive(Clone, Debug)]
 pub struct Users {

@@ -18,3 +18,11 @@ pub fn help<'a>(name: &str, lines: impl ExactSizeIterator<Item = &'a str>, reply
     reply.simple("HELP");
     reply.simple("    Print this help.");
 }
+
+/// The error of a subcommand with arguments that it does not take; `args` is the whole call.
+pub fn unknown_form(args: &[&[u8]]) -> String {
+    let container = String::from_utf8_lossy(args[0]).to_uppercase();
+    let sub =
+        args.get(1).map_or_else(Default::default, |sub| String::from_utf8_lossy(&sub[..sub.len().min(128)]));
+    format!("ERR unknown subcommand or wrong number of arguments for '{sub}'. Try {container} HELP.")
+}

@@ -1,9 +1,8 @@
 //! Which connections CLIENT KILL and CLIENT LIST mean.
 
+use super::SYNTAX;
 use crate::resp::number::parse_integer;
 use crate::resp::reply::Reply;
-
-const SYNTAX: &str = "ERR syntax error";
 
 /// What a connection is, as TYPE knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,10 +1,10 @@
 //! Reads the arguments of CLIENT's smaller subcommands.
 
+use super::SYNTAX;
 use crate::resp::number::parse_integer;
 
 /// The error of a name that CLIENT LIST could not show as one field.
 pub const BAD_NAME: &str = "ERR Client names cannot contain spaces, newlines or special characters.";
-const SYNTAX: &str = "ERR syntax error";
 
 /// Whether CLIENT LIST can show `text` as one field: no blanks, no special characters.
 pub fn is_printable(text: &[u8]) -> bool {

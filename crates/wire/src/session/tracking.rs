@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
+use super::SYNTAX;
 use crate::resp::number::parse_integer;
 use crate::resp::reply::Reply;
 
@@ -40,21 +41,12 @@ pub struct PrefixChange {
 }
 
 const ONCE: &str = "ERR A client can only redirect to a single other client";
-const SYNTAX: &str = "ERR syntax error";
 
 impl Tracking {
     /// CLIENT TRACKING ON|OFF [option …], given the words from ON or OFF on; `exists` tells whether there is a client of that id.
     ///
     /// # Errors
     /// The error that is the reply; nothing has changed then.
-    pub fn set(&mut self, words: &[&[u8]], exists: impl Fn(u64) -> bool) -> Result<(), String> {
-        self.change(words, exists).map(drop)
-    }
-
-    /// [`Tracking::set`] for a caller that keeps a table of prefixes.
-    ///
-    /// # Errors
-    /// The same.
     pub fn change(&mut self, words: &[&[u8]], exists: impl Fn(u64) -> bool) -> Result<PrefixChange, String> {
         let (status, options) = words.split_first().ok_or(SYNTAX)?;
         let (wanted, prefixes) = Tracking::parse(options, exists)?;
@@ -271,7 +263,7 @@ mod tests {
 
     fn set(tracking: &mut Tracking, line: &str) -> Result<(), String> {
         let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        tracking.set(&words, |id| id == 7)
+        tracking.change(&words, |id| id == 7).map(drop)
     }
 
     fn shown(tracking: &Tracking) -> String {

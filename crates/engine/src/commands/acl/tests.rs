@@ -1,6 +1,7 @@
 //! Tests of ACL, of the gate, and of what becomes of clients whose users change.
 
 use proptest::prelude::*;
+use redoubt_wire::acl::answers;
 use redoubt_wire::resp::reply::Protocol;
 
 use super::*;

@@ -35,20 +35,6 @@ pub static CLIENT: CommandSpec = command(
     &CLIENT_UNPAUSE,
 ]);
 
-/// `CLIENT CACHING`.
-pub static CLIENT_CACHING: CommandSpec = command(
-    "caching",
-    3,
-    Group::Connection,
-    "6.0.0",
-    "O(1)",
-    "Says whether the keys of the next command are tracked.",
-)
-.of("client")
-.flags(flags![NOSCRIPT LOADING STALE SENTINEL])
-.acl(acl![CONNECTION])
-.args(&[one_of("mode", &[flag("yes", "YES"), flag("no", "NO")])]);
-
 /// `CLIENT NO-TOUCH`.
 pub static CLIENT_NO_TOUCH: CommandSpec = command(
     "no-touch",
@@ -62,28 +48,6 @@ pub static CLIENT_NO_TOUCH: CommandSpec = command(
 .flags(flags![NOSCRIPT LOADING STALE])
 .acl(acl![CONNECTION])
 .args(&[one_of("enabled", &[flag("on", "ON"), flag("off", "OFF")])]);
-
-/// `CLIENT TRACKING`.
-pub static CLIENT_TRACKING: CommandSpec = command(
-    "tracking",
-    -3,
-    Group::Connection,
-    "6.0.0",
-    "O(N) in the prefixes",
-    "Turns the tracking of keys for this connection on or off.",
-)
-.of("client")
-.flags(flags![NOSCRIPT LOADING STALE SENTINEL])
-.acl(acl![CONNECTION])
-.args(&[
-    one_of("status", &[flag("on", "ON"), flag("off", "OFF")]),
-    integer("client-id").token("REDIRECT").optional(),
-    string("prefix").token("PREFIX").optional().multiple_token(),
-    flag("bcast", "BCAST").optional(),
-    flag("optin", "OPTIN").optional(),
-    flag("optout", "OPTOUT").optional(),
-    flag("noloop", "NOLOOP").optional(),
-]);
 
 /// `ECHO`.
 pub static ECHO: CommandSpec =

@@ -15,6 +15,20 @@ pub static AUTH: CommandSpec = command(
 .acl(acl![CONNECTION])
 .args(&[string("username").since("6.0.0").optional(), string("password")]);
 
+/// `CLIENT CACHING`.
+pub static CLIENT_CACHING: CommandSpec = command(
+    "caching",
+    3,
+    Group::Connection,
+    "6.0.0",
+    "O(1)",
+    "Says whether the keys of the next command are tracked.",
+)
+.of("client")
+.flags(flags![NOSCRIPT LOADING STALE SENTINEL])
+.acl(acl![CONNECTION])
+.args(&[one_of("mode", &[flag("yes", "YES"), flag("no", "NO")])]);
+
 /// `CLIENT GETNAME`.
 pub static CLIENT_GETNAME: CommandSpec =
     command("getname", 2, Group::Connection, "2.6.9", "O(1)", "Tells the name of this connection.")
@@ -197,6 +211,28 @@ pub static CLIENT_SETNAME: CommandSpec =
         .acl(acl![CONNECTION])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .args(&[string("connection-name")]);
+
+/// `CLIENT TRACKING`.
+pub static CLIENT_TRACKING: CommandSpec = command(
+    "tracking",
+    -3,
+    Group::Connection,
+    "6.0.0",
+    "O(N) in the prefixes",
+    "Turns the tracking of keys for this connection on or off.",
+)
+.of("client")
+.flags(flags![NOSCRIPT LOADING STALE SENTINEL])
+.acl(acl![CONNECTION])
+.args(&[
+    one_of("status", &[flag("on", "ON"), flag("off", "OFF")]),
+    integer("client-id").token("REDIRECT").optional(),
+    string("prefix").token("PREFIX").optional().multiple_token(),
+    flag("bcast", "BCAST").optional(),
+    flag("optin", "OPTIN").optional(),
+    flag("optout", "OPTOUT").optional(),
+    flag("noloop", "NOLOOP").optional(),
+]);
 
 /// `CLIENT TRACKINGINFO`.
 pub static CLIENT_TRACKINGINFO: CommandSpec = command(

@@ -1,0 +1,182 @@
+//! CLIENT: the subcommands that a node and a Sentinel both have.
+
+use super::kill::{Candidate, ClientType, KillFilter};
+use super::options::{BAD_NAME, LibraryField, PauseRequest, UnblockRequest, is_printable, on_or_off};
+use super::tracking::{PrefixChange, Tracking};
+use super::{Host, ReplyMode, SYNTAX};
+use crate::commands::client_help::client_help;
+use crate::commands::spec::CommandSpec;
+use crate::commands::unknown_form;
+use crate::resp::number::parse_integer;
+use crate::resp::reply::Reply;
+
+/// What CLIENT needs from a program.
+pub trait ClientHost: Host {
+    /// The program's record of a connection.
+    type Client;
+
+    /// The program's CLIENT. HELP lists its subcommands, and only a node has NO-TOUCH.
+    const SPEC: &'static CommandSpec;
+
+    /// All connections in the order of their numbers, the caller's included.
+    fn clients(&self) -> Vec<&Self::Client>;
+
+    /// The connection with this number, which may be the caller's.
+    fn client(&self, id: u64) -> Option<&Self::Client>;
+
+    /// A connection as the filters of KILL and LIST see it.
+    fn candidate(client: &Self::Client) -> Candidate<'_>;
+
+    /// A connection's line in CLIENT LIST, without the line end.
+    fn line(&self, client: &Self::Client) -> String;
+
+    /// Whether CLIENT KILL leaves this connection open even if the filters match. A Sentinel spares none.
+    fn is_spared(&self, _client: &Self::Client) -> bool {
+        false
+    }
+
+    /// Closes a connection: the caller's after the reply, any other at once.
+    fn close(&mut self, id: u64);
+
+    /// The present time in ms, on the clock that ends pauses.
+    fn pause_clock_ms(&self) -> i64;
+
+    /// Begins a pause. It never shortens or weakens one that is in force.
+    fn pause(&mut self, request: PauseRequest);
+
+    /// Ends the pause that CLIENT PAUSE began.
+    fn unpause(&mut self);
+
+    /// Ends a client's wait and says whether it was waiting. No command of a Sentinel blocks its client.
+    fn unblock(&mut self, _request: UnblockRequest) -> bool {
+        false
+    }
+
+    /// The caller's CLIENT TRACKING settings; `None` is the same as tracking that is off.
+    fn tracking(&self) -> Option<&Tracking>;
+
+    /// Runs `change` on the caller's tracking settings and records the prefixes that it adds or removes. The second argument of
+    /// `change` says whether another client with a given number exists.
+    ///
+    /// # Errors
+    /// The error of `change`.
+    fn change_tracking(
+        &mut self,
+        change: impl FnOnce(&mut Tracking, &dyn Fn(u64) -> bool) -> Result<PrefixChange, String>,
+    ) -> Result<(), String>;
+}
+
+/// Runs the subcommand `spec` of CLIENT. REPLY OFF and REPLY SKIP write no reply.
+///
+/// # Errors
+/// The text of the error reply.
+pub fn run<H: ClientHost>(
+    host: &mut H,
+    spec: &CommandSpec,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> Result<(), String> {
+    let caller = host.caller_id();
+    match (spec.name, &args[2..]) {
+        ("help", _) => client_help(H::SPEC, reply),
+        ("id", _) => reply.integer(caller as i64),
+        ("getname", _) => reply.bulk_or_null(Some(&**host.settings().name).filter(|name| !name.is_empty())),
+        ("getredir", _) => reply.integer(host.tracking().map_or(-1, Tracking::redirection)),
+        ("trackinginfo", _) => host.tracking().unwrap_or(&Tracking::default()).describe(reply),
+        ("info", _) => write_lines(host, host.client(caller), reply),
+        ("list", options) => write_lines(host, listed(host, options)?, reply),
+        ("kill", filters) => kill(host, filters, reply)?,
+        ("reply", [mode]) => set_reply_mode(host.settings().reply_mode, mode, reply)?,
+        ("unblock", words) => reply.integer(host.unblock(UnblockRequest::parse(words)?).into()),
+        _ => {
+            change(host, spec, args)?;
+            reply.ok();
+        }
+    }
+    Ok(())
+}
+
+/// Runs a subcommand whose reply is OK.
+fn change(host: &mut impl ClientHost, spec: &CommandSpec, args: &[&[u8]]) -> Result<(), String> {
+    let caller = host.caller_id();
+    match (spec.name, &args[2..]) {
+        ("setname", [name]) if !is_printable(name) => return Err(BAD_NAME.into()),
+        ("setname", [name]) => *host.settings().name = (*name).into(),
+        ("setinfo", [attribute, value]) => {
+            let field = LibraryField::parse(attribute, value)?;
+            let library = host.settings().library.get_or_insert_default();
+            match field {
+                LibraryField::Name => library.name = value.to_vec(),
+                LibraryField::Version => library.version = value.to_vec(),
+            }
+        }
+        ("no-evict", [mode]) => *host.settings().no_evict = on_or_off(mode)?,
+        ("pause", words) => host.pause(PauseRequest::parse(words, host.pause_clock_ms())?),
+        ("unpause", _) => host.unpause(),
+        ("tracking", words) => {
+            host.change_tracking(|tracking, exists| tracking.change(words, |id| id == caller || exists(id)))?;
+        }
+        ("caching", [word]) => {
+            host.change_tracking(|tracking, _| tracking.set_caching(word).map(|()| PrefixChange::default()))?;
+        }
+        _ => return Err(unknown_form(args)),
+    }
+    Ok(())
+}
+
+/// The connections that the options of CLIENT LIST select: all, `TYPE type`, or `ID client-id …`.
+fn listed<'h, H: ClientHost>(host: &'h H, options: &[&[u8]]) -> Result<Vec<&'h H::Client>, String> {
+    match options {
+        [] => Ok(host.clients()),
+        [option, kind] if option.eq_ignore_ascii_case(b"type") => {
+            let kind = ClientType::parse(kind)?;
+            Ok(host.clients().into_iter().filter(|client| H::candidate(client).kind == kind).collect())
+        }
+        [option, ids @ ..] if option.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
+            let ids: Option<Vec<i64>> = ids.iter().map(|id| parse_integer(id)).collect();
+            let ids = ids.ok_or("ERR Invalid client ID")?;
+            Ok(ids.into_iter().filter_map(|id| host.client(id.try_into().ok()?)).collect())
+        }
+        _ => Err(SYNTAX.into()),
+    }
+}
+
+fn write_lines<'h, H: ClientHost>(
+    host: &'h H,
+    clients: impl IntoIterator<Item = &'h H::Client>,
+    reply: &mut Reply,
+) {
+    let text: String = clients.into_iter().map(|client| host.line(client) + "\n").collect();
+    reply.verbatim("txt", text.as_bytes());
+}
+
+/// CLIENT KILL addr, and CLIENT KILL filter value …
+fn kill<H: ClientHost>(host: &mut H, words: &[&[u8]], reply: &mut Reply) -> Result<(), String> {
+    let filter = KillFilter::parse(words, |user| host.users().get(user).is_some())?;
+    let clients = filter.id().map_or_else(|| host.clients(), |id| host.client(id).into_iter().collect());
+    let victims: Vec<u64> = clients
+        .into_iter()
+        .filter(|client| !host.is_spared(client))
+        .map(H::candidate)
+        .filter(|candidate| filter.fits(candidate, host.caller_id()))
+        .map(|candidate| candidate.id)
+        .collect();
+    victims.iter().for_each(|id| host.close(*id));
+    filter.answer(victims.len(), reply);
+    Ok(())
+}
+
+/// CLIENT REPLY ON|OFF|SKIP. Only ON is answered.
+fn set_reply_mode(mode: &mut ReplyMode, word: &[u8], reply: &mut Reply) -> Result<(), String> {
+    match word.to_ascii_lowercase().as_slice() {
+        b"on" => {
+            *mode = ReplyMode::On;
+            reply.ok();
+        }
+        b"off" => *mode = ReplyMode::Off,
+        b"skip" if *mode == ReplyMode::Off => {}
+        b"skip" => *mode = ReplyMode::SkipNext,
+        _ => return Err(SYNTAX.into()),
+    }
+    Ok(())
+}
