@@ -2,12 +2,14 @@
 
 use std::cell::RefCell;
 use std::fmt;
-use std::io::{self, BufRead, BufReader, ErrorKind, Write};
-use std::net::{IpAddr, TcpStream, ToSocketAddrs};
+use std::io::{self, ErrorKind, Write};
+use std::net::{IpAddr, ToSocketAddrs};
 use std::str::FromStr;
 use std::time::Duration;
 
-use redoubt_wire::resp::value::{Decoder, Value, ValueLimits, encode_command};
+use redoubt_net::blocking::Connection;
+use redoubt_net::values::Limits;
+use redoubt_wire::resp::value::{Value, encode_command};
 
 use super::Result;
 
@@ -88,14 +90,14 @@ pub(super) struct Link {
     /// What the host's name stood for.
     pub ip: IpAddr,
     /// Nothing after a failure: a late reply would be taken for that of the next command.
-    stream: RefCell<Option<BufReader<TcpStream>>>,
+    stream: RefCell<Option<Connection>>,
 }
 
 impl Link {
     pub fn open(address: &Address, login: &Login, timeout: Duration) -> Result<Link> {
         let (stream, ip) = dial(address, timeout)
             .map_err(|error| format!("Could not connect to Redis at {address}: {error}"))?;
-        let link = Link { address: address.clone(), ip, stream: RefCell::new(Some(BufReader::new(stream))) };
+        let link = Link { address: address.clone(), ip, stream: RefCell::new(Some(stream)) };
         if login.password.is_some() {
             link.call_words(&[&b"AUTH"[..]].into_iter().chain(login.words()).collect::<Vec<_>>())?;
         }
@@ -129,20 +131,20 @@ impl Link {
 
     pub fn try_all(&self, batch: &Batch) -> Result<Vec<Value>> {
         self.send(batch)?;
-        self.with_stream(|stream| (0..batch.count).map(|_| receive(stream)).collect())
+        self.with_stream(|stream| (0..batch.count).map(|_| Ok(stream.receive()?)).collect())
     }
 
     /// Sends commands, and leaves their replies to the caller.
     pub fn send(&self, batch: &Batch) -> Result {
-        self.with_stream(|stream| stream.get_mut().write_all(&batch.bytes))
+        self.with_stream(|stream| stream.write_all(&batch.bytes))
     }
 
-    pub fn with_stream<T>(&self, work: impl FnOnce(&mut BufReader<TcpStream>) -> io::Result<T>) -> Result<T> {
+    pub fn with_stream<T>(&self, work: impl FnOnce(&mut Connection) -> io::Result<T>) -> Result<T> {
         let address = &self.address;
         let mut stream =
             self.stream.take().ok_or_else(|| format!("The connection to {address} was lost."))?;
         let done = work(&mut stream).map_err(|error| match error.kind() {
-            ErrorKind::WouldBlock | ErrorKind::TimedOut => {
+            ErrorKind::TimedOut => {
                 format!("Node {address} does not answer in time (--cluster-timeout).")
             }
             ErrorKind::UnexpectedEof => format!("Node {address} closed the connection."),
@@ -157,8 +159,8 @@ impl Link {
         if reply.error_text().is_none() {
             return Ok(reply);
         }
-        let mend = if is_error(&reply, "NOAUTH") { " Pass the password: see --help." } else { "" };
-        Err(format!("Node {} replied with error: {}{mend}", self.address, text(&reply)))
+        let hint = if is_error(&reply, "NOAUTH") { " Pass the password: see --help." } else { "" };
+        Err(format!("Node {} replied with error: {}{hint}", self.address, text(&reply)))
     }
 
     pub fn count(&self, line: impl AsRef<str>) -> Result<u64> {
@@ -221,42 +223,19 @@ fn words(line: &str) -> Vec<&[u8]> {
     line.split(' ').map(str::as_bytes).collect()
 }
 
-fn dial(address: &Address, timeout: Duration) -> io::Result<(TcpStream, IpAddr)> {
+/// Tries IPv4 addresses first. If none accepts, the error is that of the first, where a server most likely listens.
+fn dial(address: &Address, timeout: Duration) -> io::Result<(Connection, IpAddr)> {
     let mut candidates: Vec<_> = (address.host.as_str(), address.port).to_socket_addrs()?.collect();
     candidates.sort_by_key(|candidate| candidate.is_ipv6());
     let mut failure = None;
     for candidate in candidates {
-        match TcpStream::connect_timeout(&candidate, timeout.min(CONNECT_TIMEOUT)) {
-            Ok(stream) => {
-                stream.set_nodelay(true)?;
-                stream.set_read_timeout(Some(timeout + GRACE))?;
-                stream.set_write_timeout(Some(timeout))?;
-                return Ok((stream, candidate.ip()));
+        match Connection::open([candidate], timeout.min(CONNECT_TIMEOUT), Limits::default()) {
+            Ok(connection) => {
+                connection.set_timeouts(timeout + GRACE, timeout)?;
+                return Ok((connection, candidate.ip()));
             }
             Err(error) => failure = failure.or(Some(error)),
         }
     }
     Err(failure.unwrap_or_else(|| ErrorKind::AddrNotAvailable.into()))
-}
-
-/// Reads one reply, and nothing of what follows it.
-fn receive(stream: &mut impl BufRead) -> io::Result<Value> {
-    let (mut decoder, mut bytes) = (Decoder::new(ValueLimits::default()), Vec::new());
-    loop {
-        let before = bytes.len();
-        match stream.fill_buf() {
-            Ok([]) => return Err(ErrorKind::UnexpectedEof.into()),
-            Ok(more) => bytes.extend_from_slice(more),
-            // The user stopped and continued the program.
-            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-            Err(error) => return Err(error),
-        }
-        if let Some((value, len)) =
-            decoder.decode(&bytes).map_err(|error| io::Error::other(error.to_string()))?
-        {
-            stream.consume(len - before);
-            return Ok(value);
-        }
-        stream.consume(bytes.len() - before);
-    }
 }

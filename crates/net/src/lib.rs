@@ -1,7 +1,11 @@
-//! Sockets as every program of the suite opens them: listening, dialling, and the limit of open files.
+//! Sockets as every program of the suite opens them: listening, dialling, reading replies, and the limit of open files.
 //!
-//! What is said over a socket is the subject of the `wire` crate.
+//! What is said over a socket is the subject of the `wire` crate. Without the default feature `tokio` only the blocking parts remain.
 
+pub mod blocking;
+#[cfg(feature = "tokio")]
 pub mod dial;
+#[cfg(feature = "tokio")]
 pub mod listen;
 pub mod open_files;
+pub mod values;

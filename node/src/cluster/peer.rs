@@ -2,14 +2,17 @@
 //!
 //! Every wait for the other side ends after a timeout.
 
-use std::io::{self, ErrorKind, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::io::{self, ErrorKind, Write};
+use std::net::ToSocketAddrs;
 use std::time::Duration;
 
-use redoubt_wire::resp::value::encode_command;
+use redoubt_net::blocking::Connection;
+use redoubt_net::values::{Limits, ReadError};
+use redoubt_wire::resp::value::{Value, ValueLimits, encode_command};
 
-/// The longest reply that is accepted. All that are expected are a status or an error.
-const LINE_BYTES: usize = 64 * 1024;
+/// Every expected reply is one line: a status or an error.
+const LIMITS: Limits =
+    Limits::of_parts(ValueLimits { max_blob_len: 0, max_line_len: 64 * 1024, max_elements: 0, max_depth: 0 });
 /// Commands are sent when so many bytes have gathered.
 const SEND_BYTES: usize = 32 * 1024;
 /// So much room is kept for the next commands.
@@ -21,31 +24,22 @@ pub type Line = Result<String, String>;
 /// The connection.
 #[derive(Debug)]
 pub struct Peer {
-    socket: TcpStream,
+    connection: Connection,
     timeout: Duration,
-    input: Vec<u8>,
     output: Vec<u8>,
 }
 
 impl Peer {
     /// Connects to the first address of `host` that answers.
     pub fn connect(host: &str, port: u16, timeout: Duration) -> io::Result<Peer> {
-        let mut socket = Err(ErrorKind::AddrNotAvailable.into());
-        for address in (host, port).to_socket_addrs()? {
-            socket = socket.or_else(|_: io::Error| TcpStream::connect_timeout(&address, timeout));
-        }
-        let mut peer =
-            Peer { socket: socket?, timeout: Duration::ZERO, input: Vec::new(), output: Vec::new() };
-        peer.socket.set_nodelay(true)?;
-        peer.set_timeout(timeout)?;
-        Ok(peer)
+        let connection = Connection::open((host, port).to_socket_addrs()?, timeout, LIMITS)?;
+        Ok(Peer { connection, timeout, output: Vec::new() })
     }
 
     /// Sets how long the other side may take or send nothing.
     pub fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
         if std::mem::replace(&mut self.timeout, timeout) != timeout {
-            self.socket.set_read_timeout(Some(timeout))?;
-            self.socket.set_write_timeout(Some(timeout))?;
+            self.connection.set_timeouts(timeout, timeout)?;
         }
         Ok(())
     }
@@ -80,11 +74,11 @@ impl Peer {
     /// Sends what has gathered. After a timeout another call goes on where this one ended.
     pub fn flush(&mut self) -> io::Result<()> {
         while !self.output.is_empty() {
-            match self.socket.write(&self.output) {
+            match self.connection.write(&self.output) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(sent) => drop(self.output.drain(..sent)),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(name_timeout(error)),
+                Err(error) => return Err(error),
             }
         }
         self.output.shrink_to(KEPT_BYTES);
@@ -93,32 +87,14 @@ impl Peer {
 
     /// Waits for the next reply.
     pub fn reply(&mut self) -> io::Result<Line> {
-        let foreign = || io::Error::new(ErrorKind::InvalidData, "the reply is neither a status nor an error");
-        loop {
-            if let Some(end) = memchr::memchr(b'\n', &self.input) {
-                let line: Vec<u8> = self.input.drain(..=end).collect();
-                let text = String::from_utf8_lossy(line[1..].trim_ascii_end()).into_owned();
-                return match line[0] {
-                    b'+' => Ok(Ok(text)),
-                    b'-' => Ok(Err(text)),
-                    _ => Err(foreign()),
-                };
+        let text = |line: Vec<u8>| String::from_utf8_lossy(line.trim_ascii_end()).into_owned();
+        match self.connection.receive() {
+            Ok(Value::Simple(status)) => Ok(Ok(text(status))),
+            Ok(Value::Error(error)) => Ok(Err(text(error))),
+            Ok(_) | Err(ReadError::Protocol(_) | ReadError::TooLong) => {
+                Err(io::Error::new(ErrorKind::InvalidData, "the reply is neither a status nor an error"))
             }
-            if self.input.len() > LINE_BYTES {
-                return Err(foreign());
-            }
-            let mut chunk = [0; 1024];
-            match self.socket.read(&mut chunk) {
-                Ok(0) => return Err(io::Error::new(ErrorKind::UnexpectedEof, "the connection was closed")),
-                Ok(n) => self.input.extend_from_slice(&chunk[..n]),
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(name_timeout(error)),
-            }
+            Err(error) => Err(error.into()),
         }
     }
-}
-
-/// A socket reports its timeout as "resource temporarily unavailable".
-fn name_timeout(error: io::Error) -> io::Error {
-    if error.kind() == ErrorKind::WouldBlock { ErrorKind::TimedOut.into() } else { error }
 }

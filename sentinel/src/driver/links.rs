@@ -1,6 +1,6 @@
 //! Connections to data nodes and other Sentinels.
 //!
-//! Plain sockets with the decoder of the wire crate rather than a client library: the state
+//! Plain sockets with the net crate's reader of values rather than a client library: the state
 //! machine wants to know the moment a connection is refused or breaks, pairs replies with
 //! commands itself, and keeps sending on a connection whose other end is silent.
 
@@ -9,8 +9,9 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use redoubt_net::dial;
-use redoubt_wire::resp::value::{Decoder, ValueLimits, encode_command};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use redoubt_net::values::{Limits, ReadError, ValueReader};
+use redoubt_wire::resp::value::{ValueLimits, encode_command};
+use tokio::io::AsyncWriteExt;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::AbortHandle;
@@ -108,20 +109,13 @@ async fn run(
 }
 
 async fn read(conn: ConnId, mut reader: OwnedReadHalf, events: &Events) -> io::Result<()> {
-    let mut decoder = Decoder::new(LIMITS);
-    let mut buf = Vec::with_capacity(16 << 10);
+    let mut replies = ValueReader::new(Limits::of_parts(LIMITS));
     loop {
-        if reader.read_buf(&mut buf).await? == 0 {
-            return Ok(());
+        match replies.read_async(&mut reader).await {
+            Ok(value) => drop(events.send(Event::Core(Input::Reply { conn, value }))),
+            Err(ReadError::Closed) => return Ok(()),
+            Err(error) => return Err(error.into()),
         }
-        let mut used = 0;
-        while let Some((value, len)) =
-            decoder.decode(&buf[used..]).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?
-        {
-            used += len;
-            drop(events.send(Event::Core(Input::Reply { conn, value })));
-        }
-        buf.drain(..used);
     }
 }
 

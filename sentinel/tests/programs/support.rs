@@ -2,19 +2,20 @@
 //! that goes with them.
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use redoubt_wire::resp::value::{Decoder, Value, ValueLimits, encode_command};
+use redoubt_net::blocking::Connection;
+use redoubt_net::values::{Limits, ReadError};
+use redoubt_wire::resp::value::Value;
 
 const SERVER: &str = "redis-server";
 pub const OURS: &str = env!("CARGO_BIN_EXE_redoubt-sentinel");
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A port that nobody listens on, outside the range from which outgoing connections take theirs.
 pub fn free_port() -> u16 {
@@ -29,7 +30,7 @@ pub fn free_port() -> u16 {
 
 /// Waits until `done`.
 pub fn wait_for(what: &str, mut done: impl FnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !done() {
         assert!(Instant::now() < end, "timed out waiting for {what}");
         std::thread::sleep(Duration::from_millis(2));
@@ -37,39 +38,21 @@ pub fn wait_for(what: &str, mut done: impl FnMut() -> bool) {
 }
 
 /// A connection of a client.
-pub struct Client {
-    stream: TcpStream,
-    buf: Vec<u8>,
-    decoder: Decoder,
-}
+pub struct Client(Connection);
 
 impl Client {
     pub fn connect(port: u16) -> Option<Client> {
-        let stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
-        stream.set_nodelay(true).ok()?;
-        stream.set_read_timeout(Some(PATIENCE)).ok()?;
-        Some(Client { stream, buf: Vec::new(), decoder: Decoder::new(ValueLimits::default()) })
+        Connection::open([([127, 0, 0, 1], port).into()], TIMEOUT, Limits::default()).ok().map(Client)
     }
 
     pub fn send(&mut self, words: &[&str]) -> Option<()> {
-        let mut bytes = Vec::new();
-        encode_command(&mut bytes, words);
-        self.stream.write_all(&bytes).ok()
+        self.0.send(words).ok()
     }
 
     pub fn receive(&mut self) -> Option<Value> {
-        loop {
-            if let Some((value, len)) = self.decoder.decode(&self.buf).expect("RESP") {
-                self.buf.drain(..len);
-                return Some(value);
-            }
-            let mut piece = [0; 4096];
-            match self.stream.read(&mut piece) {
-                // As when the machine stood still for a moment.
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-                Ok(0) | Err(_) => return None,
-                Ok(n) => self.buf.extend_from_slice(&piece[..n]),
-            }
+        match self.0.receive() {
+            Err(ReadError::Closed | ReadError::Io(_)) => None,
+            reply => Some(reply.expect("RESP")),
         }
     }
 

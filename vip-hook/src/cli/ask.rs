@@ -3,11 +3,13 @@
 //! Only questions that change nothing: VOUCH is not among them, since a Sentinel remembers for whom it vouched.
 
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
-use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
-use redoubt_wire::resp::value::{Decoder, Value, ValueLimits, encode_command};
+use redoubt_net::blocking::Connection;
+use redoubt_net::values::{Limits, ReadError};
+use redoubt_wire::resp::value::{Value, ValueLimits};
 
 use crate::agent::links::answers;
 use crate::config::{Endpoint, Login};
@@ -16,74 +18,51 @@ use crate::core::types::NodeRole;
 /// How long each step may take.
 pub(super) const LIMIT: Duration = Duration::from_millis(500);
 /// SENTINEL REPLICAS of a large deployment is the longest.
-const LIMITS: ValueLimits =
-    ValueLimits { max_blob_len: 256 << 10, max_line_len: 16 << 10, max_elements: 16_384, max_depth: 6 };
-const MAX_REPLY: usize = 8 << 20;
+const LIMITS: Limits = Limits {
+    parts: ValueLimits {
+        max_blob_len: 256 << 10,
+        max_line_len: 16 << 10,
+        max_elements: 16_384,
+        max_depth: 6,
+    },
+    value_bytes: 8 << 20,
+};
 
 /// A connection to a node or a Sentinel.
 #[derive(Debug)]
-pub(super) struct Peer {
-    stream: TcpStream,
-    decoder: Decoder,
-    buf: Vec<u8>,
-}
+pub(super) struct Peer(Connection);
 
 impl Peer {
     /// Connects and logs in.
     pub(super) fn connect(to: &Endpoint, login: &Login) -> Result<Peer, String> {
-        let all = (to.host.as_str(), to.port)
+        let addresses = (to.host.as_str(), to.port)
             .to_socket_addrs()
             .map_err(|e| format!("no address for {}: {e}", to.host))?;
-        let mut last = format!("no address for {}", to.host);
-        for address in all {
-            match TcpStream::connect_timeout(&address, LIMIT) {
-                Ok(stream) => {
-                    let set = stream
-                        .set_read_timeout(Some(LIMIT))
-                        .and_then(|()| stream.set_write_timeout(Some(LIMIT)));
-                    set.map_err(|e| e.to_string())?;
-                    let mut peer = Peer { stream, decoder: Decoder::new(LIMITS), buf: Vec::new() };
-                    if let Some(auth) = login.command() {
-                        let reply = peer.ask(&auth)?;
-                        if let Some(text) = reply.error_text() {
-                            return Err(format!("AUTH: {}", answers::printable(text)));
-                        }
-                    }
-                    return Ok(peer);
-                }
-                Err(e) => last = format!("cannot connect: {e}"),
-            }
+        if addresses.len() == 0 {
+            return Err(format!("no address for {}", to.host));
         }
-        Err(last)
+        let mut peer =
+            Peer(Connection::open(addresses, LIMIT, LIMITS).map_err(|e| format!("cannot connect: {e}"))?);
+        if let Some(auth) = login.command()
+            && let Some(text) = peer.ask(&auth)?.error_text()
+        {
+            return Err(format!("AUTH: {}", answers::printable(text)));
+        }
+        Ok(peer)
     }
 
     /// Sends a command and waits for its reply.
     pub(super) fn ask(&mut self, command: &[&str]) -> Result<Value, String> {
-        let mut bytes = Vec::new();
-        encode_command(&mut bytes, command);
-        self.stream.write_all(&bytes).map_err(|e| e.to_string())?;
-        let mut chunk = [0; 16 << 10];
-        loop {
-            if let Some((value, len)) = self.decoder.decode(&self.buf).map_err(|e| e.to_string())? {
-                self.buf.drain(..len);
-                return Ok(value);
+        self.0.send(command).map_err(|e| e.to_string())?;
+        // The arguments of AUTH are secret.
+        let shown = || if command[0] == "AUTH" { "AUTH".into() } else { command.join(" ") };
+        self.0.receive().map_err(|error| match error {
+            ReadError::TooLong => format!("the reply to {} is too long", shown()),
+            ReadError::Io(e) if e.kind() == ErrorKind::TimedOut => {
+                format!("no answer to {} within {} ms", shown(), LIMIT.as_millis())
             }
-            if self.buf.len() > MAX_REPLY {
-                return Err(format!("the reply to {} is too long", command.join(" ")));
-            }
-            match self.stream.read(&mut chunk) {
-                Ok(0) => return Err("it closed the connection".into()),
-                Ok(len) => self.buf.extend_from_slice(&chunk[..len]),
-                Err(e) if e.kind() == std::io::ErrorKind::WouldBlock => {
-                    return Err(format!(
-                        "no answer to {} within {} ms",
-                        command.join(" "),
-                        LIMIT.as_millis()
-                    ));
-                }
-                Err(e) => return Err(e.to_string()),
-            }
-        }
+            other => other.to_string(),
+        })
     }
 }
 
@@ -156,4 +135,18 @@ fn fields(reply: &Value) -> Fields {
 /// The `ip` and `port` of an instance.
 pub(super) fn address_of(instance: &Fields) -> Option<(IpAddr, u16)> {
     Some((instance.get("ip")?.parse().ok()?, instance.get("port")?.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn an_unanswered_login_is_reported_without_the_password() {
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut peer = Peer(Connection::open(silent.local_addr(), LIMIT, LIMITS).unwrap());
+        assert_eq!(peer.ask(&["AUTH", "user", "secret"]).unwrap_err(), "no answer to AUTH within 500 ms");
+    }
 }

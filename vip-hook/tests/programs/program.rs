@@ -1,6 +1,6 @@
 //! The program as a user and as a Sentinel see it: arguments, output and exit codes.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
-use redoubt_wire::resp::value::{Decoder, ValueLimits, encode_command};
+use redoubt_net::values::{Limits, ValueReader};
+use redoubt_wire::resp::value::encode_command;
 
 const SEVEN: [&str; 7] = ["mymaster", "leader", "start", "10.0.0.1", "6379", "10.0.0.2", "6380"];
 
@@ -367,33 +368,26 @@ fn play(replies: impl Fn(&str) -> Option<Vec<String>> + Send + Sync + 'static) -
     std::thread::spawn(move || {
         for stream in listener.incoming() {
             let mut stream = stream.unwrap();
-            let mut decoder = Decoder::new(ValueLimits::default());
-            let (mut buf, mut chunk) = (Vec::new(), [0; 4096]);
+            let mut requests = ValueReader::new(Limits::default());
             // One client after the other.
-            while let Ok(len) = stream.read(&mut chunk)
-                && len > 0
-            {
-                buf.extend_from_slice(&chunk[..len]);
-                while let Some((request, len)) = decoder.decode(&buf).unwrap() {
-                    buf.drain(..len);
-                    let words = request.as_slice().unwrap().iter();
-                    let words: Vec<_> =
-                        words.map(|word| String::from_utf8_lossy(word.as_bytes().unwrap())).collect();
-                    let mut reply = Vec::new();
-                    match replies(&words.join(" ")) {
-                        Some(words) if words.first().is_some_and(|word| word == "*") => {
-                            reply.extend_from_slice(b"*1\r\n");
-                            encode_command(&mut reply, &words[1..]);
-                        }
-                        Some(words) if words[0].starts_with('$') => {
-                            let text = &words[0][1..];
-                            reply.extend_from_slice(format!("${}\r\n{text}\r\n", text.len()).as_bytes());
-                        }
-                        Some(words) => encode_command(&mut reply, &words),
-                        None => reply.extend_from_slice(b"-ERR unknown command\r\n"),
+            while let Ok(request) = requests.read(&mut stream) {
+                let words = request.as_slice().unwrap().iter();
+                let words: Vec<_> =
+                    words.map(|word| String::from_utf8_lossy(word.as_bytes().unwrap())).collect();
+                let mut reply = Vec::new();
+                match replies(&words.join(" ")) {
+                    Some(words) if words.first().is_some_and(|word| word == "*") => {
+                        reply.extend_from_slice(b"*1\r\n");
+                        encode_command(&mut reply, &words[1..]);
                     }
-                    stream.write_all(&reply).unwrap();
+                    Some(words) if words[0].starts_with('$') => {
+                        let text = &words[0][1..];
+                        reply.extend_from_slice(format!("${}\r\n{text}\r\n", text.len()).as_bytes());
+                    }
+                    Some(words) => encode_command(&mut reply, &words),
+                    None => reply.extend_from_slice(b"-ERR unknown command\r\n"),
                 }
+                stream.write_all(&reply).unwrap();
             }
         }
     });

@@ -2,8 +2,9 @@
 
 use std::io;
 
-use redoubt_wire::resp::value::{Decoder, Value, ValueLimits, encode_command};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use redoubt_net::values::{Limits, ValueReader};
+use redoubt_wire::resp::value::{Value, ValueLimits, encode_command};
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -12,10 +13,10 @@ use crate::config::{Endpoint, Login};
 use crate::core::types::QUESTION_LIMIT;
 
 /// ROLE of a master with many replicas and SENTINEL MASTER are the longest replies, of a few KiB.
-pub(super) const LIMITS: ValueLimits =
-    ValueLimits { max_blob_len: 64 << 10, max_line_len: 16 << 10, max_elements: 4096, max_depth: 6 };
-/// The longest reply as a whole.
-const MAX_REPLY: usize = 256 << 10;
+pub(super) const LIMITS: Limits = Limits {
+    parts: ValueLimits { max_blob_len: 64 << 10, max_line_len: 16 << 10, max_elements: 4096, max_depth: 6 },
+    value_bytes: 256 << 10,
+};
 
 /// Why there is no connection.
 #[derive(Debug)]
@@ -30,10 +31,7 @@ pub(super) enum OpenError {
 #[derive(Debug)]
 pub(super) struct Connection {
     stream: TcpStream,
-    decoder: Decoder,
-    buf: Vec<u8>,
-    /// Bytes at the start of `buf` that have become values.
-    used: usize,
+    replies: ValueReader,
 }
 
 impl Connection {
@@ -53,8 +51,7 @@ impl Connection {
                 )));
             }
         };
-        let mut connection =
-            Connection { stream, decoder: Decoder::new(LIMITS), buf: Vec::with_capacity(4 << 10), used: 0 };
+        let mut connection = Connection { stream, replies: ValueReader::new(LIMITS) };
         if let Some(auth) = login.command() {
             match timeout(CONNECT_LIMIT, connection.log_in(&auth)).await {
                 Ok(result) => result.map_err(OpenError::Other)?,
@@ -82,22 +79,6 @@ impl Connection {
 
     /// The next value. May be dropped while it waits; nothing is lost.
     pub(super) async fn next(&mut self) -> Result<Value, String> {
-        loop {
-            let rest = &self.buf[self.used..];
-            if let Some((value, len)) = self.decoder.decode(rest).map_err(|e| e.to_string())? {
-                self.used += len;
-                return Ok(value);
-            }
-            self.buf.drain(..self.used);
-            self.used = 0;
-            if self.buf.len() > MAX_REPLY {
-                return Err("its reply is too long".into());
-            }
-            match self.stream.read_buf(&mut self.buf).await {
-                Ok(0) => return Err("it closed the connection".into()),
-                Ok(_) => {}
-                Err(e) => return Err(e.to_string()),
-            }
-        }
+        self.replies.read_async(&mut self.stream).await.map_err(|e| e.to_string())
     }
 }
