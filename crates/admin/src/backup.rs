@@ -82,10 +82,7 @@ pub(super) fn run(admin: &Admin, args: &Backup) -> Result {
     let mut survey = admin.survey(&args.entry)?;
     let healthy = check::first_unmet(admin, &survey, Demand::Slots, false)?.is_none();
     if let Some(node) = survey.absent_with_keys().next() {
-        return Err(format!(
-            "The backup would lack the keys of {}. Start that master, or fail it over.",
-            node.address
-        ));
+        return Err(format!("The backup would lack the keys of {node}. Start that master, or fail it over."));
     }
     let table: Vec<Entry> = survey.nodes.iter().map(Entry::of).collect();
     let files: Vec<PathBuf> = survey.masters().map(|node| Entry::of(node).file(directory)).collect();
@@ -173,7 +170,7 @@ fn begin_snapshots(admin: &Admin, survey: &Survey, pause: Duration) -> Result<Ve
 }
 
 /// Asks for the snapshots. Says whether each has all writes up to now: a node may share an older one that a replica asked for.
-fn cut(survey: &Survey, links: &[Link], patience: Duration) -> Result<bool> {
+fn cut(survey: &Survey, links: &[Link], timeout: Duration) -> Result<bool> {
     let mut offsets = Vec::new();
     for (node, link) in survey.masters().zip(links) {
         offsets.push(node.link.info("INFO replication")?.get("master_repl_offset").parse().unwrap_or(0u64));
@@ -181,7 +178,7 @@ fn cut(survey: &Survey, links: &[Link], patience: Duration) -> Result<bool> {
     }
     let mut current = true;
     for (link, offset) in links.iter().zip(offsets) {
-        let line = read_line(link, patience)?;
+        let line = read_line(link, timeout)?;
         let cut_at =
             line.strip_prefix("+FULLRESYNC ").and_then(|rest| rest.split(' ').nth(1)?.parse::<u64>().ok());
         current &= cut_at.ok_or_else(|| no_snapshot(link, &line))? >= offset;
@@ -240,9 +237,9 @@ pub(super) fn publish(directory: &Path, files: &[PathBuf], table: &[Entry]) -> i
 }
 
 /// The next line that is not empty.
-fn read_line(link: &Link, patience: Duration) -> Result<String> {
+fn read_line(link: &Link, timeout: Duration) -> Result<String> {
     let start = Instant::now();
-    while start.elapsed() < patience {
+    while start.elapsed() < timeout {
         let mut line = String::new();
         if link.with_stream(|stream| stream.take(MAX_LINE_BYTES).read_line(&mut line))? == 0 {
             return Err(no_snapshot(link, "it closed the connection"));
@@ -251,7 +248,7 @@ fn read_line(link: &Link, patience: Duration) -> Result<String> {
             return Ok(line.trim().to_owned());
         }
     }
-    Err(no_snapshot(link, &format!("it has begun none within {patience:?}")))
+    Err(no_snapshot(link, &format!("it has begun none within {timeout:?}")))
 }
 
 pub(super) fn partial(file: &Path) -> PathBuf {

@@ -85,7 +85,7 @@ fn refuse_without_masters(survey: &Survey, args: &Fix) -> Result {
         "*** Fixing slots coverage with {} unreachable masters is dangerous: the keys on {} would be lost. Start them again, or \
          promote their replicas with CLUSTER FAILOVER TAKEOVER. To give up those keys, pass --cluster-fix-with-unreachable-masters.",
         missed.len(),
-        joined(missed.iter().map(|node| &node.address), ", ")
+        joined(&missed, ", ")
     ))
 }
 

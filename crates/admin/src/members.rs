@@ -5,7 +5,7 @@ use redoubt_cluster::id::NodeId;
 use super::args::{AddNode, DelNode};
 use super::functions::Delivery;
 use super::link::is_error;
-use super::survey::{Node, Survey};
+use super::survey::{Node, Survey, name_of};
 use super::{Admin, Result, atomic, check};
 
 pub(super) fn add(admin: &Admin, args: &AddNode) -> Result {
@@ -118,7 +118,7 @@ pub(super) fn delete(admin: &Admin, args: &DelNode) -> Result {
         }
     }
     for node in survey.absent.iter().filter(|node| node.id != id) {
-        out.say(format_args!("[WARNING] {} was not told. Run this again when it is back.", node.address));
+        out.say(format_args!("[WARNING] {node} was not told. Run this again when it is back."));
     }
     Ok(())
 }
@@ -136,7 +136,9 @@ fn removable(survey: &Survey, name: &str) -> Result<NodeId> {
         .ok_or_else(unknown)?;
     match seen.ranges.is_empty() {
         true => Ok(id),
-        false => Err(format!("Node {} is not empty! Reshard data away and try again.", seen.address)),
+        false => {
+            Err(format!("Node {} is not empty! Reshard data away and try again.", name_of(id, &seen.address)))
+        }
     }
 }
 

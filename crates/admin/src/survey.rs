@@ -150,6 +150,17 @@ pub(super) struct Absent {
     pub successor: Option<NodeId>,
 }
 
+impl std::fmt::Display for Absent {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&name_of(self.id, &self.address))
+    }
+}
+
+/// A member's name in messages: its address, or its id if it has none. A member loses its address when another node answers there.
+pub(super) fn name_of(id: NodeId, address: &Address) -> String {
+    if address.host.is_empty() { format!("{id} (no address)") } else { address.to_string() }
+}
+
 pub(super) struct Survey {
     /// The node that the user named comes first.
     pub nodes: Vec<Node>,
@@ -165,9 +176,10 @@ impl Admin {
         for (&id, seen) in others {
             let address = seen.address.clone();
             let found = match (seen.failed, address.host.is_empty()) {
-                (true, _) => Err(format!("{address} has failed, says {entry}.")),
-                (_, true) => Err(format!("{entry} knows no address of it.")),
-                _ => Node::open(self, &address),
+                (true, false) => Err(format!("{address} has failed, says {entry}.")),
+                (true, true) => Err(format!("It has failed and has no address, says {entry}.")),
+                (false, true) => Err(format!("{entry} knows no address of it.")),
+                (false, false) => Node::open(self, &address),
             };
             match found {
                 Ok(node) if node.me.id == id => nodes.push(node),
@@ -377,4 +389,20 @@ fn lacking_news(node: &Node, other: &Node) -> Option<String> {
     stale.then(|| {
         format!("{node} does not agree with {other} on that node's role or slots. See CLUSTER NODES on both.")
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_without_an_address_is_named_by_its_id() {
+        let id = NodeId::parse("a".repeat(40).as_bytes()).unwrap();
+        let absent = |host: &str, port| {
+            let address = Address { host: host.into(), port };
+            Absent { id, address, is_master: true, has_slots: true, successor: None }.to_string()
+        };
+        assert_eq!(absent("", 0), format!("{id} (no address)"));
+        assert_eq!(absent("10.0.0.1", 7000), "10.0.0.1:7000");
+    }
 }
