@@ -18,7 +18,7 @@ use std::{env, io};
 pub use background::{PidFile, daemonize};
 use nix::sys::signal::{Signal, raise};
 use nix::time::{ClockId, clock_gettime};
-use notify::{Manager, Patience};
+use notify::{Delivery, Manager};
 
 use crate::log::{notice, verbose, warning};
 
@@ -118,7 +118,7 @@ impl Service {
     /// The process serves.
     pub fn ready(&self, status: &str) {
         let status = printable(status);
-        if self.tell(&format!("READY=1\nSTATUS={status}"), Patience::Some) {
+        if self.tell(&format!("READY=1\nSTATUS={status}"), Delivery::Wait) {
             *self.told() = status.into_owned();
         }
     }
@@ -127,7 +127,7 @@ impl Service {
     pub fn status(&self, status: &str) {
         let status = printable(status);
         let mut told = self.told();
-        if *told != status && self.tell(&format!("STATUS={status}"), Patience::None) {
+        if *told != status && self.tell(&format!("STATUS={status}"), Delivery::BestEffort) {
             *told = status.into_owned();
         }
     }
@@ -135,25 +135,25 @@ impl Service {
     /// The main loop has come round once more.
     pub fn alive(&self) {
         if self.watchdog.is_some() {
-            self.tell("WATCHDOG=1", Patience::None);
+            self.tell("WATCHDOG=1", Delivery::BestEffort);
         }
     }
 
     /// A start or an end that is under way takes at least so long from now. To be repeated as long as it goes on:
     /// systemd then gives up on a process that hangs, and not on one that has much to do.
     pub fn takes_longer(&self, time: Duration) {
-        self.tell(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros()), Patience::None);
+        self.tell(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros()), Delivery::BestEffort);
     }
 
     /// The configuration is being read again; [`ready`](Self::ready) says that this is done.
     pub fn reloading(&self) {
         let now = clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(Duration::ZERO, Duration::from);
-        self.tell(&format!("RELOADING=1\nMONOTONIC_USEC={}", now.as_micros()), Patience::Some);
+        self.tell(&format!("RELOADING=1\nMONOTONIC_USEC={}", now.as_micros()), Delivery::Wait);
     }
 
     /// The process ends now, and nothing can call that off: systemd ends it by force where it does not.
     pub fn stopping(&self) {
-        self.tell("STOPPING=1", Patience::Some);
+        self.tell("STOPPING=1", Delivery::Wait);
     }
 
     fn told(&self) -> std::sync::MutexGuard<'_, String> {
@@ -161,8 +161,8 @@ impl Service {
     }
 
     /// Whether it arrived. A manager that does not listen is no error: the service runs all the same.
-    fn tell(&self, message: &str, patience: Patience) -> bool {
-        self.manager.as_ref().is_some_and(|manager| manager.tell(message, patience).is_ok())
+    fn tell(&self, message: &str, delivery: Delivery) -> bool {
+        self.manager.as_ref().is_some_and(|manager| manager.tell(message, delivery).is_ok())
     }
 }
 
@@ -189,7 +189,7 @@ fn started_by_systemd(status: &str) -> Option<Manager> {
     };
     let told = |socket: &std::ffi::OsStr| -> io::Result<Manager> {
         let manager = Manager::at(socket)?;
-        manager.tell(&format!("STATUS={status}"), Patience::Some)?;
+        manager.tell(&format!("STATUS={status}"), Delivery::Wait)?;
         Ok(manager)
     };
     match told(&socket) {

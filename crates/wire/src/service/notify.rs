@@ -16,15 +16,15 @@ use nix::sys::socket::{MsgFlags, UnixAddr, sendto};
 /// The variable that names the socket.
 pub(super) const SOCKET: &str = "NOTIFY_SOCKET";
 /// How long a message waits that may not get lost.
-const PATIENCE: Duration = Duration::from_secs(1);
+const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether a message waits while systemd does not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Patience {
+pub(super) enum Delivery {
     /// Another one like it comes soon.
-    None,
+    BestEffort,
     /// Up to a second: it comes once.
-    Some,
+    Wait,
 }
 
 /// systemd, as the process that it started reaches it.
@@ -42,14 +42,14 @@ impl Manager {
             path => UnixAddr::new(path)?,
         };
         let socket = UnixDatagram::unbound()?;
-        socket.set_write_timeout(Some(PATIENCE))?;
+        socket.set_write_timeout(Some(SEND_TIMEOUT))?;
         Ok(Manager { socket, addr })
     }
 
-    pub(super) fn tell(&self, message: &str, patience: Patience) -> io::Result<()> {
-        let wait = match patience {
-            Patience::None => MsgFlags::MSG_DONTWAIT,
-            Patience::Some => MsgFlags::empty(),
+    pub(super) fn tell(&self, message: &str, delivery: Delivery) -> io::Result<()> {
+        let wait = match delivery {
+            Delivery::BestEffort => MsgFlags::MSG_DONTWAIT,
+            Delivery::Wait => MsgFlags::empty(),
         };
         sendto(self.socket.as_raw_fd(), message.as_bytes(), &self.addr, wait)?;
         Ok(())
@@ -81,7 +81,7 @@ mod tests {
             (path.clone().into_os_string(), UnixDatagram::bind(&path).unwrap()),
             (format!("@{name}").into(), UnixDatagram::bind_addr(&abstract_addr).unwrap()),
         ] {
-            Manager::at(&socket).unwrap().tell("READY=1", Patience::Some).unwrap();
+            Manager::at(&socket).unwrap().tell("READY=1", Delivery::Wait).unwrap();
             let mut buf = [0; 32];
             let len = listener.recv(&mut buf).unwrap();
             assert_eq!(&buf[..len], b"READY=1");
