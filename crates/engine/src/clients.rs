@@ -34,6 +34,8 @@ pub struct Clients {
     period_began_ms: u64,
     /// Bytes of buffers whose clients were evicted, and which their connections have yet to free. The driver keeps it up to date.
     pub leaving_bytes: usize,
+    /// Bytes of buffers that wait for the next client. The driver keeps it up to date.
+    pub spare_bytes: usize,
 }
 
 /// What INFO tells of all clients together.

@@ -135,10 +135,11 @@ impl Engine {
 
     /// Bytes in use that `maxmemory` does not bound: what slow readers keep of the stream beyond the backlog's size,
     /// and what a slow snapshot keeps of old values. An eviction adds to both, so evicting for them would empty the dataset.
-    /// Nor does it bound what clients hold beyond `maxmemory-clients`, which is about to be freed.
+    /// Nor does it bound what clients hold beyond `maxmemory-clients`, which is about to be freed, or buffers that no client uses.
     pub fn not_counted_for_evict(&self) -> usize {
         self.replication.feed.stream().surplus_bytes()
             + self.clients.leaving_bytes
+            + self.clients.spare_bytes
             + self.clients_limit().map_or(0, |limit| self.cached_bytes(limit).1)
             + self.keyspace.held_by_cut()
             + self.replication.ahead_bytes as usize

@@ -367,6 +367,7 @@ impl<S: Socket> Connection<S> {
         let now_us = clock::unix_us();
         let now_ms = now_us / 1000;
         self.traffic.count(&mut core.engine.stats);
+        core.engine.clients.spare_bytes = workspace::spare_bytes();
         let config = &core.engine.config;
         let max_bulk_len = config.proto_max_bulk_len as usize;
         let most_input = config.client_query_buffer_limit;

@@ -6,6 +6,7 @@
 
 use std::cell::RefCell;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use redoubt_wire::resp::pipeline::Pipeline;
 use tokio::time::Sleep;
@@ -22,6 +23,16 @@ pub const KEEP_BYTES: usize = 64 * 1024;
 const KEPT: usize = 16;
 const KEPT_SMALL: usize = 128;
 const SMALL_BYTES: usize = 8 * 1024;
+
+/// Smaller buffers are left out of [`spare_bytes`], so that a small request costs no atomic operation.
+const LEAST_SPARE_BYTES: usize = 4 * 1024;
+
+static SPARE_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+/// The bytes of buffers that all threads keep in unused workspaces. No key is evicted for them.
+pub fn spare_bytes() -> usize {
+    SPARE_BYTES.load(Relaxed)
+}
 
 thread_local! {
     // A pool of boxes: what moves between it and the connections is a pointer.
@@ -42,12 +53,33 @@ pub struct Workspace {
     pub disk: Ticket,
     /// Runs out when it is time to look whether the client still uses its room for input.
     pub rest: Option<Pin<Box<Sleep>>>,
+    /// The workspace's share of [`spare_bytes`] while it is unused.
+    spare: Option<Spare>,
+}
+
+/// Bytes that count as spare until this is dropped.
+#[derive(Debug)]
+struct Spare(usize);
+
+impl Spare {
+    fn new(bytes: usize) -> Spare {
+        SPARE_BYTES.fetch_add(bytes, Relaxed);
+        Spare(bytes)
+    }
+}
+
+impl Drop for Spare {
+    fn drop(&mut self) {
+        SPARE_BYTES.fetch_sub(self.0, Relaxed);
+    }
 }
 
 impl Workspace {
     /// An empty one, used before if possible.
     pub fn take() -> Box<Workspace> {
-        UNUSED.with_borrow_mut(Vec::pop).unwrap_or_default()
+        let mut workspace = UNUSED.with_borrow_mut(Vec::pop).unwrap_or_default();
+        workspace.spare = None;
+        workspace
     }
 
     /// Whether its connection can do without it.
@@ -59,14 +91,31 @@ impl Workspace {
     }
 
     /// Gives it to the next connection of this thread that needs one.
-    pub fn give_back(self: Box<Self>) {
+    pub fn give_back(mut self: Box<Self>) {
         debug_assert!(self.is_idle(), "what is left belongs to its connection");
-        let is_small =
-            self.input.capacity() + self.replies.capacity() + self.pipeline.memory_usage() <= SMALL_BYTES;
+        let bytes = self.input.capacity() + self.replies.capacity() + self.pipeline.memory_usage();
+        self.spare = (bytes >= LEAST_SPARE_BYTES).then(|| Spare::new(bytes));
         UNUSED.with_borrow_mut(|unused| {
-            if unused.len() < if is_small { KEPT_SMALL } else { KEPT } {
+            if unused.len() < if bytes <= SMALL_BYTES { KEPT_SMALL } else { KEPT } {
                 unused.push(self);
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_buffers_are_spare_only_while_nobody_uses_them() {
+        let spare = || UNUSED.with_borrow(|unused| unused[0].spare.as_ref().map_or(0, |spare| spare.0));
+        Workspace::take().give_back();
+        assert_eq!(spare(), 0);
+        let mut workspace = Workspace::take();
+        workspace.replies.pushes().expect("no hole").reserve_exact(30_000);
+        workspace.give_back();
+        assert!(spare() >= 30_000 && spare_bytes() >= spare());
+        assert!(Workspace::take().spare.is_none());
     }
 }
