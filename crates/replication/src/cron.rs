@@ -21,6 +21,7 @@ impl Feed {
 
     /// Does what is due.
     pub fn handle_timeout(&mut self, now_ms: u64) {
+        self.guard.date_decision(now_ms);
         self.expire_ahead(now_ms);
         self.start_snapshot_if_due(now_ms);
         if now_ms < self.next_tick {

@@ -23,6 +23,8 @@ pub(super) struct Guard {
     run: ReplId,
     /// When it began to serve, while it is the master only because it was started as one.
     started_ms: Option<u64>,
+    /// When a person or a supervisor last decided its role. `None` also until the next timeout has dated that decision.
+    decided_ms: Option<u64>,
     /// It started without keys and functions.
     started_empty: bool,
     /// `master-rejoin-guard` has it wait.
@@ -38,6 +40,7 @@ impl Guard {
         Guard {
             run,
             started_ms: Some(now_ms),
+            decided_ms: None,
             started_empty: false,
             waits: false,
             ahead: BTreeMap::new(),
@@ -50,9 +53,25 @@ impl Guard {
         self.started_ms = self.started_ms.map(|_| now_ms);
     }
 
-    /// When the first objection of a replica runs out.
+    /// A person or a supervisor has decided the node's role.
+    pub(super) fn note_decision(&mut self) {
+        (self.started_ms, self.decided_ms) = (None, None);
+    }
+
+    /// Dates the last decision. A date that is too late only makes replicas follow more readily.
+    pub(super) fn date_decision(&mut self, now_ms: u64) {
+        if self.is_undated() {
+            self.decided_ms = Some(now_ms);
+        }
+    }
+
+    fn is_undated(&self) -> bool {
+        self.started_ms.is_none() && self.decided_ms.is_none()
+    }
+
+    /// At once if a decision lacks its date, else when the first objection of a replica runs out.
     pub(super) fn due_ms(&self) -> Option<u64> {
-        self.ahead.values().copied().min()
+        if self.is_undated() { Some(0) } else { self.ahead.values().copied().min() }
     }
 }
 
@@ -83,7 +102,7 @@ impl Feed {
 
     /// A person or a supervisor has decided this node's role: it serves, and no replica holds back against it.
     pub fn confirm(&mut self, reason: &str) {
-        self.guard.started_ms = None;
+        self.guard.note_decision();
         self.ease_guard(reason, |guard| {
             guard.waits = false;
             guard.ahead.clear();
@@ -114,12 +133,16 @@ impl Feed {
 
     /// What a replica is told before PSYNC. `node` is our id in a cluster.
     pub fn introduction(&self, now_ms: u64, node: Option<String>) -> Introduction {
-        let Guard { run, started_ms, started_empty: empty, .. } = self.guard;
+        let Guard { run, started_ms, decided_ms, started_empty: empty, restored, .. } = self.guard;
+        // A restore overrules the replicas, however long ago it was declared.
+        let decided_ms = decided_ms.filter(|_| !restored).unwrap_or(now_ms);
         Introduction {
             current: (self.lineage.replid(), self.lineage.offset()),
             former: self.lineage.former(),
             node,
-            started: started_ms.map(|since| Started { run, age_ms: now_ms.saturating_sub(since), empty }),
+            run: Some(run),
+            started: started_ms.map(|since| Started { age_ms: now_ms.saturating_sub(since), empty }),
+            confirmed_age_ms: started_ms.is_none().then(|| now_ms.saturating_sub(decided_ms)),
         }
     }
 

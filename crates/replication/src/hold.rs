@@ -12,6 +12,9 @@
 //! this replica has missed. So it counts against the master only if the link was up until about the restart. Two cases need no such
 //! witness: the master holds a shorter part of this replica's own history, or it started with nothing. If the unknown history is
 //! the longer one, the master may have been restarted twice, so the replica must also have seen it down all the time.
+//!
+//! Outside of a cluster nodes have no ids. There a stranger is a node with an unrelated history that already had its role while
+//! the master still fed this replica. It is treated like a master that forgot, since Sentinels act on that hold.
 
 use redoubt_wire::log::Level;
 
@@ -22,13 +25,17 @@ use super::role::Replication;
 
 /// The bus's word on who is at the master's address counts for this long, in ms. It covers the longest pause between two attempts.
 const BUS_ANSWER_MS: u64 = 10_000;
+/// Sentinels' hellos reach a replica every two seconds. After a longer silence, in ms, what arrives may have waited on the way.
+const SILENCE_MS: u64 = 3_000;
+/// The time in which such bytes are used up, in ms.
+const DRAIN_MS: u64 = 5_000;
 
 /// Why a replica holds back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hold {
     /// Another node answers at the master's address. This hold has no end of its own.
     Stranger,
-    /// The master was restarted with less than this replica has.
+    /// The master was restarted with less than this replica has. Outside of a cluster it may also be a stranger.
     MasterForgot {
         /// When the replica gives in.
         until_ms: u64,
@@ -65,6 +72,34 @@ pub struct Followed {
     pub run: Option<ReplId>,
 }
 
+/// How long the master is known to have run. The time of its last bytes does not tell: a replica that was stopped reads old ones.
+#[derive(Debug, Default)]
+struct Liveness {
+    /// When bytes last came, of a handshake too.
+    read_ms: u64,
+    /// Bytes that come before this time may be old.
+    is_stale_until_ms: u64,
+    /// The master that fed the replica still ran at about this time.
+    alive_ms: u64,
+}
+
+impl Liveness {
+    fn note_bytes(&mut self, now_ms: u64, is_stream: bool) {
+        let before_ms = std::mem::replace(&mut self.read_ms, now_ms);
+        if !is_stream {
+            self.is_stale_until_ms = 0;
+            return;
+        }
+        let was_silent = now_ms > before_ms + SILENCE_MS;
+        if before_ms >= self.is_stale_until_ms {
+            self.alive_ms = if was_silent { before_ms } else { now_ms };
+        }
+        if was_silent {
+            self.is_stale_until_ms = now_ms + DRAIN_MS;
+        }
+    }
+}
+
 /// What a replica knows of its master and its supervisors.
 #[derive(Debug, Default)]
 pub(super) struct Custody {
@@ -77,6 +112,7 @@ pub(super) struct Custody {
     heard_ms: Option<u64>,
     /// The offset of the snapshot on its way says that the master may have forgotten. Its size will tell.
     doubts_snapshot: bool,
+    liveness: Liveness,
     standing: Standing,
     hold: Option<Hold>,
 }
@@ -186,7 +222,7 @@ impl Replication {
 
     /// The link has come up.
     pub(super) fn note_followed(&mut self) {
-        let run = self.link().and_then(|link| Some(link.introduction.as_ref()?.started?.run));
+        let run = self.link().and_then(|link| link.introduction.as_ref()?.run);
         self.custody.followed = self.master_name().map(|name| Followed { name, run });
         self.custody.hold = None;
     }
@@ -200,6 +236,8 @@ impl Replication {
     pub(super) fn forget_other_master(&mut self) {
         if self.link().is_none() {
             self.custody.node = None;
+            // The node was promoted.
+            self.feed.guard.note_decision();
         }
         if !self.follows_as_before() {
             (self.custody.followed, self.custody.heard_ms, self.custody.hold) = (None, None, None);
@@ -226,6 +264,7 @@ impl Replication {
     /// Looks at what the master has just said. Returns whether this attempt ends, so that the data stay.
     pub(super) fn holds_back(&mut self, now_ms: u64) -> bool {
         let Some(link) = &mut self.link else { return false };
+        self.custody.liveness.note_bytes(now_ms, matches!(link.state, State::Connected));
         let is_greeted = std::mem::take(&mut link.is_greeted);
         let is_offered = matches!(link.state, State::Announce { .. } | State::Transfer { .. })
             && !std::mem::replace(&mut link.offer_is_judged, true);
@@ -263,22 +302,32 @@ impl Replication {
             ));
         }
         let lineage = &self.feed.lineage;
+        let is_same_run =
+            master.run.is_some() && self.followed().is_some_and(|followed| followed.run == master.run);
+        let is_related = master.histories().any(|(replid, _)| lineage.knows(replid));
+        let begun = self.custody.hold.filter(|hold| *hold != Hold::Stranger);
+        let role_age_ms = master.started.map(|started| started.age_ms).or(master.confirmed_age_ms);
+        let ran_beside =
+            role_age_ms.is_some_and(|age_ms| now_ms.saturating_sub(age_ms) < self.custody.liveness.alive_ms);
+        if ran_beside && !is_same_run && !is_related && self.custody.node.is_none() {
+            let why = "another node, with an unrelated history, answers at its master's address";
+            return begun
+                .or_else(|| self.was_linked_until(now_ms).then(|| self.await_failover(now_ms, why))?);
+        }
         let Some(started) = master.started else {
             self.end_hold(now_ms, "a person or a supervisor has confirmed it");
             return None;
         };
-        let is_same_run = self.followed().is_some_and(|followed| followed.run == Some(started.run));
         if is_same_run || lineage.is_within(master.histories()) {
             return None;
         }
-        let is_proved = started.empty || master.histories().any(|(replid, _)| lineage.knows(replid));
+        let is_proved = started.empty || is_related;
         let is_recent = started.age_ms < self.feed.config.hold_timeout_ms;
         let may_be_later = master.former.is_some_and(|(_, end)| end >= lineage.changed_at());
         let saw_it_down = self.link().is_some_and(|link| link.retry.saw_master_down == Some(true));
         let saw_restart =
             self.was_linked_until(now_ms.saturating_sub(started.age_ms)) && (saw_it_down || !may_be_later);
         let has_forgotten = is_recent && (is_proved || saw_restart);
-        let begun = self.custody.hold.filter(|hold| *hold != Hold::Stranger);
         begun.or_else(|| if has_forgotten { self.meet_forgetful_master(now_ms) } else { None })
     }
 
@@ -317,6 +366,11 @@ impl Replication {
     }
 
     fn meet_forgetful_master(&mut self, now_ms: u64) -> Option<Hold> {
+        self.await_failover(now_ms, "its master was restarted, and lacks writes that this replica has")
+    }
+
+    /// Begins a hold with a timeout, if this replica could take over.
+    fn await_failover(&mut self, now_ms: u64, why: &str) -> Option<Hold> {
         let Standing { has_data, may_be_promoted, .. } = self.custody.standing;
         let timeout_ms = self.feed.config.hold_timeout_ms;
         let is_successor = has_data && may_be_promoted && self.is_supervised();
@@ -326,7 +380,7 @@ impl Replication {
         }
         let verb = if self.custody.node.is_some() { "CLUSTER REPLICATE" } else { "REPLICAOF" };
         self.feed.log(Level::Warning, format!(
-            "This replica keeps its data: its master was restarted, and lacks writes that this replica has. It waits for a failover, for {} s at most (repl-hold-timeout). To copy that master all the same, name it again with {verb}.",
+            "This replica keeps its data: {why}. It waits for a failover, for {} s at most (repl-hold-timeout). To copy that master all the same, name it again with {verb}.",
             timeout_ms / 1000
         ));
         Some(Hold::MasterForgot { until_ms: now_ms + timeout_ms })

@@ -6,6 +6,8 @@
 //! master → replica   +OK replid=<id>:<offset> replid2=<id>:<offset> node=<id> run=<id> started=<ms> empty=1
 //! ```
 //!
+//! A master whose role a person or a supervisor has decided says `confirmed=<ms>` instead of `started` and `empty`.
+//!
 //! Redis and Valkey ignore the capability and introduce nobody. Unknown fields are skipped, so later versions may add some.
 
 use std::fmt;
@@ -22,15 +24,17 @@ pub struct Introduction {
     pub former: Option<(ReplId, u64)>,
     /// Its node id, in a cluster.
     pub node: Option<String>,
+    /// Tells this run of the master from earlier ones, and from other nodes.
+    pub run: Option<ReplId>,
     /// Present while it is the master only because it was started as one.
     pub started: Option<Started>,
+    /// How long ago it was promoted or confirmed, in ms.
+    pub confirmed_age_ms: Option<u64>,
 }
 
 /// The start of a master that no person or supervisor has confirmed since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Started {
-    /// Tells this run of the master from earlier ones.
-    pub run: ReplId,
     /// How long it has been serving, in ms.
     pub age_ms: u64,
     /// It started without keys and functions.
@@ -42,17 +46,14 @@ impl Introduction {
     pub fn parse(text: &str) -> Option<Introduction> {
         let field = |name: &str| text.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
         let place = |name| field(name)?.split_once(':').and_then(|(id, offset)| parse_place(id, offset));
-        let age_ms = field("started").and_then(|ms| ms.parse().ok());
-        let run = field("run").and_then(|run| ReplId::parse(run.as_bytes()));
+        let age_ms = |name| field(name)?.parse().ok();
         Some(Introduction {
             current: place("replid")?,
             former: place("replid2"),
             node: field("node").map(str::to_owned),
-            started: run.zip(age_ms).map(|(run, age_ms)| Started {
-                run,
-                age_ms,
-                empty: field("empty") == Some("1"),
-            }),
+            run: field("run").and_then(|run| ReplId::parse(run.as_bytes())),
+            started: age_ms("started").map(|age_ms| Started { age_ms, empty: field("empty") == Some("1") }),
+            confirmed_age_ms: age_ms("confirmed"),
         })
     }
 
@@ -70,10 +71,14 @@ impl fmt::Display for Introduction {
         if let Some(node) = &self.node {
             write!(f, " node={node}")?;
         }
+        if let Some(run) = self.run {
+            write!(f, " run={run}")?;
+        }
+        if let Some(age_ms) = self.confirmed_age_ms {
+            write!(f, " confirmed={age_ms}")?;
+        }
         match self.started {
-            Some(Started { run, age_ms, empty }) => {
-                write!(f, " run={run} started={age_ms} empty={}", u8::from(empty))
-            }
+            Some(Started { age_ms, empty }) => write!(f, " started={age_ms} empty={}", u8::from(empty)),
             None => Ok(()),
         }
     }
@@ -86,14 +91,23 @@ mod tests {
     #[test]
     fn an_introduction_reads_back_and_may_grow() {
         let id = |letter| ReplId::parse(&[letter; 40]).unwrap();
-        let short = Introduction { current: (id(b'a'), 7), former: None, node: None, started: None };
+        let short = Introduction {
+            current: (id(b'a'), 7),
+            former: None,
+            node: None,
+            run: None,
+            started: None,
+            confirmed_age_ms: None,
+        };
         let long = Introduction {
             former: Some((id(b'b'), 5)),
             node: Some("c".repeat(40)),
-            started: Some(Started { run: id(b'd'), age_ms: 12, empty: true }),
+            run: Some(id(b'd')),
+            started: Some(Started { age_ms: 12, empty: true }),
             ..short.clone()
         };
-        for introduction in [short, long] {
+        let confirmed = Introduction { started: None, confirmed_age_ms: Some(3), ..long.clone() };
+        for introduction in [short, long, confirmed] {
             assert_eq!(Introduction::parse(&format!("{introduction} later=1")), Some(introduction));
         }
         for text in ["", "replid=a:1", "started=3", "12/500/1,0,0"] {

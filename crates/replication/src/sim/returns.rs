@@ -56,6 +56,25 @@ impl World {
         self.note(who);
     }
 
+    /// Makes another deployment's master, which has its role from now on: by a confirmation, or by its start alone.
+    fn foreign_master(&mut self, is_confirmed: bool) -> Node {
+        let mut node = Node::new(self.nodes[0].repl.feed.config.clone(), StdRng::from_rng(&mut self.rng));
+        node.data = ANOTHER_NODES.data;
+        node.repl.follow_from_start(self.now);
+        if is_confirmed {
+            node.repl.feed.confirm("a test");
+            node.repl.handle_timeout(self.now);
+        }
+        node
+    }
+
+    /// Kills the master, and lets `node` answer at its address.
+    fn replace_master(&mut self, node: Node) {
+        self.isolate(0, true);
+        self.nodes[0] = node;
+        self.note(0);
+    }
+
     fn write_and_wait(&mut self) {
         self.write(0, 1, 9);
         self.run_until_in_sync_with(0);
@@ -261,6 +280,57 @@ fn a_stranger_is_never_copied() {
         assert_eq!((world.nodes[1].repl.hold(), world.nodes[1].data), (Some(Hold::Stranger), held));
         assert!(!world.nodes[0].repl.feed.is_guarded());
     }
+}
+
+#[test]
+fn under_sentinels_a_master_that_served_beside_ours_is_not_copied_until_somebody_says_so() {
+    for is_confirmed in [true, false] {
+        let mut world = World::supervised(12, 2);
+        let (stranger, held) = (world.foreign_master(is_confirmed), world.nodes[1].data);
+        world.run_for(3 * HOLD_MS);
+        world.replace_master(stranger);
+        world.run_for(15_000);
+        assert!(world.holds_back(1) && world.nodes[1].data == held, "{is_confirmed}");
+        assert!(world.nodes[1].logged("another node, with an unrelated history"));
+        assert!(!world.nodes[0].repl.feed.is_guarded(), "the stranger goes on serving its own clients");
+        world.nodes[0].repl.feed.confirm("a test");
+        world.run_for(5_000);
+        assert!(!world.holds_back(1));
+        world.write_and_wait();
+    }
+}
+
+#[test]
+fn a_restore_is_copied_although_it_was_declared_while_the_old_master_ran() {
+    let mut world = World::supervised(13, 2);
+    let mut restored = world.foreign_master(false);
+    restored.repl.declare_restore();
+    restored.repl.handle_timeout(world.now);
+    world.run_for(HOLD_MS);
+    world.replace_master(restored);
+    world.run_for(5_000);
+    assert!(!world.holds_back(1));
+    world.write_and_wait();
+}
+
+#[test]
+fn old_bytes_that_a_stopped_replica_reads_do_not_make_its_confirmed_master_a_stranger() {
+    let mut world = World::supervised(14, 2);
+    let replica =
+        std::mem::replace(&mut world.nodes[1], Node::new(FeedConfig::default(), StdRng::seed_from_u64(0)));
+    world.isolate(0, true);
+    world.run_for(5_000);
+    let master = world.foreign_master(true);
+    world.replace_master(master);
+    world.run_for(20_000);
+    world.nodes[1] = replica;
+    for late_ms in 0..2 {
+        world.nodes[1].repl.handle_master_bytes(world.now + late_ms, &mut &b"*"[..]);
+    }
+    world.run_for(2);
+    world.nodes[1].repl.master_closed(world.now, "connection lost");
+    world.run_for(3_000);
+    assert!(!world.holds_back(1));
 }
 
 #[test]
