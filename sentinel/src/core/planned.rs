@@ -8,6 +8,9 @@ use super::Core;
 use super::model::{Cause, Target};
 use super::timers::{CANDIDACY_PAUSE_MS, Due, Ms, ROLE_POLL_MS};
 
+/// How often the delay between two Sentinels' turns is doubled at most.
+const MAX_TURN_DOUBLINGS: u32 = 4;
+
 /// A master's request.
 #[derive(Debug)]
 pub struct Leaving {
@@ -51,7 +54,9 @@ impl Core {
                 .is_none_or(|(_, at)| due.passed(now, at + CANDIDACY_PAUSE_MS))
             && !self.has_set(m)
             && self.best_replica(m, Cause::Handover, now).is_some();
-        let stands = is_free && due.passed(now, *leaving.turns_from.get_or_insert(now) + self.turn_delay(m));
+        // A vote is split when a candidacy takes longer than a turn to reach the disk, so turns grow with each failure.
+        let delay = self.turn_delay(m) << leaving.failures.min(MAX_TURN_DOUBLINGS);
+        let stands = is_free && due.passed(now, *leaving.turns_from.get_or_insert(now) + delay);
         self.masters[m].candidacy.leaving = Some(leaving);
         if stands {
             self.start_failover(m, Cause::Handover, now);

@@ -2,7 +2,7 @@
 
 use redoubt_wire::resp::value::Value;
 
-use super::solo::{OWN_ID, Solo, node, peer, peer_id};
+use super::solo::{OWN_ID, REDOUBT_NODE, Solo, master_info, node, peer, peer_id};
 use crate::core::timers::Ms;
 
 const ASK: &str = "SENTINEL is-master-down-by-addr";
@@ -358,4 +358,22 @@ fn a_master_that_comes_back_ends_the_election_and_flapping_is_damped() {
     solo.kill(&node(0));
     let odown_at = solo.run_to("+odown");
     assert_eq!(solo.run_to("+try-failover"), odown_at + 25);
+}
+
+#[test]
+fn turns_grow_when_the_vote_on_a_planned_handover_is_split() {
+    let mut solo = Solo::new(2, 2, &[]);
+    solo.infos.insert(node(0), master_info(0, 100) + REDOUBT_NODE + "master_handover:wanted\r\n");
+    solo.answers.clear();
+    solo.run_to("+try-failover");
+    for failures in 1..=3 {
+        let epoch = solo.core.failover_epoch("m").unwrap();
+        solo.answers = (0..2).map(|n| (peer(n), (0, peer_id(n), epoch))).collect();
+        solo.answer_all();
+        solo.answers.clear();
+        assert_eq!(solo.count("-failover-abort-not-elected"), failures);
+        let lost_at = solo.now;
+        let pause_ms = 25 << (failures - 1);
+        assert!(solo.run_to("+try-failover") - lost_at >= pause_ms + (25 << failures), "{failures}");
+    }
 }
