@@ -178,7 +178,9 @@ impl Core {
     /// no further writes: they would be lost when it is corrected after the usual grace.
     pub(super) fn demote_old_master(&mut self, m: usize, new: &super::model::Addr) {
         let host = new.announced(self.globals.announce_hostnames).to_string();
-        if !self.masters[m].me.s_down() && self.send_slaveof(m, &Target::Master, Some((host, new.port))) {
+        let old = &self.masters[m].me;
+        let is_ours = self.may_be_ordered_at(m, old.link).is_some();
+        if !old.s_down() && is_ours && self.send_slaveof(m, &Target::Master, Some((host, new.port))) {
             let text = format!("Told the old {} to follow the new one", self.describe(m, &Target::Master));
             self.log(Level::Notice, text);
         }
@@ -198,7 +200,9 @@ impl Core {
         // A replica that loads its dataset is told when it has ended that, be the failover over or not.
         let waiting = self.masters[m].replicas.iter().any(|(name, r)| {
             let is_waited_for = !r.promoted && r.reconf != Reconf::Done && !r.me.s_down();
-            is_waited_for && !self.is_loading(m, &Target::Replica(name.clone()))
+            is_waited_for
+                && self.may_be_ordered(m, r.me.link, now)
+                && !self.is_loading(m, &Target::Replica(name.clone()))
         });
         // A promoted replica that died is a matter for the next failover, which this one must not hold up.
         if waiting && !late && !gone {

@@ -3,7 +3,7 @@
 //! `ip,port,runid,current-epoch,master,master-ip,master-port,config-epoch`, published on every data node
 //! and sent to every other Sentinel.
 
-use super::link::Pending;
+use super::link::{LinkKey, Pending};
 use super::links::HELLO_CHANNEL;
 use super::model::{Addr, OwnHello, Target};
 use super::names::{Unresolved, Waiting};
@@ -89,6 +89,14 @@ impl Core {
                 self.publish_hello(m, &target, now);
             }
         }
+    }
+
+    /// Takes in a hello message that came through the node behind `key`.
+    pub(super) fn relayed_hello(&mut self, key: LinkKey, text: &str, now: Ms) {
+        if let Some(hello) = Hello::parse(text) {
+            self.note_watcher(key, hello.master, hello.master_host, hello.master_port);
+        }
+        self.hello(text, false, now);
     }
 
     /// Takes in a hello message of another Sentinel; `direct` if it handed it to us itself.

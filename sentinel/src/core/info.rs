@@ -21,6 +21,12 @@ pub struct ReplicaLine {
 pub struct Info {
     /// `run_id`
     pub run_id: Option<String>,
+    /// `uptime_in_seconds`, in milliseconds.
+    pub uptime_ms: Ms,
+    /// `loading:1`
+    pub loading: bool,
+    /// Whether it has keys or functions, if the reply has the keyspace section.
+    pub has_keys: Option<bool>,
     /// `role`
     pub role: Option<Role>,
     /// `slave<N>` lines.
@@ -72,6 +78,8 @@ impl Info {
         for line in text.split("\r\n") {
             if let Some((field, value)) = line.split_once(':') {
                 info.field(field, value);
+            } else if line == "# Keyspace" {
+                info.has_keys.get_or_insert(false);
             }
         }
         info
@@ -92,6 +100,12 @@ impl Info {
     fn field(&mut self, field: &str, value: &str) {
         match field {
             "run_id" => self.run_id = value.get(..40).map(str::to_string),
+            "uptime_in_seconds" => self.uptime_ms = value.parse::<Ms>().unwrap_or(0).saturating_mul(1000),
+            "loading" => self.loading = value == "1",
+            "number_of_libraries" if value != "0" => self.has_keys = Some(true),
+            _ if field.starts_with("db") && value.starts_with("keys=") && !value.starts_with("keys=0,") => {
+                self.has_keys = Some(true);
+            }
             "role" if value.starts_with("master") => self.role = Some(Role::Master),
             "role" if value.starts_with("slave") => self.role = Some(Role::Slave),
             "master_host" => self.master_host = Some(value.to_string()),

@@ -12,6 +12,7 @@ use super::insync::Seen;
 use super::model::{Addr, MasterId, Target};
 use super::orders::Orders;
 use super::refusals::Refusals;
+use super::strangers::Process;
 use super::timers::Ms;
 
 /// A link, never reused.
@@ -148,6 +149,8 @@ pub struct Link {
     pub knows_of_us: bool,
     /// What the node was told of its role.
     pub orders: Orders,
+    /// What the node has shown of the deployment that it belongs to.
+    pub process: Process,
     /// What the process refuses us.
     pub refusals: Refusals,
     /// What opened the subscription and is not answered yet, oldest first.
@@ -179,6 +182,7 @@ impl Link {
             promotes_alone: false,
             knows_of_us: false,
             orders: Orders::default(),
+            process: Process::default(),
             refusals: Refusals::default(),
             greeting: VecDeque::new(),
             seen: None,

@@ -44,6 +44,7 @@ mod registry;
 mod scripts;
 mod selection;
 mod status;
+mod strangers;
 mod supervision;
 mod switch;
 mod tilt;

@@ -9,6 +9,7 @@ use super::insync::{InSync, Report};
 use super::link::LinkKey;
 use super::overtaken::{Comeback, Guard, Hold};
 use super::planned::Leaving;
+use super::strangers::Deployment;
 use super::timers::Ms;
 use super::vouch::Vouched;
 
@@ -509,6 +510,8 @@ pub struct Master {
     pub guard: Option<Guard>,
     /// What is known of its last start.
     pub comeback: Comeback,
+    /// What was seen of its data, under this master and earlier ones.
+    pub deployment: Deployment,
     /// For which address we vouched.
     pub vouched: Vouched,
     /// Its in-sync set.

@@ -36,8 +36,9 @@ impl Core {
             if (!waiting || asked.is_none_or(|a| now - a >= INFO_PERIOD_FAST_MS)) && due.passed(now, at) {
                 // What is asked for often need not tell everything.
                 let period = self.timers.info_period;
-                let full_period =
-                    if *target == Target::Master { period } else { INFO_PERIOD_FAST_MS.min(period) };
+                // An empty deployment's first keys decide whether an empty replica may be promoted.
+                let is_seldom = *target == Target::Master && !self.masters[m].deployment.is_empty();
+                let full_period = if is_seldom { period } else { INFO_PERIOD_FAST_MS.min(period) };
                 let full_asked = self.instance(m, target).and_then(|i| i.full_info_asked_at);
                 let full = asked.is_none() || full_asked.is_none_or(|at| now - at >= full_period);
                 self.ask_info(m, target, full, now);
@@ -106,7 +107,7 @@ impl Core {
     /// When a replica in a wrong role or under a wrong master may be corrected.
     fn correction_due_at(&self, m: usize, replica: &Replica) -> Option<Ms> {
         let master = &self.masters[m];
-        let orders_due_at = self.order_due_at(replica.me.link)?;
+        let orders_due_at = self.order_due_at(m, replica.me.link)?;
         let (since, grace) = if replica.promoted || replica.follows(&master.me.addr) {
             return None;
         } else if let Some(grace) = self.grace_under_record(m, replica) {
@@ -130,7 +131,7 @@ impl Core {
             link.pubsub_heard_at = now;
             if let Some(text) = hello_text(&value) {
                 if text != redoubt_insync::WAKE {
-                    self.hello(&text, false, now);
+                    self.relayed_hello(key, &text, now);
                 } else if let Some(m) = self.sole_user(key).and_then(|(id, _)| self.index(id)) {
                     self.refresh_nodes(m, now);
                 }
@@ -261,6 +262,7 @@ impl Core {
                 self.masters[m].rebooted_at = Some(now);
             }
         }
+        self.note_process(m, target, &info, now);
         self.note_copy(m, target, &info, now);
         if full {
             self.announce_supervision(m, target, &info);
@@ -275,6 +277,7 @@ impl Core {
             Target::Replica(name) => {
                 self.note_replica_state(m, name, &info, changed_role, now);
                 self.note_holdings(m, name, &info, rebooted, now);
+                self.explain_exclusion(m, name);
             }
             Target::Peer(_) => {}
         }

@@ -58,9 +58,10 @@ impl Orders {
 }
 
 impl Core {
-    /// When the process behind a link may be told its role again; none while it loads.
-    pub(super) fn order_due_at(&self, key: LinkKey) -> Option<Ms> {
-        self.links.get(&key).filter(|link| !link.loading).map(|link| link.orders.not_before)
+    /// When the process behind a link may be told its role again; none while it loads, or if it is a stranger.
+    pub(super) fn order_due_at(&self, m: usize, key: LinkKey) -> Option<Ms> {
+        let link = self.links.get(&key).filter(|link| !link.loading)?;
+        Some(link.orders.not_before.max(self.may_be_ordered_at(m, key)?))
     }
 
     /// Whether the node that `target` names loads its dataset.
@@ -72,7 +73,7 @@ impl Core {
     pub(super) fn order_to_follow(&mut self, m: usize, target: &Target, master: &Addr, now: Ms) -> bool {
         let Some(key) = self.instance(m, target).map(|i| i.link) else { return false };
         let host = master.announced(self.globals.announce_hostnames).to_string();
-        let due = self.order_due_at(key).is_some_and(|at| now >= at);
+        let due = self.order_due_at(m, key).is_some_and(|at| now >= at);
         if !due || !self.send_slaveof(m, target, Some((host, master.port))) {
             return false;
         }

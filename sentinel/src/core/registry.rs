@@ -61,6 +61,7 @@ impl Core {
             serves_since: None,
             guard: None,
             comeback: Default::default(),
+            deployment: Default::default(),
             vouched: Vouched::new(now),
             insync: InSync::default(),
             due: now,

@@ -12,6 +12,7 @@ impl Core {
     /// It must be up, have its dataset loaded, have been heard of lately, and not have refused in this failover. In the place of a
     /// master that came back with too little comes only a replica that holds more, else one that has not been without
     /// its master for too long. A failover that promises to lose nothing needs a replica whose data are the master's.
+    /// Only an operator promotes a replica that has nothing, and nobody one with another deployment's data (`strangers.rs`).
     ///
     /// Data rank before settings: an empty replica comes last, and before it one whose data may differ. Then the lowest
     /// priority wins, the highest offset, and the smallest run id.
@@ -41,6 +42,7 @@ impl Core {
             let may_lose = has_forgotten || r.may_differ;
             has_data
                 && !refused(name)
+                && !(cause == Cause::Down && self.has_nothing(m, r.me.link))
                 && self.can_be_promoted(m, name, now)
                 && !(cause.is_coordinated() && may_lose)
         });
@@ -61,6 +63,7 @@ impl Core {
             && !link.loading
             && now - link.available_at <= 5 * self.timers.ping_period
             && replica.priority != 0
+            && !self.has_foreign_data(m, replica.me.link, now)
             && replica.me.info_at.is_some_and(|at| now - at <= info_valid_ms)
     }
 

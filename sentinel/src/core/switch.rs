@@ -38,6 +38,7 @@ impl Core {
             if let Some(link) = self.links.get_mut(key) {
                 link.users.clear();
                 link.restart_clocks(now);
+                link.process.is_at_former_master |= *key == self.masters[m].me.link;
             }
         }
         let mut take = |core: &mut Core, addr: &Addr| match links.iter().position(|(a, _)| a.same(addr)) {
@@ -118,6 +119,7 @@ impl Core {
         master.replicas.clear();
         master.peers.clear();
         master.forgotten.clear();
+        master.deployment = Default::default();
         master.me = Instance::new(addr, link, Role::Master, now);
         self.clear_verdicts(m, now);
         self.event(Level::Warning, "+reset-master", m, &Target::Master, "");

@@ -17,5 +17,6 @@ mod safety;
 mod scripts;
 mod solo;
 mod status;
+mod strangers;
 mod vip;
 mod vouch;

@@ -95,7 +95,9 @@ impl Core {
             if seen.follows.is_some_and(|(host, port)| addr.is(&host, port)) {
                 // The master refused it while it waited. This ends the replica's pause.
                 self.send_to(m, &target, &["SLAVEOF", &host, &port], Pending::Ignored("SLAVEOF"));
-            } else if seen.is_master || plan.set.contains(seen.status.copy) {
+            } else if (seen.is_master && self.may_be_ordered(m, key, now))
+                || plan.set.contains(seen.status.copy)
+            {
                 self.send_role(m, key, &[[host.clone(), port.clone()]]);
             }
         }

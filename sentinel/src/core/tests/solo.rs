@@ -336,9 +336,13 @@ impl Solo {
 
     /// A peer's hello as the subscription at `ip` brings it.
     pub(super) fn relayed_hello(&mut self, ip: &str, n: usize, epoch: u64, master: usize, config_epoch: u64) {
+        self.relay(ip, &hello_text(n, epoch, master, config_epoch));
+    }
+
+    /// A message on the hello channel of the node at `ip`.
+    pub(super) fn relay(&mut self, ip: &str, text: &str) {
         let conn = *self.subscribed.get(ip).expect("a subscription");
-        let text = hello_text(n, epoch, master, config_epoch);
-        let parts = ["message", "__sentinel__:hello", &text];
+        let parts = ["message", "__sentinel__:hello", text];
         let value = Value::Array(parts.iter().map(|p| Value::Bulk(p.as_bytes().to_vec())).collect());
         self.input(Input::Reply { conn, value });
     }
