@@ -67,7 +67,7 @@ pub type Ms = u64;
 /// A master publishes this word on the Sentinels' hello channel to have them read its [`Status`].
 pub const WAKE: &str = "insync";
 /// The longest T.
-pub const LONGEST_PATIENCE_MS: Ms = 1000;
+pub const LONGEST_ACK_TIMEOUT_MS: Ms = 1000;
 /// The most replicas in a set.
 pub const MOST_REPLICAS: u32 = 15;
 /// The highest `max-unacknowledged-ms`.

@@ -127,9 +127,9 @@ impl MasterState {
 
     /// Takes in the present, and draws all conclusions. The set should have `target` replicas.
     pub fn update(&mut self, now: Ms, facts: &Facts<'_>, target: u32, outputs: &mut VecDeque<Output>) {
-        let Terms { patience_ms, settings, .. } = self.terms;
-        let memory_ms = (2 * patience_ms).max(settings.max_unacknowledged_ms.into());
-        self.timeline.look(now, facts.end, patience_ms.div_ceil(4), memory_ms);
+        let Terms { ack_timeout_ms, settings, .. } = self.terms;
+        let memory_ms = (2 * ack_timeout_ms).max(settings.max_unacknowledged_ms.into());
+        self.timeline.look(now, facts.end, ack_timeout_ms.div_ceil(4), memory_ms);
         self.read(facts.links);
         self.seat(target);
         let held = self.held();
@@ -144,8 +144,31 @@ impl MasterState {
         let is_sealed = stands_still && held >= facts.end;
         if (self.awaited > facts.end && !is_sealed) || (now >= self.beat_at && has_listeners && !stands_still)
         {
-            (self.beat_at, self.awaited) = (now + patience_ms.div_ceil(2), 0);
+            (self.beat_at, self.awaited) = (now + ack_timeout_ms.div_ceil(2), 0);
             outputs.push_back(Output::Beat(self.terms));
+        }
+        self.check();
+    }
+
+    /// Checks the rules between the record, the followers and the replies, unless one was broken on purpose.
+    fn check(&self) {
+        if !cfg!(debug_assertions) || self.mistake.is_some() {
+            return;
+        }
+        assert!(self.set.contains(self.me), "a master is a member of its set (rule 4)");
+        assert!(self.kept <= self.timeline.end, "no reply leaves for bytes that are not in the stream");
+        let members = self.followers.iter().filter(|follower| follower.seat == Seat::In);
+        assert!(
+            members.clone().all(|member| self.set.contains(member.copy))
+                && members.count() == self.set.replicas() as usize,
+            "exactly the copies that the master was told are members (rules 6 and 8)"
+        );
+        for follower in &self.followers {
+            assert!(follower.copy != self.me, "a master does not acknowledge its own writes");
+            assert!(
+                follower.seat != Seat::Wished || follower.offset >= self.kept,
+                "a replica that is wished for has every acknowledged write (rule 7)"
+            );
         }
     }
 
@@ -172,10 +195,10 @@ impl MasterState {
     fn seat(&mut self, target: u32) {
         let stays = |follower: &&Follower| follower.seat < Seat::Named && self.keeps_up(follower);
         let mut free = (target as usize).saturating_sub(self.followers.iter().filter(stays).count());
-        let (timeline, patience_ms) = (&self.timeline, self.terms.patience_ms);
+        let (timeline, ack_timeout_ms) = (&self.timeline, self.terms.ack_timeout_ms);
         for follower in &mut self.followers {
-            if !follower.is_linked || timeline.lateness(follower.offset) > patience_ms / 2 {
-                follower.barred_until = timeline.awake + patience_ms;
+            if !follower.is_linked || timeline.lateness(follower.offset) > ack_timeout_ms / 2 {
+                follower.barred_until = timeline.awake + ack_timeout_ms;
             }
             let is_barred = timeline.awake < follower.barred_until;
             if follower.seat == Seat::Out && free > 0 && !is_barred {
@@ -193,7 +216,7 @@ impl MasterState {
     }
 
     fn keeps_up(&self, follower: &Follower) -> bool {
-        !follower.is_gone && follower.lateness(&self.timeline) < self.terms.patience_ms
+        !follower.is_gone && follower.lateness(&self.timeline) < self.terms.ack_timeout_ms
     }
 
     fn counted(&self) -> impl Iterator<Item = &Follower> {
@@ -214,7 +237,7 @@ impl MasterState {
     }
 
     fn judge_stall(&mut self, outputs: &mut VecDeque<Output>) {
-        let limit_ms = self.terms.patience_ms * if self.is_stalled { 1 } else { 2 };
+        let limit_ms = self.terms.ack_timeout_ms * if self.is_stalled { 1 } else { 2 };
         let stalls = self.terms.settings.replies_wait()
             && self.counted().any(|follower| follower.lateness(&self.timeline) >= limit_ms);
         match (std::mem::replace(&mut self.is_stalled, stalls), stalls) {
@@ -274,7 +297,7 @@ impl MasterState {
     }
 
     pub fn place_of_reply(&mut self, now: Ms, end: u64) -> u64 {
-        let is_fresh = |fed: Ms| now.saturating_sub(fed) * 10 < self.terms.patience_ms * 18;
+        let is_fresh = |fed: Ms| now.saturating_sub(fed) * 10 < self.terms.ack_timeout_ms * 18;
         let is_proven = self.counted().next().is_none()
             || (!self.has_yielded && self.timeline.proof(self.held()).is_some_and(is_fresh))
             || self.mistake == Some(Mistake::ReadsWithoutProof);

@@ -118,7 +118,7 @@ enum Role {
     /// A master without a set.
     Plain,
     Waiting,
-    Reigning(Box<MasterState>),
+    Serving(Box<MasterState>),
 }
 
 /// The state machine.
@@ -139,7 +139,7 @@ pub struct Member {
     /// The epoch in which the node has agreed to be the master, if it has been one ever since.
     agreed: Option<u64>,
     /// The epoch of the last record that this node was told as the master.
-    reigned: u64,
+    served_epoch: u64,
     /// The offset as a replica, and when it last moved: no master has a younger proof from this copy.
     fed: (u64, Ms),
     paused: bool,
@@ -165,7 +165,7 @@ impl Member {
             awaits_restore: false,
             promised: 0,
             agreed: None,
-            reigned: 0,
+            served_epoch: 0,
             fed: (0, now),
             paused: false,
             hands_over_until: None,
@@ -217,7 +217,7 @@ impl Member {
     /// Whether commands about keys need a look at all.
     #[inline]
     pub fn guards_keys(&self) -> bool {
-        matches!(self.role, Role::Waiting | Role::Reigning(_))
+        matches!(self.role, Role::Waiting | Role::Serving(_))
     }
 
     /// Whether [`Member::update`] would do nothing, and there is no output.
@@ -232,12 +232,12 @@ impl Member {
     }
 
     fn master_state(&self) -> Option<&MasterState> {
-        if let Role::Reigning(master_state) = &self.role { Some(master_state) } else { None }
+        if let Role::Serving(master_state) = &self.role { Some(master_state) } else { None }
     }
 
     fn take_role(&mut self, role: Role) {
         self.agreed = None;
-        if let Role::Reigning(_) = std::mem::replace(&mut self.role, role) {
+        if let Role::Serving(_) = std::mem::replace(&mut self.role, role) {
             self.outputs.push_back(Output::Void);
         }
     }
@@ -273,7 +273,7 @@ impl Member {
     /// An operator takes the node out of the mode without the Sentinels. It goes on under a new id.
     pub fn forget(&mut self, copy: CopyId) {
         self.replace_copy(copy);
-        (self.terms, self.promised, self.reigned) = (Terms::default(), 0, 0);
+        (self.terms, self.promised, self.served_epoch) = (Terms::default(), 0, 0);
         self.awaits_restore = false;
         self.adopt(Settings::default());
         self.configure(Settings::default());
@@ -298,7 +298,7 @@ impl Member {
     #[must_use]
     pub fn greeted(&mut self, terms: Terms) -> bool {
         // Whoever knows no later record than the one that made us the master has its data from us, and may lack some.
-        if self.is_on() && (terms.epoch < self.terms.epoch || terms.epoch == self.reigned) {
+        if self.is_on() && (terms.epoch < self.terms.epoch || terms.epoch == self.served_epoch) {
             return false;
         }
         // A replica that missed the end of the mode would start it again as a master.
@@ -340,10 +340,10 @@ impl Member {
         self.note_feeding(now, end);
         let is_repeated = epoch == self.terms.epoch;
         match (step, &mut self.role) {
-            (Step::Tell { .. }, Role::Reigning(_) | Role::Plain) if is_repeated => {}
+            (Step::Tell { .. }, Role::Serving(_) | Role::Plain) if is_repeated => {}
             _ if is_repeated => return Err(format!("the record of epoch {epoch} was told already")),
             // A successor that does not wait must not cut our own wait short.
-            (Step::Yield, Role::Reigning(master_state)) if now >= master_state.hush_until => {
+            (Step::Yield, Role::Serving(master_state)) if now >= master_state.hush_until => {
                 master_state.has_yielded = true
             }
             (Step::Yield, _) => return Err("this node does not serve an in-sync set yet".into()),
@@ -351,27 +351,27 @@ impl Member {
             (Step::Ask(_), _) if epoch == self.promised => {
                 return Err(format!("this node was asked in epoch {epoch} already"));
             }
-            (Step::Ask(set), Role::Reigning(master_state)) => master_state.name(set),
+            (Step::Ask(set), Role::Serving(master_state)) => master_state.name(set),
             (Step::Ask(set), Role::Plain) if set.replicas() == 0 => self.agreed = Some(epoch),
             (Step::Ask(_), _) => (self.role, self.agreed) = (Role::Waiting, Some(epoch)),
-            (&Step::Tell { ref set, settings, patience_ms, hush_ms }, role) => {
-                if !matches!(role, Role::Reigning(_)) {
+            (&Step::Tell { ref set, settings, ack_timeout_ms, hush_ms }, role) => {
+                if !matches!(role, Role::Serving(_)) {
                     if self.agreed != Some(epoch) {
                         return Err(format!("this node has not agreed to be the master in epoch {epoch}"));
                     }
-                    self.begin_reign(now, end, hush_ms, settings);
+                    self.begin_serving(now, end, hush_ms, settings);
                 }
-                self.take_record(Terms { epoch, patience_ms, settings }, set);
+                self.take_record(Terms { epoch, ack_timeout_ms, settings }, set);
             }
         }
         self.promised = epoch;
         Ok(())
     }
 
-    fn begin_reign(&mut self, now: Ms, end: u64, hush_ms: Ms, settings: Settings) {
+    fn begin_serving(&mut self, now: Ms, end: u64, hush_ms: Ms, settings: Settings) {
         let hush_until = match hush_ms > 0 && self.mistake != Some(Mistake::AnswersAtOnce) {
             // The old master may go by an older record than the leader has seen.
-            true => self.fed.1 + hush_ms.max(2 * self.terms.patience_ms),
+            true => self.fed.1 + hush_ms.max(2 * self.terms.ack_timeout_ms),
             false => 0,
         };
         // A master that was restored into an empty folder may know nothing of the set, and would wish for its end.
@@ -379,7 +379,7 @@ impl Member {
         if self.is_waiting() || knows_nothing {
             self.adopt(settings);
         }
-        self.take_role(Role::Reigning(Box::new(MasterState::new(
+        self.take_role(Role::Serving(Box::new(MasterState::new(
             self.copy,
             now,
             end,
@@ -389,9 +389,10 @@ impl Member {
     }
 
     fn take_record(&mut self, terms: Terms, set: &crate::Set) {
-        let Role::Reigning(master_state) = &mut self.role else { return };
+        let Role::Serving(master_state) = &mut self.role else { return };
+        debug_assert!(terms.epoch > self.terms.epoch, "a master is told each record once, in order (rule 2)");
         (self.terms, self.is_unsure) = (terms, false);
-        self.reigned = terms.epoch;
+        self.served_epoch = terms.epoch;
         master_state.told(terms, set, &mut self.outputs);
         let (epoch, replicas) = (terms.epoch, master_state.replica_names().join(", "));
         let line = if !terms.settings.is_on() {
@@ -443,7 +444,7 @@ impl Member {
     /// The place of a reply that has seen the stream up to `end`. The clock has to be read after the command ran.
     pub fn place_of_reply(&mut self, now: Ms, end: u64) -> u64 {
         match &mut self.role {
-            Role::Reigning(master_state) => master_state.place_of_reply(now, end),
+            Role::Serving(master_state) => master_state.place_of_reply(now, end),
             _ => u64::MAX,
         }
     }
@@ -456,10 +457,11 @@ impl Member {
 
     /// Takes in the present.
     pub fn update(&mut self, now: Ms, facts: &Facts<'_>) {
+        self.check();
         self.paused = facts.paused;
         self.note_feeding(now, facts.end);
         let target = self.target();
-        if let Role::Reigning(master_state) = &mut self.role {
+        if let Role::Serving(master_state) = &mut self.role {
             master_state.update(now, facts, target, &mut self.outputs);
         }
         if self.hands_over_until.take_if(|until| now >= *until).is_some() {
@@ -476,12 +478,33 @@ impl Member {
         self.outputs.push_back(Output::Wake);
     }
 
+    /// Checks what the driver's calls since the last update must have kept true.
+    fn check(&self) {
+        match self.role {
+            Role::Replica => {
+                debug_assert!(
+                    self.agreed.is_none(),
+                    "a demotion takes back the agreement to be the master (rule 5)"
+                );
+                debug_assert!(!self.awaits_restore, "a replica's data are no restore");
+            }
+            Role::Serving(_) => {
+                debug_assert!(self.is_on(), "a set is served only while the mode is on");
+                debug_assert_eq!(
+                    self.terms.epoch, self.served_epoch,
+                    "a master serves only a record that it was told (rule 10)"
+                );
+            }
+            Role::Plain | Role::Waiting => {}
+        }
+    }
+
     /// How soon after the last update the next one is due, if time alone can change anything.
     pub fn tick_ms(&self, now: Ms) -> Option<Ms> {
         let call = self.call.as_ref().map(|(_, at, _)| *at);
         let hush =
             self.master_state().map(|master_state| master_state.hush_until).filter(|until| *until > now);
-        let look = self.master_state().map(|_| now + self.terms.patience_ms.div_ceil(8));
+        let look = self.master_state().map(|_| now + self.terms.ack_timeout_ms.div_ceil(8));
         let due = [call, hush, look, self.hands_over_until].into_iter().flatten().min();
         due.map(|at| at.saturating_sub(now).max(1))
     }
@@ -500,7 +523,7 @@ impl Member {
 
     fn wish(&self) -> Option<Wish> {
         match &self.role {
-            Role::Reigning(master_state) => master_state.wish(self.settings, self.target(), self.paused),
+            Role::Serving(master_state) => master_state.wish(self.settings, self.target(), self.paused),
             Role::Plain | Role::Waiting if self.settings.is_on() && !self.is_on() => {
                 Some(Wish { set: [self.copy].into_iter().collect(), settings: self.settings })
             }
@@ -513,8 +536,8 @@ impl Member {
             Role::Replica if self.is_on() => State::Following,
             Role::Replica | Role::Plain => State::Off,
             Role::Waiting => State::Waiting,
-            Role::Reigning(master_state) if master_state.is_stalled => State::Stalled,
-            Role::Reigning(_) => State::Serving,
+            Role::Serving(master_state) if master_state.is_stalled => State::Stalled,
+            Role::Serving(_) => State::Serving,
         }
     }
 

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use crate::{CopyId, LONGEST_PATIENCE_MS, Ms, Set, Settings};
+use crate::{CopyId, LONGEST_ACK_TIMEOUT_MS, Ms, Set, Settings};
 
 /// One order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub enum Step {
         /// The settings; those that are off end the mode.
         settings: Settings,
         /// T, at least 1.
-        patience_ms: Ms,
+        ack_timeout_ms: Ms,
         /// For how long after it was last fed a new master answers nothing: twice the T of the record before. 0 if no other master
         /// can have a proof.
         hush_ms: Ms,
@@ -51,11 +51,14 @@ impl Order {
         let step = match *rest {
             ["yield"] => Step::Yield,
             ["ask", set] => Step::Ask(set_of(set)?),
-            ["tell", set, settings, patience, hush] => Step::Tell {
+            ["tell", set, settings, timeout, hush] => Step::Tell {
                 set: set_of(set)?,
                 settings: Settings::parse(settings)?,
-                patience_ms: patience.parse().ok().filter(|ms| (1..=LONGEST_PATIENCE_MS).contains(ms))?,
-                hush_ms: hush.parse().ok().filter(|ms| *ms <= 2 * LONGEST_PATIENCE_MS)?,
+                ack_timeout_ms: timeout
+                    .parse()
+                    .ok()
+                    .filter(|ms| (1..=LONGEST_ACK_TIMEOUT_MS).contains(ms))?,
+                hush_ms: hush.parse().ok().filter(|ms| *ms <= 2 * LONGEST_ACK_TIMEOUT_MS)?,
             },
             _ => return None,
         };
@@ -69,8 +72,8 @@ impl fmt::Display for Order {
         match &self.step {
             Step::Yield => f.write_str("yield"),
             Step::Ask(set) => write!(f, "ask {set}"),
-            Step::Tell { set, settings, patience_ms, hush_ms } => {
-                write!(f, "tell {set} {settings} {patience_ms} {hush_ms}")
+            Step::Tell { set, settings, ack_timeout_ms, hush_ms } => {
+                write!(f, "tell {set} {settings} {ack_timeout_ms} {hush_ms}")
             }
         }
     }

@@ -13,7 +13,7 @@ fn set(copies: &[CopyId]) -> Set {
 }
 
 fn terms(epoch: u64) -> Terms {
-    Terms { epoch, patience_ms: T, settings: ONE }
+    Terms { epoch, ack_timeout_ms: T, settings: ONE }
 }
 
 /// Node A.
@@ -69,7 +69,10 @@ impl Stage {
     }
 
     fn tell(&mut self, epoch: u64, copies: &[CopyId], hush_ms: Ms) -> Result<(), String> {
-        self.order(epoch, Step::Tell { set: set(copies), settings: self.settings, patience_ms: T, hush_ms })
+        self.order(
+            epoch,
+            Step::Tell { set: set(copies), settings: self.settings, ack_timeout_ms: T, hush_ms },
+        )
     }
 
     fn ack(&mut self, copy: CopyId, offset: u64) {

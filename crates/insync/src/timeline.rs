@@ -36,6 +36,7 @@ impl Timeline {
 
     /// Looks at the stream. At most `step_ms` since the last look count as awake; ages are exact up to `memory_ms`.
     pub fn look(&mut self, now: Ms, end: u64, step_ms: Ms, memory_ms: Ms) {
+        debug_assert!(end >= self.end, "the stream of a master that serves a set never shrinks");
         self.awake += now.saturating_sub(self.now).min(step_ms);
         if end > self.end && self.stretches.back().is_none_or(|last| last.after != Some(now)) {
             let (from, after) = (self.end, Some(self.now));

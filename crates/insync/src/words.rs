@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::{LONGEST_PATIENCE_MS, LONGEST_UNACKNOWLEDGED_MS, MOST_REPLICAS, Ms};
+use crate::{LONGEST_ACK_TIMEOUT_MS, LONGEST_UNACKNOWLEDGED_MS, MOST_REPLICAS, Ms};
 
 /// Names what one node holds in memory: 16 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -109,7 +109,7 @@ pub struct Terms {
     /// The record's epoch.
     pub epoch: u64,
     /// T.
-    pub patience_ms: Ms,
+    pub ack_timeout_ms: Ms,
     /// The settings.
     pub settings: Settings,
 }
@@ -120,7 +120,7 @@ impl Terms {
         let mut parts = word.splitn(3, '/');
         Some(Terms {
             epoch: parts.next()?.parse().ok()?,
-            patience_ms: parts.next()?.parse().ok().filter(|ms| *ms <= LONGEST_PATIENCE_MS)?,
+            ack_timeout_ms: parts.next()?.parse().ok().filter(|ms| *ms <= LONGEST_ACK_TIMEOUT_MS)?,
             settings: Settings::parse(parts.next()?)?,
         })
     }
@@ -128,7 +128,7 @@ impl Terms {
 
 impl fmt::Display for Terms {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}/{}", self.epoch, self.patience_ms, self.settings)
+        write!(f, "{}/{}/{}", self.epoch, self.ack_timeout_ms, self.settings)
     }
 }
 

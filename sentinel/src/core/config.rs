@@ -204,7 +204,7 @@ fn unrecognized(option: &str) -> String {
     let known = OF_MASTERS.iter().map(|(name, _)| *name).chain(PRE_MONITOR).chain(others);
     match meant(option, known) {
         Some(known) if known != option => format!("{why}\nDid you mean '{known}'?"),
-        _ => forms::mend(option).map_or(why.into(), |mend| format!("{why}\n{mend}")),
+        _ => forms::fix(option).map_or(why.into(), |fix| format!("{why}\n{fix}")),
     }
 }
 

@@ -25,7 +25,7 @@ use super::info::Info;
 use super::link::{LinkKey, Pending};
 use super::model::{Epochs, MasterId, OwnHello, Peer, Replica, Role, Target};
 use super::overtaken::{Guard, Objection};
-use super::timers::{Due, LEADER_PATIENCE_MS, Ms};
+use super::timers::{Due, LEADER_TIMEOUT_MS, Ms};
 
 /// The channel on which a guarded master is confirmed:
 /// `<run id of the node>,<config epoch>,<master name>,<our id>`.
@@ -124,9 +124,10 @@ impl Core {
     fn no_later_election(&self, m: usize, now: Ms) -> bool {
         let master = &self.masters[m];
         let settled = now - self.epoch_moved_at >= 4 * self.timers.publish_period;
-        let voted = master.candidacy.voted_other.as_ref().is_some_and(|(_, at)| {
-            master.leader_epoch > master.config_epoch && now - at < LEADER_PATIENCE_MS
-        });
+        let voted =
+            master.candidacy.voted_other.as_ref().is_some_and(|(_, at)| {
+                master.leader_epoch > master.config_epoch && now - at < LEADER_TIMEOUT_MS
+            });
         master.failover.is_none() && !voted && (self.epoch == master.config_epoch || settled)
     }
 
@@ -153,13 +154,13 @@ impl Core {
 
     /// Whether the master says that it waits to be confirmed.
     pub(super) fn note_guard(&mut self, m: usize, info: &Info, now: Ms) {
-        let (place, was_loading) = (info.place(), self.is_loading(m, &Target::Master));
+        let (position, was_loading) = (info.position(), self.is_loading(m, &Target::Master));
         let master = &mut self.masters[m];
         if !info.guarded {
             master.guard = None;
-            master.me.place = place;
+            master.me.position = position;
         } else if let Some(guard) = &mut master.guard {
-            guard.place = place.unwrap_or_default();
+            guard.position = position.unwrap_or_default();
             if guard.was_loading {
                 guard.loaded_at = now;
             }
@@ -170,10 +171,10 @@ impl Core {
                 since: now,
                 loaded_at: now,
                 confirmed_at: None,
-                place: place.unwrap_or_default(),
+                position: position.unwrap_or_default(),
                 was_loading,
                 forgot: info.forgot,
-                held: master.comeback.held.clone().or_else(|| master.me.place.clone()),
+                held: master.comeback.held.clone().or_else(|| master.me.position.clone()),
                 explained: None,
             });
             // The others learn our view of it at once, and we theirs, since they do the same.

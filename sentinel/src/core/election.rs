@@ -23,7 +23,7 @@ use super::config::Planted;
 use super::model::{Cause, Failover, FailoverState, MasterId, Peer, Replica, Target};
 use super::persist::Deferred;
 use super::timers::{
-    CANDIDACY_PAUSE_MS, CANDIDACY_STEP_MS, Due, FORCED_ELECTION_MS, FRESH_INFO_MS, LEADER_PATIENCE_MS, Ms,
+    CANDIDACY_PAUSE_MS, CANDIDACY_STEP_MS, Due, FORCED_ELECTION_MS, FRESH_INFO_MS, LEADER_TIMEOUT_MS, Ms,
 };
 use super::{Core, Level};
 
@@ -76,7 +76,7 @@ impl Core {
         }
         let master = &self.masters[m];
         let leading =
-            |f: &Failover| f.state > FailoverState::WaitStart && now - f.started_at < LEADER_PATIENCE_MS;
+            |f: &Failover| f.state > FailoverState::WaitStart && now - f.started_at < LEADER_TIMEOUT_MS;
         let voted = |(leader, at): &(String, Ms)| {
             now - at < CANDIDACY_PAUSE_MS && leader != candidate && self.in_reach(m, leader)
         };
@@ -94,6 +94,7 @@ impl Core {
 
     /// Takes over a higher epoch.
     pub(super) fn adopt_epoch(&mut self, m: usize, epoch: u64, now: Ms) {
+        debug_assert!(epoch > self.epoch, "the current epoch only grows");
         self.epoch = epoch;
         self.epoch_moved_at = now;
         let id = self.masters[m].id;
@@ -169,7 +170,7 @@ impl Core {
             return;
         }
         if let Some((leader, at)) = master.candidacy.voted_other.clone() {
-            if self.in_reach(m, &leader) && !due.passed(now, at + LEADER_PATIENCE_MS) {
+            if self.in_reach(m, &leader) && !due.passed(now, at + LEADER_TIMEOUT_MS) {
                 return;
             }
             let candidacy = &mut self.masters[m].candidacy;
@@ -240,13 +241,14 @@ impl Core {
 
     /// Becomes a candidate. The others hear of it once it is on disk.
     pub(super) fn start_failover(&mut self, m: usize, cause: Cause, now: Ms) {
+        debug_assert!(self.masters[m].failover.is_none(), "a master has one failover at a time");
         let electing = |f: &Failover| f.state == FailoverState::WaitStart && f.epoch == self.epoch;
         let others = self.masters.iter().filter_map(|other| other.failover.as_ref()).any(electing);
         let epoch = self.epoch_to_stand_in(m, others, now);
         let failures = self.masters[m].candidacy.failures;
         let limit = self.timers.election_timeout.min(self.masters[m].cfg.failover_timeout_ms);
-        let patience = self.pause(failures).min(limit);
-        self.masters[m].failover = Some(Failover::new(cause, epoch, now, patience));
+        let timeout = self.pause(failures).min(limit);
+        self.masters[m].failover = Some(Failover::new(cause, epoch, now, timeout));
         self.event(Level::Warning, "+try-failover", m, &Target::Master, "");
         self.stand(m, epoch, now);
     }

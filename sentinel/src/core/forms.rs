@@ -31,8 +31,8 @@ fn form(option: &str) -> Option<&'static str> {
     })
 }
 
-/// The line that an option should have been, as the mend of an error.
-pub(super) fn mend(option: &str) -> Option<String> {
+/// The line that an option should have been, as the fix of an error.
+pub(super) fn fix(option: &str) -> Option<String> {
     form(option).map(|form| format!("Write 'sentinel {option} {form}'."))
 }
 

@@ -2,7 +2,7 @@
 
 use redoubt_insync::Status;
 
-use super::model::{Place, Role};
+use super::model::{Position, Role};
 use super::timers::Ms;
 
 /// What a master says of one of its replicas.
@@ -86,7 +86,7 @@ impl Info {
     }
 
     /// Which data the node holds. A replica without anything to continue from says that it is at offset 1 at most.
-    pub fn place(&self) -> Option<Place> {
+    pub fn position(&self) -> Option<Position> {
         let offset = match self.role? {
             Role::Master => self.master_offset,
             Role::Slave => self.offset.filter(|offset| *offset > 1),
@@ -94,7 +94,7 @@ impl Info {
         // The second offset is that of the first byte that is not common to both.
         let before =
             self.replid2.clone().zip(self.second_offset).map(|(id, next)| (id, next.saturating_sub(1)));
-        Some(Place { replid: self.replid.clone()?, offset: offset?, before })
+        Some(Position { replid: self.replid.clone()?, offset: offset?, before })
     }
 
     fn field(&mut self, field: &str, value: &str) {
@@ -172,20 +172,20 @@ mod tests {
     #[test]
     fn a_node_tells_which_history_it_holds() {
         let (ours, old, none) = ("a".repeat(40), "b".repeat(40), "0".repeat(40));
-        let place = |text: &str| Info::parse(text).place();
+        let position = |text: &str| Info::parse(text).position();
         let master = format!("role:master\r\nmaster_replid:{ours}\r\nmaster_repl_offset:60\r\n");
         let restarted = format!("{master}master_replid2:{old}\r\nsecond_repl_offset:51\r\n");
         let before = Some((old, 50));
-        assert_eq!(place(&restarted), Some(Place { replid: ours.clone(), offset: 60, before }));
+        assert_eq!(position(&restarted), Some(Position { replid: ours.clone(), offset: 60, before }));
         let fresh = format!("{master}master_replid2:{none}\r\nsecond_repl_offset:-1\r\n");
-        assert_eq!(place(&fresh), Some(Place { replid: ours.clone(), offset: 60, before: None }));
+        assert_eq!(position(&fresh), Some(Position { replid: ours.clone(), offset: 60, before: None }));
         let replica = format!("role:slave\r\nmaster_replid:{ours}\r\nmaster_repl_offset:60\r\n");
         assert_eq!(
-            place(&format!("{replica}slave_repl_offset:1\r\n")),
+            position(&format!("{replica}slave_repl_offset:1\r\n")),
             None,
             "it has nothing to continue from"
         );
-        assert_eq!(place(&format!("{replica}slave_repl_offset:59\r\n")).map(|p| p.offset), Some(59));
+        assert_eq!(position(&format!("{replica}slave_repl_offset:59\r\n")).map(|p| p.offset), Some(59));
     }
 
     #[test]

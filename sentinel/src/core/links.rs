@@ -19,7 +19,7 @@ const LONG_SILENCE_MS: Ms = 10_000;
 
 /// Bounds of the time that an attempt to connect is given; inside them it is a quarter of down-after. The
 /// lower one leaves room for a handshake around the world.
-const CONNECT_PATIENCE_MS: std::ops::RangeInclusive<Ms> = 300..=5000;
+const CONNECT_TIMEOUT_MS: std::ops::RangeInclusive<Ms> = 300..=5000;
 
 /// The channel on which Sentinels find each other.
 pub(super) const HELLO_CHANNEL: &str = "__sentinel__:hello";
@@ -46,8 +46,8 @@ impl Core {
     /// Connects what is not connected and due, and gives up attempts that hang.
     pub(super) fn connect_due(&mut self, m: usize, target: &Target, now: Ms, due: &mut Due) {
         let Some(key) = self.instance(m, target).map(|i| i.link) else { return };
-        let patience = (self.masters[m].cfg.down_after_ms / 4)
-            .clamp(*CONNECT_PATIENCE_MS.start(), *CONNECT_PATIENCE_MS.end());
+        let timeout = (self.masters[m].cfg.down_after_ms / 4)
+            .clamp(*CONNECT_TIMEOUT_MS.start(), *CONNECT_TIMEOUT_MS.end());
         for channel in [Channel::Commands, Channel::PubSub] {
             let Some(link) = self.links.get_mut(&key).filter(|l| l.addr.port != 0) else { return };
             if channel == Channel::PubSub && link.up().is_none() {
@@ -55,14 +55,14 @@ impl Core {
                 return;
             }
             match link.state_mut(channel).copied() {
-                Some(ConnState::Connecting { since, .. }) if due.passed(now, since + patience) => {
+                Some(ConnState::Connecting { since, .. }) if due.passed(now, since + timeout) => {
                     self.close_channel(key, channel, now);
                     self.open(key, channel, now);
-                    due.at(now + patience);
+                    due.at(now + timeout);
                 }
                 Some(ConnState::Down { retry_at }) if due.passed(now, retry_at) => {
                     self.open(key, channel, now);
-                    due.at(now + patience.min(self.timers.ping_period));
+                    due.at(now + timeout.min(self.timers.ping_period));
                 }
                 _ => {}
             }

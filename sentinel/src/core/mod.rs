@@ -32,6 +32,7 @@ mod failover;
 mod forget;
 mod forms;
 mod hello;
+mod invariants;
 mod links;
 mod monitor;
 mod names;
@@ -404,6 +405,7 @@ impl Core {
         }
         master.due = due.0.max(now + 1);
         master.instances_due = master.first_instance_due();
+        self.check_master(m);
     }
 
     /// Does what is due for single instances of a master, which is mostly a PING, and looks at the whole only if

@@ -82,7 +82,7 @@ impl Role {
 
 /// Which data a node holds: a history of writes by its id, and how far it goes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct Position {
     /// `master_replid`
     pub replid: String,
     /// The offset that it has reached.
@@ -134,7 +134,7 @@ pub struct Instance {
     /// The last complete INFO.
     pub info_text: String,
     /// What it holds, as far as is known. Of a master that waits to be confirmed: what it held before.
-    pub place: Option<Place>,
+    pub position: Option<Position>,
     /// When the last hello was sent to it.
     pub published_at: Option<Ms>,
     /// When something about it alone is due next: a probe, a verdict.
@@ -157,7 +157,7 @@ impl Instance {
             info_asked_at: None,
             full_info_asked_at: None,
             info_text: String::new(),
-            place: None,
+            position: None,
             published_at: None,
             due: now,
         }
@@ -427,15 +427,15 @@ pub struct Failover {
 }
 
 impl Failover {
-    /// A candidacy that ends without result after `patience` ms.
-    pub fn new(cause: Cause, epoch: u64, now: Ms, patience: Ms) -> Self {
+    /// A candidacy that ends without result after `timeout` ms.
+    pub fn new(cause: Cause, epoch: u64, now: Ms, timeout: Ms) -> Self {
         Failover {
             cause,
             state: FailoverState::WaitStart,
             epoch,
             started_at: now,
             state_at: now,
-            election_ends_at: now + patience,
+            election_ends_at: now + timeout,
             durable: false,
             alone: false,
             promoted: None,

@@ -317,8 +317,8 @@ impl Core {
             }
             Err(Unresolved::Invalid) => {
                 if !self.globals.resolve_hostnames {
-                    let mend = "a name needs 'sentinel resolve-hostnames yes'";
-                    self.log(Level::Warning, format!("Failed to resolve hostname '{host}': {mend}"));
+                    let fix = "a name needs 'sentinel resolve-hostnames yes'";
+                    self.log(Level::Warning, format!("Failed to resolve hostname '{host}': {fix}"));
                 }
                 return;
             }

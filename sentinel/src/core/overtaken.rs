@@ -23,7 +23,7 @@
 use std::cmp::Ordering;
 
 use super::info::{Info, ReplicaLine};
-use super::model::{Master, Place, Replica, Role, Target};
+use super::model::{Master, Position, Replica, Role, Target};
 use super::timers::{Due, FRESH_INFO_MS, INFO_PERIOD_FAST_MS, Ms};
 use super::{Core, Level};
 
@@ -47,13 +47,13 @@ pub struct Guard {
     /// When we last confirmed it.
     pub confirmed_at: Option<Ms>,
     /// The master's present history and offset.
-    pub place: Place,
+    pub position: Position,
     /// It was loading its dataset when it said so.
     pub was_loading: bool,
     /// A replica has told it that it forgot writes. We may not know that replica.
     pub forgot: bool,
     /// The master's history and offset before its restart, if we know them.
-    pub held: Option<Place>,
+    pub held: Option<Position>,
     /// The log tells of a replica that holds more: that we wait for it, or no longer.
     pub explained: Option<bool>,
 }
@@ -64,7 +64,7 @@ pub struct Comeback {
     /// When we saw that it was restarted, or saw it load after that.
     seen_at: Option<Ms>,
     /// The master's history and offset before that restart.
-    pub(super) held: Option<Place>,
+    pub(super) held: Option<Position>,
     /// A person has chosen its data.
     restored: bool,
     /// Holds that were last seen before this time do not count: the master was confirmed, and replicas hear of that late.
@@ -91,27 +91,27 @@ pub(super) enum Objection {
     Promote,
 }
 
-impl Place {
+impl Position {
     /// Up to where this node holds the history `id`.
     fn end_of(&self, id: &str) -> Option<u64> {
         let before = self.before.as_ref().filter(|(before, _)| before.eq_ignore_ascii_case(id));
         if self.replid.eq_ignore_ascii_case(id) { Some(self.offset) } else { before.map(|(_, end)| *end) }
     }
 
-    /// Whether a node at this place holds all that a master has which came back, and more.
+    /// Whether a node at this position holds all that a master has which came back, and more.
     fn is_beyond(&self, guard: &Guard) -> bool {
-        if self.end_of(&guard.place.replid).is_some() {
+        if self.end_of(&guard.position.replid).is_some() {
             // It has copied the master since.
             return false;
         }
         let lost = self.is_of_lost_history(guard);
-        match &guard.place.before {
+        match &guard.position.before {
             Some((id, end)) => match self.end_of(id) {
                 Some(reached) => reached >= *end && self.offset > *end,
                 None => lost,
             },
             // It came back without any history: it holds nothing that others know.
-            None => lost || self.offset > guard.place.offset,
+            None => lost || self.offset > guard.position.offset,
         }
     }
 
@@ -121,8 +121,8 @@ impl Place {
     }
 
     /// Where a promoted node was at its promotion.
-    fn at_promotion(&self) -> Option<Place> {
-        self.before.clone().map(|(replid, offset)| Place { replid, offset, before: None })
+    fn at_promotion(&self) -> Option<Position> {
+        self.before.clone().map(|(replid, offset)| Position { replid, offset, before: None })
     }
 }
 
@@ -166,7 +166,7 @@ impl Master {
 impl Replica {
     /// How its offset compares with another replica's, if both have the same history.
     fn lead_over(&self, other: &Replica) -> Option<Ordering> {
-        let (own, other) = (self.me.place.as_ref()?, other.me.place.as_ref()?);
+        let (own, other) = (self.me.position.as_ref()?, other.me.position.as_ref()?);
         own.replid.eq_ignore_ascii_case(&other.replid).then(|| own.offset.cmp(&other.offset))
     }
 }
@@ -182,7 +182,7 @@ impl Core {
             comeback.seen_at = Some(now);
         }
         if rebooted && guard.take().is_none() {
-            comeback.held = me.place.clone();
+            comeback.held = me.position.clone();
         }
         if rebooted || info.guarded {
             comeback.holds_count_from = comeback.holds_count_from.min(now);
@@ -210,7 +210,7 @@ impl Core {
             // It does not say yet how far its dataset goes.
             return;
         }
-        replica.me.place = info.place();
+        replica.me.position = info.position();
         let known = replica.hold;
         if info.holds_back && replica.follows(&me.addr) {
             replica.hold = Some(Hold { since: known.map_or(now, |hold| hold.since), seen_at: now });
@@ -227,22 +227,22 @@ impl Core {
 
     /// The master named a replica, and how far that has acknowledged its stream.
     pub(super) fn note_acknowledged(&mut self, m: usize, line: &ReplicaLine, info: &Info) {
-        let Some(Place { replid, before, .. }) = info.place().filter(|_| !info.guarded) else { return };
+        let Some(Position { replid, before, .. }) = info.position().filter(|_| !info.guarded) else { return };
         let (host, port) = &line.addr;
         let replicas = &mut self.masters[m].replicas;
         let Some(replica) = replicas.values_mut().find(|r| r.me.addr.is(host, *port)) else { return };
-        let told = Place { replid, offset: line.offset, before };
+        let told = Position { replid, offset: line.offset, before };
         let newer =
-            replica.me.place.as_ref().is_none_or(|p| p.replid != told.replid || p.offset < told.offset);
+            replica.me.position.as_ref().is_none_or(|p| p.replid != told.replid || p.offset < told.offset);
         if newer && line.online && line.offset > 0 {
-            replica.me.place = Some(told);
+            replica.me.position = Some(told);
         }
     }
 
     /// Whether the master that came back cannot say yet what it holds: an append-only file tells that at its end.
-    fn is_place_unknown(&self, m: usize) -> bool {
+    fn is_position_unknown(&self, m: usize) -> bool {
         let Some(guard) = &self.masters[m].guard else { return false };
-        guard.place.before.is_none() && (guard.was_loading || self.is_loading(m, &Target::Master))
+        guard.position.before.is_none() && (guard.was_loading || self.is_loading(m, &Target::Master))
     }
 
     /// Whether a replica is known to hold more than the master that came back.
@@ -254,18 +254,19 @@ impl Core {
         if master.hold_of(replica, now).is_some() {
             return true;
         }
-        let guard = master.guard.as_ref().filter(|_| !self.is_place_unknown(m));
-        let place = replica.me.place.as_ref();
+        let guard = master.guard.as_ref().filter(|_| !self.is_position_unknown(m));
+        let position = replica.me.position.as_ref();
         if replica.me.role_reported == Role::Master {
             // Only what it had of the master's own history counts: it may be a stranger.
-            let promoted = place.and_then(Place::at_promotion).zip(guard);
-            return promoted
-                .is_some_and(|(place, guard)| place.is_of_lost_history(guard) && place.is_beyond(guard));
+            let promoted = position.and_then(Position::at_promotion).zip(guard);
+            return promoted.is_some_and(|(position, guard)| {
+                position.is_of_lost_history(guard) && position.is_beyond(guard)
+            });
         }
         // It may not have tried to connect yet. One that is receiving a snapshot is about to lose what it holds.
         let is_as_far = |holder| replica.lead_over(holder).is_some_and(Ordering::is_ge);
         !replica.syncing
-            && (place.zip(guard).is_some_and(|(place, guard)| place.is_beyond(guard))
+            && (position.zip(guard).is_some_and(|(position, guard)| position.is_beyond(guard))
                 || (!replica.link_up && master.holders(now).any(is_as_far)))
     }
 
@@ -303,8 +304,10 @@ impl Core {
         let replica = &self.masters[m].replicas[name];
         let has_answered = replica.me.info_at.is_some_and(|at| at >= guard.since)
             && !self.is_loading(m, &Target::Replica(name.to_string()));
-        let can_continue = match &replica.me.place {
-            Some(place) => guard.place.end_of(&place.replid).is_some_and(|end| end >= place.offset),
+        let can_continue = match &replica.me.position {
+            Some(position) => {
+                guard.position.end_of(&position.replid).is_some_and(|end| end >= position.offset)
+            }
             None => replica.link_up,
         };
         replica.priority != 0 && !(has_answered && can_continue)
@@ -316,7 +319,7 @@ impl Core {
         let Some(guard) = master.guard.as_ref().filter(|_| !master.comeback.restored) else {
             return Objection::None;
         };
-        if self.is_place_unknown(m) {
+        if self.is_position_unknown(m) {
             return Objection::Wait;
         }
         // What replicas said before may be 10 s old.
@@ -343,7 +346,7 @@ impl Core {
             (None, None) => {
                 // A Sentinel that has just started has not heard of its replicas yet. One that refuses INFO never tells.
                 let is_unknown = |(name, r): (&String, &Replica)| {
-                    let loads = r.me.place.is_none() && self.is_loading(m, &Target::Replica(name.clone()));
+                    let loads = r.me.position.is_none() && self.is_loading(m, &Target::Replica(name.clone()));
                     (r.me.info_at.is_none() || loads) && !r.me.s_down()
                 };
                 let waits = has_time && master.replicas.iter().any(is_unknown);

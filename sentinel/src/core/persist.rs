@@ -88,6 +88,7 @@ impl Core {
 
     /// Does `what` once the write `seq` is done; at once if it is.
     pub(super) fn defer(&mut self, seq: u64, what: Deferred) {
+        debug_assert!(seq <= self.persist.wanted, "nothing waits for a write that nobody has asked for");
         if seq > self.persist.durable {
             self.persist.deferred.push((seq, what));
         } else {
@@ -103,6 +104,7 @@ impl Core {
             p.started_at = now;
             p.retry_at = None;
             let seq = p.wanted;
+            self.check_links();
             let lines = self.state_lines();
             self.out.push_back(Output::Persist { seq, lines });
         }

@@ -16,7 +16,7 @@ use super::{Core, Level};
 
 /// A process whose refusals change with every answer is told of no more often than this.
 const TELL_EVERY_MS: Ms = 10_000;
-/// What has not been refused for this long may have been mended. What is refused is asked for again sooner.
+/// What has not been refused for this long may have been fixed. What is refused is asked for again sooner.
 const STANDS_MS: Ms = 120_000;
 /// Characters of another's words that are kept.
 const MAX_TEXT: usize = 500;
@@ -114,13 +114,13 @@ impl Core {
         }
     }
 
-    /// Tells of a refusal, unless it is known: `<address> <what it did>: <its words> (<the mend>)`.
+    /// Tells of a refusal, unless it is known: `<address> <what it did>: <its words> (<the fix>)`.
     pub(super) fn refused_us(&mut self, key: LinkKey, command: &'static str, did: &str, text: &str, now: Ms) {
         let Some(link) = self.links.get_mut(&key) else { return };
         if link.refusals.note(command, text, now) {
             let addr = self.address_behind(key);
-            let mend = self.missing_right(key, command, text).map(|mend| format!(" ({mend})"));
-            self.log(Level::Warning, format!("{addr} {did}: {text}{}", mend.unwrap_or_default()));
+            let fix = self.missing_right(key, command, text).map(|fix| format!(" ({fix})"));
+            self.log(Level::Warning, format!("{addr} {did}: {text}{}", fix.unwrap_or_default()));
         }
     }
 
@@ -145,9 +145,9 @@ impl Core {
             let Some(link) = self.links.get(&key) else { continue };
             for (command, refusal) in link.refusals.0.iter().filter(|(_, refusal)| refusal.stands(now)) {
                 let addr = self.address_behind(key);
-                let mend = self.missing_right(key, command, &refusal.text);
-                let mend = mend.map(|mend| format!(" ({mend})")).unwrap_or_default();
-                told.push(format!("{addr} refuses {command}: {}{mend}", refusal.text));
+                let fix = self.missing_right(key, command, &refusal.text);
+                let fix = fix.map(|fix| format!(" ({fix})")).unwrap_or_default();
+                told.push(format!("{addr} refuses {command}: {}{fix}", refusal.text));
             }
         }
         told

@@ -125,7 +125,7 @@ impl Core {
         process.alive_at = instance.info_asked_at.unwrap_or(0);
         process.replids = info.replid.iter().chain(&info.replid2).map(|id| id.to_ascii_lowercase()).collect();
         process.is_master = info.role == Some(Role::Master);
-        process.has_synchronised = !process.is_master && info.place().is_some();
+        process.has_synchronised = !process.is_master && info.position().is_some();
         process.has_keys = info.has_keys.or(process.has_keys);
         if info.loading || link.loading {
             (process.has_keys, process.ready_at) = (process.has_keys.map(|_| true), now);

@@ -16,7 +16,7 @@ pub const CANDIDACY_STEP_MS: Ms = 25;
 /// A vote for another, and a lost election, bar an own candidacy this long, and up to half as much longer.
 pub const CANDIDACY_PAUSE_MS: Ms = 1000;
 /// How long a reachable leader that we voted for is trusted to carry out its failover.
-pub const LEADER_PATIENCE_MS: Ms = 10_000;
+pub const LEADER_TIMEOUT_MS: Ms = 10_000;
 /// How long a failover asked for by an operator waits for votes before it goes on without.
 pub const FORCED_ELECTION_MS: Ms = 250;
 /// How long the choice of a replica waits for those that have not told their offset since the election.

@@ -57,7 +57,7 @@ impl Core {
         let masters = &self.masters;
         self.vips_told.0.retain(|(ip, _), _| masters.iter().any(|m| m.cfg.vips.contains(ip)));
         self.vips_told.0.insert((ip, as_what), now);
-        let (kind, mend) = match as_what {
+        let (kind, fix) = match as_what {
             Entry::Master => ("master", "the other Sentinels need the same 'sentinel vip' directives"),
             Entry::Replica => ("slave", "its node needs replica-announce-ip with an address of its own"),
             Entry::Sentinel => ("sentinel", "it needs 'sentinel announce-ip' with an address of its own"),
@@ -70,7 +70,7 @@ impl Core {
         let owner = self.masters[owner].name();
         self.log(
             Level::Warning,
-            format!("{ip} is a virtual IP of {owner} and no {kind} is entered under it: {mend}"),
+            format!("{ip} is a virtual IP of {owner} and no {kind} is entered under it: {fix}"),
         );
         true
     }

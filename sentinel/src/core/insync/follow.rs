@@ -48,8 +48,8 @@ impl Core {
     pub(super) fn record_was_told(&mut self, m: usize, now: Ms) {
         let insync = &mut self.masters[m].insync;
         let Some(record) = &insync.record else { return };
-        if insync.reign.is_none_or(|(appointed, _)| appointed != record.appointed) {
-            insync.reign = Some((record.appointed, now));
+        if insync.master_seen.is_none_or(|(appointed, _)| appointed != record.appointed) {
+            insync.master_seen = Some((record.appointed, now));
         }
         let (config_epoch, own) = (record.config_epoch, self.id.clone());
         self.hear_config_epoch(m, config_epoch, &own, now);

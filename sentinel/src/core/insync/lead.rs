@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use redoubt_insync::{CopyId, LONGEST_PATIENCE_MS, Order, Step};
+use redoubt_insync::{CopyId, LONGEST_ACK_TIMEOUT_MS, Order, Step};
 
 use super::nodes::Node;
 use super::plan::{Plan, Purpose};
@@ -62,6 +62,12 @@ impl Core {
         }
         let nodes = self.nodes(m, Some(change.step.number), now);
         let record = self.next_record(m, change, &plan, &nodes).ok_or("the master is gone")?;
+        debug_assert!(plan.set.contains(plan.copy), "a master is a member of its set (rule 4)");
+        debug_assert_eq!(
+            Record::parse(&record.to_string()).as_ref(),
+            Some(&record),
+            "the others accept the record"
+        );
         let draft = Draft { hush_ms: self.hush_ms(m, base, &plan, &nodes, now), plan, record, poll_at: now };
         let purpose = draft.plan.purpose;
         if let Some(change) = &mut self.masters[m].insync.change {
@@ -124,7 +130,7 @@ impl Core {
                 .filter(|known| (self.highest_named(m)..epoch).contains(known))
                 .unwrap_or(epoch),
             settings: plan.settings,
-            patience_ms: self.patience_ms(m),
+            ack_timeout_ms: self.ack_timeout_ms(m),
             master: Holder { copy: plan.copy, addr: Some(addr_of(master)) },
             replicas: plan.set.0.iter().filter(|copy| **copy != plan.copy).map(holder).collect(),
             seats,
@@ -137,18 +143,18 @@ impl Core {
         if plan.purpose == Purpose::Start || plan.yielder.is_some() {
             return 0;
         }
-        let Some(base) = base else { return 2 * LONGEST_PATIENCE_MS };
-        let (entry, hush_ms) = (&self.masters[m], 2 * base.patience_ms);
+        let Some(base) = base else { return 2 * LONGEST_ACK_TIMEOUT_MS };
+        let (entry, hush_ms) = (&self.masters[m], 2 * base.ack_timeout_ms);
         let refuses = entry.cfg.down_on_refused_ms > 0
             && self
                 .node_links(m)
                 .any(|(_, link)| base.master.is_at(&link.addr) && link.refused_since.is_some());
         let has_ended =
-            refuses || nodes.iter().any(|node| base.master.is_at(node.addr) && !node.seen.reigns());
+            refuses || nodes.iter().any(|node| base.master.is_at(node.addr) && !node.seen.serves_set());
         // A master that ended early may not have waited out the proofs of the one before it.
         let was_only_one = entry
             .insync
-            .reign
+            .master_seen
             .is_some_and(|(appointed, since)| appointed == base.appointed && now >= since + hush_ms);
         if has_ended && was_only_one { 0 } else { hush_ms }
     }
@@ -160,10 +166,10 @@ impl Core {
             (Phase::Yield, Some(old)) => (old, Step::Yield),
             (Phase::Ask, _) => ((plan.node, plan.copy), Step::Ask(record.set())),
             (Phase::Tell, _) => {
-                let Record { settings, patience_ms, .. } = *record;
+                let Record { settings, ack_timeout_ms, .. } = *record;
                 (
                     (plan.node, plan.copy),
-                    Step::Tell { set: record.set(), settings, patience_ms, hush_ms: *hush_ms },
+                    Step::Tell { set: record.set(), settings, ack_timeout_ms, hush_ms: *hush_ms },
                 )
             }
             _ => {
@@ -285,7 +291,7 @@ impl Core {
                 if draft.record.appointed == draft.record.epoch {
                     self.gather_members(m, &draft.plan, now);
                 }
-                self.masters[m].insync.turn = None;
+                self.masters[m].insync.due_change = None;
                 self.end_change(m);
                 return Ok(true);
             }
@@ -313,8 +319,12 @@ impl Core {
         let seen = self.links.get(&key)?.seen.as_ref();
         let copy = seen.filter(|seen| seen.knows_set_after(0) && seen.status.epoch < end.epoch)?.status.copy;
         let alone = || [copy].into_iter().collect();
-        let tell =
-            Step::Tell { set: alone(), settings: end.settings, patience_ms: end.patience_ms, hush_ms: 0 };
+        let tell = Step::Tell {
+            set: alone(),
+            settings: end.settings,
+            ack_timeout_ms: end.ack_timeout_ms,
+            hush_ms: 0,
+        };
         Some(
             [Step::Ask(alone()), tell]
                 .map(|step| ["INSYNC".into(), Order { epoch, copy, step }.to_string()])

@@ -4,7 +4,7 @@
 //! it is an election, be it a failover or one replica more in the set:
 //!
 //! ```text
-//! look    the nodes say something else than the record    plan.rs says what would mend that
+//! look    the nodes say something else than the record    plan.rs says what would fix that
 //! vote    SENTINEL INSYNC <name> VOTE <report>            each answer brings the voter's record
 //! read    INFO of the nodes                               the plan is made again, from these answers alone
 //! yield   CLIENT PAUSE, SLAVEOF INSYNC "… yield"          only if a living master hands over
@@ -36,6 +36,7 @@ pub use nodes::Seen;
 pub use record::{Record, Report, Seat};
 use redoubt_insync::CopyId;
 
+use self::stand::Phase;
 use super::Core;
 use super::model::Cause;
 use super::timers::Ms;
@@ -54,7 +55,7 @@ pub struct InSync {
     /// The highest config epoch that another Sentinel tells its clients.
     named_elsewhere: u64,
     change: Option<stand::Change>,
-    turn: Option<stand::Turn>,
+    due_change: Option<stand::DueChange>,
     /// The Sentinel that has our vote and has not finished: its id, its epoch, and since when.
     at_work: Option<(String, u64, Ms)>,
     /// An operator's failover that has not begun, and when it lapses.
@@ -66,7 +67,7 @@ pub struct InSync {
     /// The config epoch of the last failover that we led, and its cause.
     led: Option<(u64, Cause)>,
     /// A record's `appointed`, and when we first saw that master serve.
-    reign: Option<(u64, Ms)>,
+    master_seen: Option<(u64, Ms)>,
     /// The record that events have told of.
     announced: Option<Record>,
     /// Why a change that is due cannot be made, and when the log is to say so.
@@ -82,6 +83,20 @@ impl InSync {
     /// The record, unless it says that the mode is off.
     pub(super) fn in_force(&self) -> Option<&Record> {
         self.record.as_ref().filter(|record| record.settings.is_on())
+    }
+
+    /// Checks the rules between the record, our change of it, and `promised`, the epoch of our last vote.
+    pub(super) fn check(&self, promised: u64) {
+        debug_assert!(self.epoch() <= promised, "no vote is given below the epoch of our record (rule 2)");
+        debug_assert!(self.record.is_none() || self.is_concerned, "a record is always looked after");
+        let Some(change) = &self.change else { return };
+        debug_assert!(change.epoch <= promised, "a candidate has promised its own epoch (rule 2)");
+        debug_assert_eq!(change.epoch > 0, change.phase > Phase::Look, "votes are sought in an epoch");
+        debug_assert_eq!(change.draft.is_some(), change.phase > Phase::Read, "orders follow from a plan");
+        debug_assert!(
+            change.phase < Phase::Write || self.epoch() >= change.epoch,
+            "a leader holds the record that it asks the others to write (rule 5)"
+        );
     }
 
     fn epoch(&self) -> u64 {

@@ -32,11 +32,11 @@ impl Seen {
     }
 
     pub(super) fn wants_start(&self) -> bool {
-        self.status.wish.is_some() && !self.reigns()
+        self.status.wish.is_some() && !self.serves_set()
     }
 
     /// Whether it is a master that was told a set.
-    pub(super) fn reigns(&self) -> bool {
+    pub(super) fn serves_set(&self) -> bool {
         self.status.set.is_some()
     }
 }
@@ -119,7 +119,7 @@ impl Core {
             status,
             is_master: info.role == Some(Role::Master),
             follows: info.master_host.clone().zip(info.master_port),
-            offset: info.place().map_or(0, |place| place.offset),
+            offset: info.position().map_or(0, |position| position.offset),
             priority: info.priority.unwrap_or(100),
             may_differ: info.may_differ,
             was_loading,

@@ -125,7 +125,7 @@ impl Core {
     /// Keeps a newer record.
     pub(super) fn keep_record(&mut self, m: usize, record: Record, now: Ms) {
         let (epoch, insync) = (record.epoch, &mut self.masters[m].insync);
-        debug_assert!(epoch > insync.epoch());
+        debug_assert!(epoch > insync.epoch(), "a record is only replaced by a newer one (rule 2)");
         if insync.record.as_ref().is_some_and(|old| old.master.copy != record.master.copy) {
             (insync.order, insync.disobedient, insync.yields) = Default::default();
         }

@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use redoubt_insync::{CopyId, LONGEST_PATIENCE_MS, Set, Settings, State};
+use redoubt_insync::{CopyId, LONGEST_ACK_TIMEOUT_MS, Set, Settings, State};
 
 use super::nodes::Node;
 use super::record::Holder;
@@ -93,8 +93,8 @@ fn check_loaded(nodes: &[Node<'_>]) -> Result<(), String> {
 
 impl Core {
     /// T by our down-after.
-    pub(super) fn patience_ms(&self, m: usize) -> Ms {
-        (self.masters[m].cfg.down_after_ms / 2).clamp(1, LONGEST_PATIENCE_MS)
+    pub(super) fn ack_timeout_ms(&self, m: usize) -> Ms {
+        (self.masters[m].cfg.down_after_ms / 2).clamp(1, LONGEST_ACK_TIMEOUT_MS)
     }
 
     pub(super) fn way_out(&self, m: usize) -> String {
@@ -129,7 +129,8 @@ impl Core {
         };
         let members: Vec<&Node<'_>> =
             nodes.iter().filter(|node| !node.is_loading && is_member(node)).collect();
-        match members.iter().find(|node| node.seen.status.copy == base.master.copy && node.seen.reigns()) {
+        match members.iter().find(|node| node.seen.status.copy == base.master.copy && node.seen.serves_set())
+        {
             Some(master) if master.seen.status.epoch != base.epoch => {
                 Ok(Some(Plan { set: base.set(), ..Plan::new(Purpose::Reappoint, master, base.settings) }))
             }
@@ -166,14 +167,14 @@ impl Core {
         members: &[&'a Node<'a>],
         yielder: Option<&Node<'_>>,
     ) -> Vec<&'a Node<'a>> {
-        let place = |node: &Node<'_>| {
+        let rank = |node: &Node<'_>| {
             self.masters[m].insync.disobedient.iter().position(|copy| *copy == node.seen.status.copy)
         };
         let successors = members
             .iter()
             .filter(|node| node.seen.priority != 0 && yielder.is_none_or(|old| old.key != node.key));
-        let first = successors.map(|node| place(node)).min().flatten();
-        members.iter().copied().filter(|node| place(node) <= first).collect()
+        let first = successors.map(|node| rank(node)).min().flatten();
+        members.iter().copied().filter(|node| rank(node) <= first).collect()
     }
 
     /// No record is in force. The master may want one, or a node may have missed the end of the last.
@@ -183,7 +184,7 @@ impl Core {
             return Ok(None);
         };
         let status = &master.seen.status;
-        if master.seen.reigns() {
+        if master.seen.serves_set() {
             // The leader that wrote the end did not live to tell it.
             return Ok(Some(Plan::new(Purpose::Reappoint, master, Settings::default())));
         }
@@ -247,7 +248,7 @@ impl Core {
         let is_untidy = seats.is_some()
             || base.replicas.iter().any(is_found)
             || self.misnames(m, base, master.key)
-            || self.patience_ms(m) < base.patience_ms
+            || self.ack_timeout_ms(m) < base.ack_timeout_ms
             || self.highest_named(m) > base.config_epoch;
         is_untidy.then_some(Plan { purpose: Purpose::Tidy, seats, ..same })
     }
@@ -308,11 +309,11 @@ fn plan_loss(base: Option<&Record>, nodes: &[Node<'_>], named: LinkKey) -> Plann
     let newest = nodes.iter().map(|node| node.seen.status.epoch).max().unwrap_or(0);
     let is_member =
         |node: &Node<'_>| base.is_some_and(|base| base.epoch >= newest && base.has(node.seen.status.copy));
-    let serves = |node: &Node<'_>| node.seen.reigns() && node.seen.status.epoch == newest;
+    let serves = |node: &Node<'_>| node.seen.serves_set() && node.seen.status.epoch == newest;
     let merit = |node: &&Node<'_>| {
         let status = &node.seen.status;
         // An offset says little of a node that never followed the last master.
-        let is_of_last_reign =
+        let is_of_last_master =
             base.is_some_and(|base| status.epoch >= base.appointed || base.master.is_at(node.addr));
         (
             status.awaits_restore && node.key == named && !nodes.iter().any(serves),
@@ -320,7 +321,7 @@ fn plan_loss(base: Option<&Record>, nodes: &[Node<'_>], named: LinkKey) -> Plann
             serves(node),
             node.seen.offset > 0,
             !node.seen.may_differ,
-            is_of_last_reign && node.seen.offset > 0,
+            is_of_last_master && node.seen.offset > 0,
             node.seen.offset,
             node.seen.is_master,
         )

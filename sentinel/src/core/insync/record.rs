@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use redoubt_insync::{CopyId, LONGEST_PATIENCE_MS, MOST_REPLICAS, Set, Settings};
+use redoubt_insync::{CopyId, LONGEST_ACK_TIMEOUT_MS, MOST_REPLICAS, Set, Settings};
 
 use crate::core::model::Addr;
 use crate::core::timers::Ms;
@@ -48,7 +48,7 @@ pub struct Record {
     /// The nodes' directives.
     pub settings: Settings,
     /// T.
-    pub patience_ms: Ms,
+    pub ack_timeout_ms: Ms,
     /// The master.
     pub master: Holder,
     /// The other members.
@@ -109,7 +109,11 @@ impl Record {
             appointed: epoch(words.next()?)?,
             config_epoch: epoch(words.next()?)?,
             settings: Settings::parse(words.next()?)?,
-            patience_ms: words.next()?.parse().ok().filter(|ms| (1..=LONGEST_PATIENCE_MS).contains(ms))?,
+            ack_timeout_ms: words
+                .next()?
+                .parse()
+                .ok()
+                .filter(|ms| (1..=LONGEST_ACK_TIMEOUT_MS).contains(ms))?,
             master: Holder::parse(words.next()?).filter(|master| master.addr.is_some())?,
             replicas: list(words.next()?, Holder::parse)?,
             seats: list(words.next()?, Seat::parse)?,
@@ -193,8 +197,8 @@ impl fmt::Display for Holder {
 
 impl fmt::Display for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Record { epoch, appointed, config_epoch, settings, patience_ms, master, .. } = self;
-        write!(f, "{epoch} {appointed} {config_epoch} {settings} {patience_ms} {master} ")?;
+        let Record { epoch, appointed, config_epoch, settings, ack_timeout_ms, master, .. } = self;
+        write!(f, "{epoch} {appointed} {config_epoch} {settings} {ack_timeout_ms} {master} ")?;
         write!(f, "{} {} {}", listed(&self.replicas), listed(&self.seats), listed(&self.former_seats))
     }
 }

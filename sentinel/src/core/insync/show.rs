@@ -87,7 +87,7 @@ impl Core {
                 ("target-sync-replicas", record.settings.target.to_string()),
                 ("min-sync-replicas", record.settings.min.to_string()),
                 ("max-unacknowledged-ms", record.settings.max_unacknowledged_ms.to_string()),
-                ("patience-ms", record.patience_ms.to_string()),
+                ("patience-ms", record.ack_timeout_ms.to_string()),
                 ("sentinels", record.seats.len().to_string()),
                 (
                     "sentinels-in-reach",

@@ -23,7 +23,7 @@ const ORDER_MS: Ms = 5000;
 
 /// A change is due, and we wait for our turn.
 #[derive(Debug)]
-pub(super) struct Turn {
+pub(super) struct DueChange {
     purpose: Purpose,
     /// When the first Sentinel may stand.
     from: Ms,
@@ -104,7 +104,7 @@ impl Core {
         if (Phase::Vote..Phase::Tell).contains(&change.phase) && master.leader_epoch > change.epoch {
             return Err("another Sentinel stands in a later epoch".into());
         }
-        let failures = master.insync.turn.as_ref().map_or(0, |turn| turn.failures);
+        let failures = master.insync.due_change.as_ref().map_or(0, |waiting| waiting.failures);
         let (phase, until) =
             (change.phase, change.step.since + (STEP_MS << failures.min(3)) + 2 * self.persist.usual_ms);
         let went_on = match phase {
@@ -154,16 +154,19 @@ impl Core {
         let master = &mut self.masters[m];
         let Ok(Some(purpose)) = purpose else {
             // A connection that a failed attempt has cost is no reason to forget the failure.
-            master.insync.turn.take_if(|turn| turn.failures == 0 || now > turn.from + STEP_MS);
+            master.insync.due_change.take_if(|waiting| waiting.failures == 0 || now > waiting.from + STEP_MS);
             return false;
         };
-        master.insync.turn.take_if(|turn| turn.purpose != purpose || (is_barred && turn.failures == 0));
+        master
+            .insync
+            .due_change
+            .take_if(|waiting| waiting.purpose != purpose || (is_barred && waiting.failures == 0));
         if is_barred || master.failover.is_some() || master.coming.is_some() {
             return false;
         }
         let from = now + if purpose == Purpose::Tidy { leisure } else { 0 };
-        let turn = master.insync.turn.get_or_insert(Turn { purpose, from, failures: 0 });
-        if !due.passed(now, turn.from + if master.insync.order.is_some() { 0 } else { delay }) {
+        let waiting = master.insync.due_change.get_or_insert(DueChange { purpose, from, failures: 0 });
+        if !due.passed(now, waiting.from + if master.insync.order.is_some() { 0 } else { delay }) {
             return false;
         }
         let (step, voters) = Default::default();
@@ -273,10 +276,10 @@ impl Core {
         let insync = &mut self.masters[m].insync;
         let Some(Change { step, .. }) = &mut insync.change else { return Ok(false) };
         step.asked.extend(unasked);
-        let failures = insync.turn.as_ref().map_or(0, |turn| turn.failures);
-        let patience = (STRAGGLERS_MS << failures.min(6)) + 2 * self.persist.usual_ms;
+        let failures = insync.due_change.as_ref().map_or(0, |waiting| waiting.failures);
+        let timeout = (STRAGGLERS_MS << failures.min(6)) + 2 * self.persist.usual_ms;
         let is_complete = step.agreed.len() + step.refusals > step.asked.len();
-        if is_complete || (step.refusals > 0 && due.passed(now, step.since + patience)) {
+        if is_complete || (step.refusals > 0 && due.passed(now, step.since + timeout)) {
             return Err(format!("only {} Sentinels have agreed", step.agreed.len()));
         }
         Ok(false)
@@ -328,10 +331,11 @@ impl Core {
             self.event(Level::Warning, event, m, &Target::Master, "");
         }
         self.end_change(m);
-        let Some(turn) = self.masters[m].insync.turn.take() else { return };
+        let Some(waiting) = self.masters[m].insync.due_change.take() else { return };
         if epoch > 0 || self.purpose_due(m, now) != Ok(None) {
-            let from = now + self.short_pause(turn.failures);
-            self.masters[m].insync.turn = Some(Turn { from, failures: turn.failures + 1, ..turn });
+            let from = now + self.short_pause(waiting.failures);
+            self.masters[m].insync.due_change =
+                Some(DueChange { from, failures: waiting.failures + 1, ..waiting });
         }
     }
 
@@ -386,7 +390,7 @@ impl Core {
             self.can_hand_over(m) && master.replicas.values().any(|r| is_member(r) && !r.me.s_down());
         let why = match self.purpose_due(m, now) {
             Ok(purpose) if purpose.is_some() || has_member => {
-                (self.masters[m].insync.turn, self.masters[m].due) = (None, now);
+                (self.masters[m].insync.due_change, self.masters[m].due) = (None, now);
                 return Ok(());
             }
             Ok(_) => "no other node of the in-sync set can take over from the master".into(),
