@@ -139,7 +139,7 @@ fn build(names: &[&str], dir: &Path) -> Result<()> {
     let status = command.status().map_err(LabError::io("cannot start cargo"))?;
     if !status.success() {
         return Err(LabError::Other(format!(
-            "{} could not be built; mend that, or name other programs with --node-bin and --sentinel-bin",
+            "{} could not be built; fix that, or name other programs with --node-bin and --sentinel-bin",
             names.join(" and ")
         )));
     }

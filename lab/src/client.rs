@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
 use redis::io::tcp::TcpSettings;
-use redis::{AsyncConnectionConfig, Client, Cmd, FromRedisValue, IntoConnectionInfo, RedisResult};
+use redis::{
+    AsyncConnectionConfig, Client, Cmd, Connection, FromRedisValue, IntoConnectionInfo, RedisResult,
+};
 
 use crate::error::{LabError, Result};
 
@@ -17,10 +19,21 @@ pub const PATIENT: Duration = Duration::from_secs(10);
 pub async fn connect(addr: SocketAddr, limit: Duration) -> RedisResult<MultiplexedConnection> {
     let config =
         AsyncConnectionConfig::new().set_connection_timeout(Some(limit)).set_response_timeout(Some(limit));
+    client_of(addr)?.get_multiplexed_async_connection_with_config(&config).await
+}
+
+/// The same for a thread without a runtime.
+pub fn connect_blocking(addr: SocketAddr, limit: Duration) -> RedisResult<Connection> {
+    let connection = client_of(addr)?.get_connection_with_timeout(limit)?;
+    connection.set_read_timeout(Some(limit))?;
+    Ok(connection)
+}
+
+fn client_of(addr: SocketAddr) -> RedisResult<Client> {
     // Otherwise a request would wait for the kernel's acknowledgement of the one before.
     let at_once = TcpSettings::default().set_nodelay(true);
     let server = format!("redis://{addr}/").into_connection_info()?.set_tcp_settings(at_once);
-    Client::open(server)?.get_multiplexed_async_connection_with_config(&config).await
+    Client::open(server)
 }
 
 /// Builds a command from words.

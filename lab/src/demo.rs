@@ -8,12 +8,12 @@ use tokio::task::JoinSet;
 
 use crate::client::{self, Role};
 use crate::deployment::{Deployment, MASTER_NAME, Shape};
-use crate::discovery::Discovery;
 use crate::error::{LabError, Result};
 use crate::failover::{self, Plan};
-use crate::load::Load;
 use crate::scratch::Scratch;
 use crate::standing::Standing;
+use crate::subscription::Subscription;
+use crate::traffic::Traffic;
 use crate::view::View;
 
 const REFRESH: Duration = Duration::from_millis(250);
@@ -38,21 +38,21 @@ pub async fn demo(shape: &Shape, plan: Plan, scratch: Scratch) -> Result<()> {
         "all of them know each other; files and logs are in {}",
         deployment.scratch().path().display()
     ));
-    let discovery = Arc::new(Discovery::start(&deployment.sentinel_addrs()).await?);
+    let subscription = Arc::new(Subscription::start(&deployment.sentinel_addrs()).await?);
 
     let mut watchers = JoinSet::new();
-    watchers.spawn(tell_events(view.clone(), discovery.clone()));
+    watchers.spawn(tell_events(view.clone(), subscription.clone()));
     let (load_known, load) = tokio::sync::watch::channel(None);
     let nodes = deployment.nodes.iter().map(|node| (node.name().to_string(), node.addr())).collect();
     watchers.spawn(show_state(view.clone(), nodes, load));
 
     let say = |line: String| view.say(&line);
-    let on_load = |load: &Load| {
+    let on_load = |load: &Traffic| {
         load_known.send_replace(Some(Arc::new(load.counter()) as Counter));
         view.say(&format!("{} clients write to the master that the Sentinels name", plan.pace.writers));
     };
     let figures =
-        failover::round(&mut deployment, &discovery, plan, shape.detection_ms(plan.fault), &say, &on_load)
+        failover::round(&mut deployment, &subscription, plan, shape.detection_ms(plan.fault), &say, &on_load)
             .await?;
     watchers.shutdown().await;
     view.finish();
@@ -75,10 +75,10 @@ pub(crate) fn conclude(outage_ms: f64, detection_ms: u64, acknowledged: u64, los
 pub(crate) type Counter = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// Says each step of the failover once, when the first Sentinel tells of it.
-async fn tell_events(view: Arc<View>, discovery: Arc<Discovery>) {
+async fn tell_events(view: Arc<View>, subscription: Arc<Subscription>) {
     let (mut seen, mut steps) = (0, TOLD.to_vec());
     loop {
-        for event in discovery.events(seen) {
+        for event in subscription.events(seen) {
             seen += 1;
             // Replicas and Sentinels go down as well, but that is another story.
             let about_master = event.message.starts_with("master ") || event.channel == "+promoted-slave";

@@ -10,9 +10,11 @@ use serde::Serialize;
 use crate::binaries::is_ours;
 use crate::client::Role;
 use crate::deployment::{Deployment, MASTER_NAME};
-use crate::discovery::{Discovery, Event};
 use crate::error::{LabError, Result};
-use crate::load::{Load, Pace};
+use crate::history::{Anomaly, History, Request, check, longest_pause_ms};
+use crate::server::Server;
+use crate::subscription::{Event, Subscription};
+use crate::traffic::{Pace, Traffic};
 use crate::wait;
 
 /// Within this time a failover has to be over; several times what Redis needs.
@@ -88,32 +90,31 @@ pub struct Plan {
 /// the load's counter.
 pub async fn round(
     deployment: &mut Deployment,
-    discovery: &Discovery,
+    subscription: &Subscription,
     plan: Plan,
     detection_ms: u64,
     say: &dyn Fn(String),
-    on_load: &dyn Fn(&Load),
+    on_load: &dyn Fn(&Traffic),
 ) -> Result<Figures> {
     let old = deployment.settled(FAILOVER_LIMIT).await?;
-    let prefix = format!("lab:{:08x}", rand::random::<u32>());
-    let mut load = Load::start(discovery, &prefix, plan.pace);
-    on_load(&load);
-    load.advances(100, FAILOVER_LIMIT).await?;
+    let traffic = Traffic::of_writers(deployment, old, subscription, plan.pace)?;
+    on_load(&traffic);
+    traffic.advances(100).await?;
     tokio::time::sleep(plan.steady).await;
 
-    let events_before = discovery.events(0).len();
-    load.take_longest_pause();
+    let events_before = subscription.events(0).len();
+    let (old_addr, fault_us) = (deployment.nodes[old].addr(), traffic.now_us());
     let fault_at = inject(deployment, old, plan.fault, say).await?;
-    let handover = load.handover_since(fault_at, FAILOVER_LIMIT).await?;
-    let new = deployment.node_at(handover.to.port())?;
-    let outage = millis(handover.first - handover.last);
-    let name = deployment.nodes[new].name().to_string();
+    let by_another = |write: &Request| write.node != old_addr && write.done_us > fault_us;
+    let first = traffic.acknowledges("another master acknowledges a write", by_another).await?;
+    let outage = traffic.outage_before(&first);
+    let name = deployment.nodes[deployment.node_at(first.node.port())?].name();
     say(format!(
         "{name} is the new master and takes writes, {outage:.0} ms after the last one to {}",
         deployment.nodes[old].name()
     ));
-    load.advances(100, FAILOVER_LIMIT).await?;
-    let longest_pause_ms = millis(load.take_longest_pause());
+    traffic.advances(100).await?;
+    let recovered_us = traffic.now_us();
     tokio::time::sleep(plan.steady).await;
 
     let returned_at = heal(deployment, old, plan.fault, say).await?;
@@ -123,24 +124,16 @@ pub async fn round(
     let follows_after_ms = millis(returned_at.elapsed());
     say(format!("{} follows {name} as its replica", deployment.nodes[old].name()));
 
-    load.stop().await;
-    let lost = load.missing_on(deployment.nodes[new].addr()).await?;
-    if let Some(first) = lost.first() {
-        say(format!("{} acknowledged writes are not on {name}, e.g. {first}", lost.len()));
+    let mut history = traffic.stop().await?;
+    traffic.read_finals(&mut history, &[deployment.nodes[new].addr()]).await?;
+    let findings = check(&history);
+    if let Some(lost) = findings.anomalies.get(&Anomaly::Lost) {
+        say(format!("{} acknowledged writes are not on {name}, e.g. {}", lost.len(), lost[0]));
     }
-    same_data(deployment, new, old).await?;
-    let absent = load.missing_on(deployment.nodes[old].addr()).await?;
-    if absent.len() != lost.len() {
-        return Err(LabError::Other(format!(
-            "{} acknowledged writes are missing on {name}, but {} on {}",
-            lost.len(),
-            absent.len(),
-            deployment.nodes[old].name()
-        )));
-    }
+    same_data(&traffic, &history, &deployment.nodes[new], &deployment.nodes[old]).await?;
     say(format!("{} has all data of {name}", deployment.nodes[old].name()));
 
-    let events = discovery.events(events_before);
+    let events = subscription.events(events_before);
     let switches = first_of_each(&events, "+switch-master", deployment.sentinels.len());
     let since_fault = |at: Instant| millis(at.saturating_duration_since(fault_at));
     Ok(Figures {
@@ -148,13 +141,13 @@ pub async fn round(
         outage_ms: outage,
         detection_ms,
         beyond_ms: outage - detection_ms as f64,
-        longest_pause_ms,
+        longest_pause_ms: longest_pause_ms(&history.requests, fault_us..recovered_us),
         sdown_ms: events.iter().find(|event| event.channel == "+sdown").map(|event| since_fault(event.at)),
         switch_ms: switches.iter().flatten().min().copied().map(since_fault),
         switch_spread_ms: spread(&switches).map(millis),
         spurious: spurious(&events, deployment.sentinels.len()),
-        acknowledged: load.total(),
-        lost: lost.len(),
+        acknowledged: findings.acknowledged as u64,
+        lost: findings.count(Anomaly::Lost),
         follows_after_ms,
     })
 }
@@ -224,17 +217,27 @@ async fn heal(
     Ok(Instant::now())
 }
 
-/// Waits until `replica` has as many keys as `master`, and finds the load's among them.
-async fn same_data(deployment: &Deployment, master: usize, replica: usize) -> Result<()> {
-    let (master, replica) = (&deployment.nodes[master], &deployment.nodes[replica]);
-    let what = format!("{} has as many keys as {}", replica.name(), master.name());
-    wait::until(&what, RETURN_LIMIT, async || {
-        let size = async |server: &crate::server::Server| server.ask::<u64>(&["DBSIZE"]).await;
-        match (size(master).await, size(replica).await) {
-            (Ok(there), Ok(here)) if there == here => Ok(()),
-            (Ok(there), Ok(here)) => Err(format!("{here} of {there}")),
-            (Err(error), _) | (_, Err(error)) => Err(error.to_string()),
+/// Waits until `replica` holds what `master` holds under the keys of a history, and has no other keys.
+pub async fn same_data(
+    traffic: &Traffic,
+    history: &History,
+    master: &Server,
+    replica: &Server,
+) -> Result<()> {
+    let what = format!("{} has the data of {}", replica.name(), master.name());
+    let read = async |node: &Server| {
+        Ok::<_, LabError>((
+            node.ask::<u64>(&["DBSIZE"]).await?,
+            traffic.contents(history, &[node.addr()]).await?,
+        ))
+    };
+    wait::calmly_until(&what, RETURN_LIMIT, async || {
+        let ((keys_there, there), (keys_here, here)) = (read(master).await?, read(replica).await?);
+        let differing = there.iter().filter(|(key, content)| here.get(key) != Some(content)).count();
+        if differing > 0 || keys_here != keys_there {
+            return Err(LabError::Other(format!("{keys_here} of {keys_there} keys, and {differing} differ")));
         }
+        Ok(())
     })
     .await
 }

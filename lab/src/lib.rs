@@ -2,10 +2,10 @@
 //!
 //! From the bottom up: [`ports`], [`scratch`] and [`process`] hold what must be given back
 //! whatever happens; [`server`] is one server, [`deployment`] a Sentinel deployment of
-//! them; [`discovery`] finds the master as clients do, [`load`] writes to it and keeps
-//! book; [`failover`] puts these together into one round of a fault and its mending,
+//! them; [`subscription`] records what its Sentinels publish; [`traffic`] is the load, which leaves
+//! a [`history`] to check; [`failover`] puts these together into one round of a fault and its healing,
 //! which [`demo`] shows, [`mod@bench`] repeats, and the end-to-end tests assert upon.
-//! [`cluster`] is a whole cluster with the same round; [`traffic`] is its load, which leaves a [`history`] to check.
+//! [`cluster`] is a whole cluster with the same round.
 //! [`netns`] makes a network of hosts; [`vip`] is a deployment there whose clients know a virtual address.
 //! [`standing`] finds the deployments of `up` again. [`report`] shows what a comparison measured.
 //! [`pages`] writes the manual pages of all programs.
@@ -23,12 +23,10 @@ pub mod compare;
 pub mod dataset;
 pub mod demo;
 pub mod deployment;
-pub mod discovery;
 pub mod error;
 pub mod failover;
 pub mod history;
 pub mod launcher;
-pub mod load;
 pub mod netns;
 pub mod pages;
 pub mod played;
@@ -39,6 +37,7 @@ pub mod scratch;
 pub mod server;
 pub mod sim;
 pub mod standing;
+pub mod subscription;
 pub mod tool;
 pub mod traffic;
 pub mod view;

@@ -178,9 +178,9 @@ mod tests {
     async fn a_played_master_answers_as_a_node_and_hangs_on_demand() {
         let pair = PlayedPair::start().await.unwrap();
         let addr = pair.master.addr();
-        let patient = Duration::from_secs(10);
-        assert_eq!(client::ask::<String>(addr, patient, &["PING"]).await.unwrap(), "PONG");
-        let text: String = client::ask(addr, patient, &["INFO"]).await.unwrap();
+        let timeout = Duration::from_secs(10);
+        assert_eq!(client::ask::<String>(addr, timeout, &["PING"]).await.unwrap(), "PONG");
+        let text: String = client::ask(addr, timeout, &["INFO"]).await.unwrap();
         let role = client::Role::from_info(&client::info_fields(&text)).unwrap();
         assert_eq!(role, client::Role::Master { online_replicas: 1, offset: 1 });
         let mut connection = client::connect(addr, Duration::from_millis(200)).await.unwrap();
@@ -188,6 +188,6 @@ mod tests {
         let silent = client::cmd(&["PING"]).query_async::<String>(&mut connection).await;
         assert!(silent.unwrap_err().is_timeout());
         pair.set_hung(false);
-        assert_eq!(client::ask::<String>(addr, patient, &["PING"]).await.unwrap(), "PONG");
+        assert_eq!(client::ask::<String>(addr, timeout, &["PING"]).await.unwrap(), "PONG");
     }
 }

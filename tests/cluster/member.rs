@@ -36,14 +36,14 @@ impl Client {
 
 /// No node fails in these tests, however busy the machine is. Of two masters the first has `bar` (slot 5061) and `hello` (866), and
 /// the second `foo` (12182).
-async fn patient(masters: usize, replicas_each: usize) -> Cluster {
+async fn without_timeouts(masters: usize, replicas_each: usize) -> Cluster {
     let shape = Shape { node_timeout_ms: 60_000, ..Shape::of(&node(), masters, replicas_each) };
     Cluster::start(&shape.line("cluster-ping-interval 100"), scratch()).await.unwrap()
 }
 
 #[tokio::test]
 async fn commands_and_transactions_are_sent_to_the_owner_of_their_keys() {
-    let cluster = patient(2, 1).await;
+    let cluster = without_timeouts(2, 1).await;
     let (first, second) = (cluster.nodes[0].addr(), cluster.nodes[1].addr());
     let cross = "-CROSSSLOT Keys in request don't hash to the same slot";
     let mut master = Client::of(&cluster.nodes[0]).await;
@@ -81,7 +81,7 @@ async fn commands_and_transactions_are_sent_to_the_owner_of_their_keys() {
 
 #[tokio::test]
 async fn a_slot_that_moves_takes_its_clients_along() {
-    let cluster = patient(2, 0).await;
+    let cluster = without_timeouts(2, 0).await;
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     let (source_id, target_id) = (cluster.id(0).await.unwrap(), cluster.id(1).await.unwrap());
     let (mut from, mut to) = (Client::of(source).await, Client::of(target).await);
@@ -105,7 +105,7 @@ async fn a_slot_that_moves_takes_its_clients_along() {
 
 #[tokio::test]
 async fn a_message_reaches_every_node_once_and_a_sharded_one_its_shard() {
-    let cluster = patient(2, 1).await;
+    let cluster = without_timeouts(2, 1).await;
     let (mut near, mut far) = (Client::of(&cluster.nodes[2]).await, Client::of(&cluster.nodes[3]).await);
     far.check("SSUBSCRIBE bar", &format!("-MOVED 5061 {}", cluster.nodes[0].addr())).await;
     near.check("SSUBSCRIBE bar", "*3 $10 ssubscribe $3 bar :1").await;
@@ -120,7 +120,7 @@ async fn a_message_reaches_every_node_once_and_a_sharded_one_its_shard() {
 
 #[tokio::test]
 async fn roles_change_by_hand_without_a_lost_write_and_survive_a_crash() {
-    let mut cluster = patient(1, 1).await;
+    let mut cluster = without_timeouts(1, 1).await;
     cluster.nodes[1].ask::<()>(&["CLUSTER", "FAILOVER"]).await.unwrap();
     let (mut acknowledged, began) = (0, std::time::Instant::now());
     while cluster.nodes[0].ask::<u64>(&["INCR", "n"]).await.is_ok() {

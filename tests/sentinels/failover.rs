@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use redoubt_lab::binaries::{Binaries, is_ours};
 use redoubt_lab::deployment::{Deployment, MASTER_NAME, Shape};
-use redoubt_lab::discovery::Discovery;
 use redoubt_lab::failover::{self, Fault, Figures, Plan};
-use redoubt_lab::load::Pace;
 use redoubt_lab::scratch::Scratch;
+use redoubt_lab::subscription::Subscription;
+use redoubt_lab::traffic::Pace;
 
 const WRITERS: usize = 8;
 
@@ -26,12 +26,12 @@ async fn fail_over_with(shape: Shape, fault: Fault) -> Figures {
     let allowed_loss = if may_lose { WRITERS } else { 0 };
     let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut deployment = Deployment::start(&shape, scratch).await.unwrap();
-    let discovery = Discovery::start(&deployment.sentinel_addrs()).await.unwrap();
+    let subscription = Subscription::start(&deployment.sentinel_addrs()).await.unwrap();
     let pace = Pace { writers: WRITERS, interval: Duration::from_millis(1) };
     let plan = Plan { fault, pace, steady: Duration::from_millis(200) };
     let say = |line: String| println!("{line}");
     let figures =
-        failover::round(&mut deployment, &discovery, plan, shape.detection_ms(fault), &say, &|_| {})
+        failover::round(&mut deployment, &subscription, plan, shape.detection_ms(fault), &say, &|_| {})
             .await
             .unwrap();
     println!("{}", figures.summary());

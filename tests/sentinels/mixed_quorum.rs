@@ -8,11 +8,11 @@ mod with_redis_server {
 
     use redoubt_lab::binaries::{Binaries, is_ours};
     use redoubt_lab::deployment::{Deployment, MASTER_NAME, Shape};
-    use redoubt_lab::discovery::Discovery;
     use redoubt_lab::failover::{self, Fault, Plan};
-    use redoubt_lab::load::Pace;
     use redoubt_lab::scratch::Scratch;
     use redoubt_lab::server::Server;
+    use redoubt_lab::subscription::Subscription;
+    use redoubt_lab::traffic::Pace;
     use redoubt_lab::{client, wait};
 
     const LIMIT: Duration = Duration::from_secs(40);
@@ -123,9 +123,9 @@ mod with_redis_server {
     }
 
     /// The new master's address as each Sentinel published it.
-    async fn switches(discovery: &Discovery, sentinels: usize) -> Vec<String> {
+    async fn switches(subscription: &Subscription, sentinels: usize) -> Vec<String> {
         wait::until("every Sentinel publishes +switch-master", LIMIT, async || {
-            let events = discovery.events(0);
+            let events = subscription.events(0);
             let switches: Vec<_> = events.iter().filter(|e| e.channel == "+switch-master").collect();
             let publishers: BTreeSet<usize> = switches.iter().map(|e| e.sentinel).collect();
             if publishers.len() < sentinels {
@@ -152,12 +152,12 @@ mod with_redis_server {
         hasten(&deployment.sentinels).await;
         let before = reports_agree(&deployment, 0).await;
 
-        let discovery = Discovery::start(&deployment.sentinel_addrs()).await.unwrap();
+        let subscription = Subscription::start(&deployment.sentinel_addrs()).await.unwrap();
         let pace = Pace { writers: WRITERS, interval: Duration::from_millis(2) };
         let plan = Plan { fault, pace, steady: Duration::from_millis(200) };
         let figures = failover::round(
             &mut deployment,
-            &discovery,
+            &subscription,
             plan,
             shape.down_after_ms,
             &|l| println!("{l}"),
@@ -169,7 +169,7 @@ mod with_redis_server {
         assert!(figures.lost <= allowed_loss, "acknowledged writes are gone: {figures:?}");
 
         let new = deployment.settled(LIMIT).await.unwrap();
-        let told = switches(&discovery, 3).await;
+        let told = switches(&subscription, 3).await;
         let addr = |node: usize| format!("127.0.0.1 {}", deployment.nodes[node].port());
         let wanted = format!("{MASTER_NAME} {} {}", addr(0), addr(new));
         assert!(told.iter().all(|text| *text == wanted) && told.len() == 3, "{told:?}");

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use redoubt_lab::binaries::Binaries;
 use redoubt_lab::deployment::{Deployment, MASTER_NAME, Shape};
-use redoubt_lab::discovery::Discovery;
-use redoubt_lab::load::{Load, Pace};
+use redoubt_lab::failover::same_data;
+use redoubt_lab::history::{Anomaly, check};
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::server::Server;
+use redoubt_lab::subscription::Subscription;
+use redoubt_lab::traffic::{Pace, Traffic};
 use redoubt_lab::wait;
 
 const LIMIT: Duration = Duration::from_secs(20);
@@ -83,27 +85,27 @@ async fn no_write_is_lost(with_snapshot: bool) {
     })
     .await
     .unwrap();
-    let discovery = Discovery::start(&deployment.sentinel_addrs()).await.unwrap();
-    let mut load = Load::start(&discovery, "w", Pace { writers: 4, interval: Duration::from_millis(1) });
-    load.advances(500, LIMIT).await.unwrap();
+    let subscription = Subscription::start(&deployment.sentinel_addrs()).await.unwrap();
+    let pace = Pace { writers: 4, interval: Duration::from_millis(1) };
+    let traffic = Traffic::of_writers(&deployment, 0, &subscription, pace).unwrap();
+    traffic.advances(500).await.unwrap();
     if with_snapshot {
         let () = deployment.nodes[0].ask(&["SAVE"]).await.unwrap();
     }
-    load.advances(1_000, LIMIT).await.unwrap();
-    let killed_at = std::time::Instant::now();
+    traffic.advances(1_000).await.unwrap();
     deployment.nodes[0].kill().unwrap();
     deployment.nodes[0].restart().await.unwrap();
-    let handover = load.handover_since(killed_at, LIMIT).await.unwrap();
-    let new = deployment.node_at(handover.to.port()).unwrap();
-    assert_ne!(new, 0, "the replica that holds more is the master");
-    load.advances(500, LIMIT).await.unwrap();
-    load.stop().await;
-    let lost = load.missing_on(handover.to).await.unwrap();
-    let outage = handover.first - handover.last;
-    println!("{} writes, {} lost, {outage:?} without a master", load.total(), lost.len());
-    assert_eq!(lost, [] as [String; 0]);
-    deployment.nodes[0].follows(&deployment.nodes[new], LIMIT).await.unwrap();
-    assert_eq!(load.missing_on(deployment.nodes[0].addr()).await.unwrap(), [] as [String; 0]);
+    let old = &deployment.nodes[0];
+    let what = "the replica that holds more is the master";
+    let first = traffic.acknowledges(what, |write| write.node != old.addr()).await.unwrap();
+    let new = &deployment.nodes[deployment.node_at(first.node.port()).unwrap()];
+    traffic.advances(500).await.unwrap();
+    let mut history = traffic.stop().await.unwrap();
+    traffic.read_finals(&mut history, &[new.addr()]).await.unwrap();
+    let findings = check(&history);
+    assert_eq!(findings.count(Anomaly::Lost), 0, "{findings}");
+    old.follows(new, LIMIT).await.unwrap();
+    same_data(&traffic, &history, new, old).await.unwrap();
 }
 
 #[tokio::test]

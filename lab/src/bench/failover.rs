@@ -8,11 +8,11 @@ use super::median;
 use super::table::{Table, figure};
 use crate::binaries::Binaries;
 use crate::deployment::{Deployment, Shape};
-use crate::discovery::Discovery;
 use crate::error::Result;
 use crate::failover::{self, Fault, Figures, Plan};
-use crate::load::Pace;
 use crate::scratch::Scratch;
+use crate::subscription::Subscription;
+use crate::traffic::Pace;
 
 /// What to measure.
 #[derive(Debug, Clone)]
@@ -52,14 +52,14 @@ pub async fn run(options: &Options) -> Result<Vec<SuiteResults>> {
             ..Shape::usual(binaries.clone())
         };
         let mut deployment = Deployment::start(&shape, Scratch::new(options.keep)?).await?;
-        let discovery = Discovery::start(&deployment.sentinel_addrs()).await?;
+        let subscription = Subscription::start(&deployment.sentinel_addrs()).await?;
         let mut rounds = Vec::new();
         for fault in &options.faults {
             for number in 1..=options.rounds {
                 let plan = Plan { fault: *fault, pace: options.pace, steady: Duration::from_millis(500) };
                 let figures = failover::round(
                     &mut deployment,
-                    &discovery,
+                    &subscription,
                     plan,
                     shape.detection_ms(*fault),
                     &|_| {},

@@ -241,22 +241,18 @@ async fn during(
 
 /// Has the server save, and returns when it has.
 fn save(addr: SocketAddr, kind: Kind) -> Result<()> {
-    let mut asker = Asker::connect(addr)?;
-    let field = match kind {
-        Kind::FullSync => return asker.synchronise(),
-        Kind::Snapshot => {
-            asker.send("BGSAVE")?;
-            "rdb_bgsave_in_progress:1"
-        }
-        Kind::Rewrite => {
-            asker.send("BGREWRITEAOF")?;
-            "aof_rewrite_in_progress:1"
-        }
+    let (command, field) = match kind {
+        Kind::FullSync => return PlayedReplica::connect(addr)?.synchronise(),
+        Kind::Snapshot => ("BGSAVE", "rdb_bgsave_in_progress:1"),
+        Kind::Rewrite => ("BGREWRITEAOF", "aof_rewrite_in_progress:1"),
     };
+    let failed = || LabError::redis(format!("{command} on {addr}"));
+    let mut connection = crate::client::connect_blocking(addr, SAVE_LIMIT).map_err(failed())?;
     let started = Instant::now();
-    asker.line()?;
+    redis::cmd(command).exec(&mut connection).map_err(failed())?;
     while started.elapsed() < SAVE_LIMIT {
-        if !asker.info()?.contains(field) {
+        let info: String = redis::cmd("INFO").arg("persistence").query(&mut connection).map_err(failed())?;
+        if !info.contains(field) {
             return Ok(());
         }
         thread::sleep(Duration::from_millis(10));
@@ -264,17 +260,17 @@ fn save(addr: SocketAddr, kind: Kind) -> Result<()> {
     Err(LabError::Other(format!("{addr} has been saving for {} s", SAVE_LIMIT.as_secs())))
 }
 
-/// A connection for a few questions, without a runtime.
-struct Asker {
+/// A replica's side of a full synchronisation, which no client library speaks.
+struct PlayedReplica {
     addr: SocketAddr,
     stream: std::io::BufReader<TcpStream>,
 }
 
-impl Asker {
-    fn connect(addr: SocketAddr) -> Result<Asker> {
+impl PlayedReplica {
+    fn connect(addr: SocketAddr) -> Result<PlayedReplica> {
         let stream = TcpStream::connect(addr).map_err(LabError::io(format!("cannot connect to {addr}")))?;
         stream.set_read_timeout(Some(SAVE_LIMIT)).map_err(LabError::io("cannot set a time limit"))?;
-        Ok(Asker { addr, stream: std::io::BufReader::with_capacity(1 << 20, stream) })
+        Ok(PlayedReplica { addr, stream: std::io::BufReader::with_capacity(1 << 20, stream) })
     }
 
     fn lost(&self) -> impl FnOnce(std::io::Error) -> LabError + use<> {
@@ -299,14 +295,6 @@ impl Asker {
                 return Ok(line.into());
             }
         }
-    }
-
-    fn info(&mut self) -> Result<String> {
-        self.send("INFO persistence")?;
-        let length = self.line()?.trim_start_matches('$').parse::<usize>().unwrap_or(0);
-        let mut text = vec![0; length + 2];
-        self.stream.read_exact(&mut text).map_err(self.lost())?;
-        Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
     /// Takes in a whole dataset as a replica does, and drops it.

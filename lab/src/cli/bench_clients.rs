@@ -56,7 +56,7 @@ pub async fn run(args: ClientsArgs) -> Result<()> {
         faults: args.fault.faults(),
         rounds: args.repeat.rounds,
         jobs: args.jobs,
-        patience: Duration::from_secs(args.patience_s),
+        timeout: Duration::from_secs(args.patience_s),
         keep: args.deployment.keep,
     };
     let results = clients::run(&options).await?;

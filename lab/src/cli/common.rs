@@ -9,8 +9,7 @@ use clap::{Args, ValueEnum};
 use redoubt_lab::bench::{self, Contestant, peers};
 use redoubt_lab::binaries::Binaries;
 use redoubt_lab::deployment::Shape;
-use redoubt_lab::load::Pace;
-use redoubt_lab::traffic::Profile;
+use redoubt_lab::traffic::{Pace, Profile};
 use redoubt_lab::{LabError, Result, cluster};
 
 #[derive(Args, Debug)]
@@ -63,10 +62,7 @@ impl LoadArgs {
     /// The same load for a cluster.
     pub fn profile(&self) -> Result<Profile> {
         match (self.writers as u64 * 1_000).checked_div(self.pace_ms) {
-            Some(rate @ 10..=100_000) => {
-                let timeout = Duration::from_millis(250);
-                Ok(Profile { rate, read_percent: 0, clients: self.writers, timeout, ..Profile::default() })
-            }
+            Some(rate @ 10..=100_000) => Ok(Profile { rate, closed_loop: None, ..self.pace().profile() }),
             _ => Err(LabError::Other("a cluster's load has a fixed rate: choose --writers and --pace-ms for 10 to 100000 writes a second".into())),
         }
     }

@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::{Cluster, slots_of};
 use crate::error::{LabError, Result};
 use crate::failover::Fault;
-use crate::history::{Anomaly, Request, check, ms};
+use crate::history::{Anomaly, Request, check};
 use crate::traffic::{Profile, Traffic};
 
 /// What happens in a round.
@@ -108,14 +108,8 @@ pub async fn round(
     for &(_, master, _) in &victims {
         say(format!("{} is back as a replica", cluster.nodes[master].name()));
     }
+    let outage_ms = firsts.iter().map(|first| traffic.outage_before(first)).fold(0.0, f64::max);
     let history = traffic.finish(cluster).await?;
-    let gap_before = |first: &Request| {
-        let earlier = history.requests.iter().filter(|write| {
-            write.is_acknowledged() && write.range == first.range && write.done_us < first.done_us
-        });
-        first.done_us - earlier.map(|write| write.done_us).max().unwrap_or(fault_us)
-    };
-    let outage_ms = ms(firsts.iter().map(gap_before).max().unwrap_or(0));
     let detection_ms = if plan.fault == Fault::Coordinated { 0 } else { cluster.shape.node_timeout_ms };
     let findings = check(&history);
     Ok(Figures {

@@ -107,13 +107,13 @@ impl<'a> Injector<'a> {
             let start_us = self.traffic.now_us();
             for fault in schedule::draw(scenario, &mut random) {
                 let at_us = start_us + fault.at_ms * 1_000;
-                self.mend_until(at_us).await?;
+                self.heal_until(at_us).await?;
                 self.sleep_until(at_us).await;
                 let hosts = self.aim(&fault, random.random()).await;
                 self.note_crashes();
                 self.begin(fault, hosts).await?;
             }
-            self.mend_until(u64::MAX).await?;
+            self.heal_until(u64::MAX).await?;
             self.sleep_until(start_us + scenario.duration_ms * 1_000).await;
             for (host, old_id) in std::mem::take(&mut self.strangers) {
                 let rejoined =
@@ -149,13 +149,13 @@ impl<'a> Injector<'a> {
         self.done.late_us = self.done.late_us.max(self.traffic.now_us().saturating_sub(due_us));
     }
 
-    async fn mend_until(&mut self, at_us: u64) -> Result<()> {
+    async fn heal_until(&mut self, at_us: u64) -> Result<()> {
         while let Some((until_us, index)) = self.active.iter().map(|active| active.until_us).zip(0..).min()
             && until_us <= at_us
         {
             self.sleep_until(until_us).await;
             let active = self.active.remove(index);
-            self.mend(active).await?;
+            self.heal(active).await?;
         }
         Ok(())
     }
@@ -250,7 +250,7 @@ impl<'a> Injector<'a> {
         Ok(())
     }
 
-    async fn mend(&mut self, active: Active) -> Result<()> {
+    async fn heal(&mut self, active: Active) -> Result<()> {
         let Active { fault, hosts, mut region, storm, .. } = active;
         match fault.action {
             Action::Kill | Action::Hang | Action::Stop | Action::Restart | Action::LoseVolume => {

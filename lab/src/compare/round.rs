@@ -82,12 +82,12 @@ async fn measure(order: &Order, folder: &Path) -> Result<Measured> {
         Injector::new(order, &mut stage, &traffic, &mut logs).run().await?;
 
     println!("waiting until the deployment is whole");
-    let (mended, limit, groups) =
+    let (healed, limit, groups) =
         (Instant::now(), Duration::from_millis(scenario.recovery_ms), order.groups());
     let flows = traffic.flows_within(limit, |client| !groups[client].cut_off).await;
     round.duration_ms = ms(traffic.now_us());
     let mut history = traffic.stop().await?;
-    let whole = stage.whole(limit.saturating_sub(mended.elapsed()).max(Duration::from_secs(1))).await;
+    let whole = stage.whole(limit.saturating_sub(healed.elapsed()).max(Duration::from_secs(1))).await;
     if whole.is_err() && order.mode == Mode::Cluster {
         for node in stage.nodes() {
             // If this fails, so does the reading, and that is reported.

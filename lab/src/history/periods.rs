@@ -1,5 +1,7 @@
 //! The stretches of time in which a key range had no master, or two.
 
+use std::ops::Range;
+
 use super::{Op, Request, ms};
 
 /// A shorter wait for an acknowledgement is latency, not an outage.
@@ -67,6 +69,25 @@ pub fn gaps<'a>(requests: impl Iterator<Item = &'a Request>) -> Vec<Gap> {
     let mut writes: Vec<_> = requests.filter(|request| request.op == Op::Write).collect();
     writes.sort_by_key(|write| (write.range, write.done_us));
     writes.chunk_by(|a, b| a.range == b.range).flat_map(|writes| gaps_of(writes[0].range, writes)).collect()
+}
+
+/// The time from the last acknowledged write of its key range until `first`; from when it was due, if there was none.
+pub fn gap_before(requests: &[Request], first: &Request) -> Period {
+    let earlier = requests.iter().filter(|write| {
+        write.is_acknowledged() && write.range == first.range && write.done_us < first.done_us
+    });
+    let from_us = earlier.map(|write| write.done_us).max().unwrap_or(first.due_us);
+    Period { range: first.range, from_us, to_us: first.done_us }
+}
+
+/// The longest that one client waited between two of its acknowledgements, of the waits that ended within `ends_us`.
+pub fn longest_pause_ms(requests: &[Request], ends_us: Range<u64>) -> f64 {
+    let mut writes = Vec::from_iter(requests.iter().filter(|write| write.is_acknowledged()));
+    writes.sort_by_key(|write| (write.client, write.done_us));
+    let pauses = writes
+        .windows(2)
+        .filter(|pair| pair[0].client == pair[1].client && ends_us.contains(&pair[1].done_us));
+    ms(pauses.map(|pair| pair[1].done_us - pair[0].done_us).max().unwrap_or(0))
 }
 
 fn gaps_of(range: usize, writes: &[&Request]) -> impl Iterator<Item = Gap> {

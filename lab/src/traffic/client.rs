@@ -41,6 +41,18 @@ impl Client {
         Client { directory: directory.clone(), links: Links::new(directory.kind, limit) }
     }
 
+    /// As `send`, but gives the request up when the Sentinels name another master: the old one may hang.
+    pub async fn send_until_switch(&self, slot: u16, command: &Cmd) -> Answer {
+        let (switched, node) = (self.directory.switched.notified(), self.directory.node(slot));
+        tokio::select! {
+            biased;
+            answer = self.send(slot, command) => answer,
+            () = switched => {
+                Answer { node, redirected: false, result: Err((Outcome::Unknown, "the master changed".into())) }
+            }
+        }
+    }
+
     pub async fn send(&self, slot: u16, command: &Cmd) -> Answer {
         let directory = &self.directory;
         let (mut node, mut asking, mut hops) = (directory.node(slot), false, 0);

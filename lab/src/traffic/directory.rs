@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
 
 use super::Kind;
 use super::client::Links;
@@ -25,6 +26,8 @@ const ANSWER_LIMIT: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(super) struct Directory {
     pub kind: Kind,
+    /// Wakes its waiters when the Sentinels name another master.
+    pub switched: Notify,
     table: Mutex<Table>,
 }
 
@@ -50,7 +53,7 @@ impl Directory {
             doubted_until: Instant::now(),
             redirected: false,
         });
-        Arc::new(Directory { kind, table })
+        Arc::new(Directory { kind, switched: Notify::new(), table })
     }
 
     pub fn set_guides(&self, guides: &[SocketAddr]) {
@@ -112,6 +115,14 @@ impl Directory {
         }
     }
 
+    /// Asks each Sentinel that announces a new master at once, and not at its turn.
+    pub async fn follow_switches(self: Arc<Self>, mut switches: watch::Receiver<SocketAddr>) {
+        let links = Arc::new(Links::new(Kind::Plain, ANSWER_LIMIT));
+        while switches.changed().await.is_ok() {
+            tokio::spawn(self.clone().consult(links.clone(), *switches.borrow_and_update()));
+        }
+    }
+
     async fn consult(self: Arc<Self>, links: Arc<Links>, guide: SocketAddr) -> Option<()> {
         if self.kind == Kind::Cluster {
             let text: String = links.ask(guide, &["CLUSTER", "NODES"]).await?;
@@ -123,7 +134,10 @@ impl Directory {
         // The epoch belongs to that address only if no failover came between the questions.
         named_by(&links, guide).await.filter(|again| *again == master)?;
         let nodes = &mut self.table.lock().nodes;
-        (epoch >= nodes[0].1).then(|| nodes.fill((master, epoch)))
+        // Another Sentinel's answer may have come first.
+        let is_news = nodes[0].0 != master;
+        (epoch >= nodes[0].1).then(|| nodes.fill((master, epoch)))?;
+        is_news.then(|| self.switched.notify_waiters())
     }
 }
 

@@ -1,14 +1,16 @@
-//! Open-loop load on a deployment of either mode, which leaves a [`History`].
+//! Load on a deployment of either mode, which leaves a [`History`].
 //!
 //! Requests fall due at a fixed rate, whether earlier ones were answered or not, as an application's users arrive.
 //! One thread keeps the pace, since the runtime's timers are a millisecond coarse. Another runs each group of clients, so
 //! that nothing the lab does meanwhile, such as starting a process, shows as latency.
+//!
+//! Writers with a [`Pace`] are the exception: each waits for its answer, so a slow machine only makes them write less.
 
 mod client;
 mod directory;
 mod profile;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -19,18 +21,22 @@ use directory::Directory;
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
 use profile::Draw;
-pub use profile::{Distribution, Kind, Profile, VALUE_BYTES};
+pub use profile::{Distribution, Kind, Pace, Profile, VALUE_BYTES};
 use redoubt_wire::slots::{SLOT_COUNT, key_slot};
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::client::PATIENT;
 use crate::cluster::{Cluster, LIMIT};
+use crate::deployment::Deployment;
 use crate::error::{LabError, Result};
-use crate::history::{History, Op, Outcome, Request};
+use crate::history::{History, Op, Outcome, Request, gap_before};
 use crate::netns::Host;
+use crate::subscription::Subscription;
 use crate::wait;
 
 const READ_BACK_BATCH: usize = 200;
+/// In a closed loop, the pause after a request that failed.
+const RETRY_PAUSE: Duration = Duration::from_millis(1);
 
 /// Clients of one kind in one place. They share what they know of the masters.
 #[derive(Debug)]
@@ -63,7 +69,7 @@ struct Shared {
     stopped: AtomicBool,
     /// Requests that fall due are left out.
     idle: AtomicBool,
-    /// Requests under way, and one for the thread that keeps the pace.
+    /// Requests under way, and one for each thread or task that starts requests.
     busy: AtomicUsize,
     acknowledged: AtomicU64,
     ended: Mutex<Vec<Request>>,
@@ -77,6 +83,20 @@ impl Traffic {
         let masters = vec![nodes[0]; cluster.shape().shards.len()];
         let group = Group { kind: Kind::Cluster, clients: profile.clients, masters, host: None };
         Traffic::begin(&[group], &nodes, profile, |directory| directory.learn(&view))
+    }
+
+    /// Starts writers on the node `master` of a deployment. They follow the Sentinels, and hear of a failover at once.
+    pub fn of_writers(
+        deployment: &Deployment,
+        master: usize,
+        subscription: &Subscription,
+        pace: Pace,
+    ) -> Result<Traffic> {
+        let masters = vec![deployment.nodes[master].addr()];
+        let group = Group { kind: Kind::Sentinel, clients: pace.writers, masters, host: None };
+        let traffic = Traffic::of_groups(&[group], &deployment.sentinel_addrs(), pace.profile())?;
+        traffic.runtimes[0].spawn(traffic.directories[0].clone().follow_switches(subscription.switches()));
+        Ok(traffic)
     }
 
     /// Starts the load of at least one group; the history numbers the clients in this order. `guides` are the Sentinels,
@@ -115,7 +135,7 @@ impl Traffic {
             directories.push(directory);
             runtimes.push(runtime);
         }
-        let draws = profile.draws();
+        let draws = (1..).zip(profile.draws());
         let shared = Arc::new(Shared {
             profile,
             prefix: format!("lab:{:08x}", profile.seed),
@@ -124,12 +144,21 @@ impl Traffic {
             start: Instant::now(),
             stopped: false.into(),
             idle: false.into(),
-            busy: 1.into(),
+            busy: 0.into(),
             acknowledged: 0.into(),
             ended: Mutex::default(),
         });
         let traffic = Traffic { shared: shared.clone(), directories, runtimes };
-        std::thread::spawn(move || shared.keep_pace(draws));
+        if let Some(interval) = profile.closed_loop {
+            let draws = Arc::new(Mutex::new(draws));
+            for (client, (_, runtime)) in shared.clients.iter().enumerate() {
+                shared.busy.fetch_add(1, Ordering::SeqCst);
+                runtime.spawn(shared.clone().loop_closed(client, interval, draws.clone()));
+            }
+        } else {
+            shared.busy.fetch_add(1, Ordering::SeqCst);
+            std::thread::spawn(move || shared.keep_pace(draws));
+        }
         Ok(traffic)
     }
 
@@ -148,10 +177,26 @@ impl Traffic {
         self.shared.now_us()
     }
 
+    /// The milliseconds without an acknowledged write of its key range before `first`: the outage, if a new master took it.
+    pub fn outage_before(&self, first: &Request) -> f64 {
+        gap_before(&self.shared.ended.lock(), first).length_ms()
+    }
+
     /// A handle to the count of acknowledged writes, for a view that runs beside.
     pub fn counter(&self) -> impl Fn() -> u64 + Send + Sync + use<> {
         let shared = self.shared.clone();
         move || shared.acknowledged.load(Ordering::Relaxed)
+    }
+
+    /// Waits until `count` more writes are acknowledged.
+    pub async fn advances(&self, count: u64) -> Result<()> {
+        let total = self.counter();
+        let start = total();
+        wait::until(&format!("{count} more writes are acknowledged"), LIMIT, async || match total() - start {
+            more if more >= count => Ok(()),
+            more => Err(format!("{more} were")),
+        })
+        .await
     }
 
     /// Waits for the first acknowledged write for which `which` holds.
@@ -213,30 +258,36 @@ impl Traffic {
         let mut history = self.stop().await?;
         let directory = Directory::new(Kind::Cluster, &[cluster.nodes[0].addr()]);
         directory.learn(&cluster.settled().await?);
-        self.read_all(&mut history, &directory, LIMIT).await?;
+        history.finals = self.read_all(&history, &directory, LIMIT).await?;
         Ok(history)
     }
 
     /// Completes a history with what the masters of the key ranges hold.
     pub async fn read_finals(&self, history: &mut History, masters: &[SocketAddr]) -> Result<()> {
-        self.read_all(history, &Directory::new(Kind::Cluster, masters), PATIENT).await
+        history.finals = self.contents(history, masters).await?;
+        Ok(())
+    }
+
+    /// What these nodes, one for each key range, hold under the keys of a history.
+    pub async fn contents(&self, history: &History, nodes: &[SocketAddr]) -> Result<BTreeMap<u32, Vec<u64>>> {
+        self.read_all(history, &Directory::new(Kind::Cluster, nodes), PATIENT).await
     }
 
     async fn read_all(
         &self,
-        history: &mut History,
+        history: &History,
         directory: &Arc<Directory>,
         limit: Duration,
-    ) -> Result<()> {
+    ) -> Result<BTreeMap<u32, Vec<u64>>> {
+        let mut contents = BTreeMap::new();
         let reader = Client::new(directory, PATIENT);
         let keys =
             Vec::from_iter(history.requests.iter().map(|request| request.key).collect::<BTreeSet<_>>());
         for batch in keys.chunks(READ_BACK_BATCH) {
-            history
-                .finals
+            contents
                 .extend(try_join_all(batch.iter().map(|key| self.read_back(&reader, *key, limit))).await?);
         }
-        Ok(())
+        Ok(contents)
     }
 
     async fn read_back(&self, reader: &Client, key: u32, limit: Duration) -> Result<(u32, Vec<u64>)> {
@@ -269,10 +320,10 @@ impl Shared {
         format!("{}:{key}", self.prefix)
     }
 
-    fn keep_pace(self: Arc<Self>, draws: impl Iterator<Item = Draw>) {
+    fn keep_pace(self: Arc<Self>, draws: impl Iterator<Item = (u64, Draw)>) {
         let Profile { rate, pipeline, .. } = self.profile;
-        for (number, draw) in (0u64..).zip(draws).take_while(|_| !self.stopped.load(Ordering::SeqCst)) {
-            let batch = number / pipeline;
+        for (number, draw) in draws.take_while(|_| !self.stopped.load(Ordering::SeqCst)) {
+            let batch = (number - 1) / pipeline;
             let due_us = batch * pipeline * 1_000_000 / rate;
             std::thread::sleep(Duration::from_micros(due_us.saturating_sub(self.now_us())));
             if self.idle.load(Ordering::SeqCst) {
@@ -285,12 +336,37 @@ impl Shared {
             }
             let client = batch as usize % self.clients.len();
             self.busy.fetch_add(1, Ordering::SeqCst);
-            self.clients[client].1.spawn(self.clone().request(client, draw, number + 1, due_us));
+            self.clients[client].1.spawn(self.clone().request(client, draw, number, due_us));
         }
         self.busy.fetch_sub(1, Ordering::SeqCst);
     }
 
-    async fn request(self: Arc<Self>, client: usize, draw: Draw, number: u64, due_us: u64) {
+    async fn loop_closed(
+        self: Arc<Self>,
+        client: usize,
+        interval: Duration,
+        draws: Arc<Mutex<impl Iterator<Item = (u64, Draw)>>>,
+    ) {
+        let mut due = tokio::time::Instant::now();
+        while !self.stopped.load(Ordering::SeqCst) {
+            let mut pause = RETRY_PAUSE.max(interval);
+            if !self.idle.load(Ordering::SeqCst) {
+                let (number, draw) = draws.lock().next().expect("the draws have no end");
+                self.busy.fetch_add(1, Ordering::SeqCst);
+                if self.clone().request(client, draw, number, self.now_us()).await == Outcome::Ok {
+                    pause = interval;
+                }
+            }
+            if !pause.is_zero() {
+                // A late client does not catch up.
+                due = (due + pause).max(tokio::time::Instant::now());
+                tokio::time::sleep_until(due).await;
+            }
+        }
+        self.busy.fetch_sub(1, Ordering::SeqCst);
+    }
+
+    async fn request(self: Arc<Self>, client: usize, draw: Draw, number: u64, due_us: u64) -> Outcome {
         let Draw { op, key, bytes } = draw;
         let name = self.name(key);
         let mut command = redis::Cmd::new();
@@ -302,7 +378,11 @@ impl Shared {
             Op::Read => command.arg("GETRANGE").arg(&name).arg(-(self.profile.value_bytes.0 as i64)).arg(-1),
         };
         let (slot, sent_us) = (key_slot(name.as_bytes()), self.now_us());
-        let answer = self.clients[client].0.send(slot, &command).await;
+        let sender = &self.clients[client].0;
+        let answer = match self.profile.closed_loop {
+            Some(_) => sender.send_until_switch(slot, &command).await,
+            None => sender.send(slot, &command).await,
+        };
         let done_us = self.now_us();
         let (seen, outcome, error) = match answer.result {
             Ok(bytes) => (number_in(&bytes), Outcome::Ok, None),
@@ -324,6 +404,7 @@ impl Shared {
             error,
         });
         self.busy.fetch_sub(1, Ordering::SeqCst);
+        outcome
     }
 }
 

@@ -33,6 +33,9 @@ pub struct Profile {
     pub clients: usize,
     /// A request that is due waits while so many are under way.
     pub window: usize,
+    /// Closes the loop: a client sends its next request once the last has ended, and one in this time at most. `rate`,
+    /// `pipeline` and `window` do not apply then.
+    pub closed_loop: Option<Duration>,
     /// Decides the requests and the keys' names. Two loads on one deployment need different seeds.
     pub seed: u64,
 }
@@ -49,7 +52,30 @@ impl Default for Profile {
             timeout: PATIENT,
             clients: 4,
             window: usize::MAX,
+            closed_loop: None,
             seed: rand::random::<u32>().into(),
+        }
+    }
+}
+
+/// Writers that each wait for their answers.
+#[derive(Debug, Clone, Copy)]
+pub struct Pace {
+    /// How many connections write.
+    pub writers: usize,
+    /// The least time between two writes of one writer; zero: as fast as they are acknowledged.
+    pub interval: Duration,
+}
+
+impl Pace {
+    /// The load of these writers, with keys of its own.
+    pub fn profile(self) -> Profile {
+        Profile {
+            read_percent: 0,
+            clients: self.writers,
+            timeout: Duration::from_millis(250),
+            closed_loop: Some(self.interval),
+            ..Profile::default()
         }
     }
 }

@@ -15,7 +15,7 @@ use super::holders::{Answer, Holders};
 use super::writer::Writer;
 use super::{Cost, Fault, ms};
 use crate::binaries::{self, Binaries, is_ours};
-use crate::client::info_fields;
+use crate::client::{self, info_fields};
 use crate::deployment::MASTER_NAME;
 use crate::error::{LabError, Result};
 use crate::netns::{Host, INTERFACE, Net, Prober};
@@ -281,7 +281,7 @@ impl Site {
         let to = self.taken_over(start, Some(from)).await?;
         let outage = self.writer.longest_gap_since(start);
         let neighbour = self.neighbour()? == Some(to);
-        self.mend(fault, from)?;
+        self.heal(fault, from)?;
         let kept = self.settled().await? == to;
         let dual = self.holders(start).dual();
         Ok(Cost { fault, from, to, outage_ms: ms(outage), dual_ms: ms(dual), neighbour, kept })
@@ -299,7 +299,7 @@ impl Site {
         self.net.partition(&[&[host, FAR]])
     }
 
-    fn mend(&mut self, fault: Fault, host: usize) -> Result<()> {
+    fn heal(&mut self, fault: Fault, host: usize) -> Result<()> {
         match fault {
             Fault::Sigkill => return self.start_node(host),
             Fault::Sigstop => return self.node(host).signal(Signal::SIGCONT),
@@ -316,13 +316,9 @@ impl Site {
     /// What a server on a host answers to somebody on the same host.
     fn ask<T: FromRedisValue + Send>(&self, host: usize, port: u16, words: &[&str]) -> Result<T> {
         let host = self.net.host(host);
-        host.run(|| {
-            let client = redis::Client::open(format!("redis://{}:{port}", host.address))?;
-            let mut link = client.get_connection_with_timeout(ASK_LIMIT)?;
-            link.set_read_timeout(Some(ASK_LIMIT))?;
-            words[1..].iter().fold(&mut redis::cmd(words[0]), |cmd, word| cmd.arg(*word)).query(&mut link)
-        })
-        .map_err(LabError::redis(format!("{} to {}:{port}", words.join(" "), host.address)))
+        let addr = SocketAddr::from((host.address, port));
+        host.run(|| client::cmd(words).query(&mut client::connect_blocking(addr, ASK_LIMIT)?))
+            .map_err(LabError::redis(format!("{} to {}:{port}", words.join(" "), host.address)))
     }
 
     /// Asks a host's Sentinel for a failover that nothing made necessary.

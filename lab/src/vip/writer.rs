@@ -1,15 +1,15 @@
 //! A client that knows one address: writes one after the other, and remembers when each was acknowledged.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use crate::client;
 use crate::netns::Host;
 
 /// After so long without an answer the connection is given up, as a client with a deadline would.
-const PATIENCE: Duration = Duration::from_millis(50);
+const TIMEOUT: Duration = Duration::from_millis(50);
 
 /// A thread of the client's host, which ends when this is dropped.
 #[derive(Debug)]
@@ -65,18 +65,11 @@ fn write(
     number: &mut u64,
     acks: &Mutex<Vec<Instant>>,
     stop: &AtomicBool,
-) -> std::io::Result<()> {
-    let mut link = TcpStream::connect_timeout(&address, PATIENCE)?;
-    link.set_nodelay(true)?;
-    link.set_read_timeout(Some(PATIENCE))?;
+) -> redis::RedisResult<()> {
+    let mut connection = client::connect_blocking(address, TIMEOUT)?;
     while !stop.load(Ordering::Relaxed) {
         *number += 1;
-        link.write_all(format!("SET written {number}\r\n").as_bytes())?;
-        let mut answer = [0; 5];
-        link.read_exact(&mut answer)?;
-        if answer != *b"+OK\r\n" {
-            return Err(std::io::Error::other("the write was refused"));
-        }
+        redis::cmd("SET").arg("written").arg(*number).exec(&mut connection)?;
         acks.lock().unwrap().push(Instant::now());
         std::thread::sleep(Duration::from_millis(1));
     }

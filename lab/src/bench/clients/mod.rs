@@ -46,7 +46,7 @@ pub struct Options {
     /// How many rounds run side by side.
     pub jobs: usize,
     /// How long after the fault the lab gives up on a client.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// Whether the servers' and drivers' logs stay.
     pub keep: bool,
 }
@@ -182,7 +182,7 @@ pub fn tables(options: &Options, results: &[Series]) -> Vec<Table> {
             let mut cells = vec![format!("{} {}", own[0].library, own[0].version)];
             cells.extend(columns.iter().map(|column| {
                 let series = own.iter().find(|series| (series.fault, series.settings) == *column);
-                series.map_or("-".into(), |series| outage(&series.rounds, options.patience))
+                series.map_or("-".into(), |series| outage(&series.rounds, options.timeout))
             }));
             let total = |count: fn(&Noticed) -> usize| {
                 own.iter().flat_map(|series| &series.rounds).map(count).sum::<usize>().to_string()
@@ -196,12 +196,12 @@ pub fn tables(options: &Options, results: &[Series]) -> Vec<Table> {
 }
 
 /// Median and range in seconds. A client that did not come back counts as slower than all that did.
-fn outage(rounds: &[Noticed], patience: Duration) -> String {
+fn outage(rounds: &[Noticed], timeout: Duration) -> String {
     let all = || rounds.iter().map(|round| round.outage_ms.unwrap_or(f64::INFINITY));
     let [middle, low, high] =
         [median(all()), all().reduce(f64::min), all().reduce(f64::max)].map(|ms| match ms {
             Some(ms) if ms.is_finite() => format!("{:.1}", ms / 1e3),
-            _ => format!(">{}", patience.as_secs()),
+            _ => format!(">{}", timeout.as_secs()),
         });
     if low == high { middle } else { format!("{middle} ({low} to {high})") }
 }

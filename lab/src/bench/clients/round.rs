@@ -61,13 +61,13 @@ pub(super) async fn run(
             let mut deployment = Deployment::start(shape, scratch).await?;
             let applications = start(drivers, setup, &deployment.sentinels, deployment.scratch()).await?;
             let replicas: Vec<usize> = (1..deployment.nodes.len()).collect();
-            fail_over(applications, &mut deployment.nodes, &replicas, fault, options.patience).await
+            fail_over(applications, &mut deployment.nodes, &replicas, fault, options.timeout).await
         }
         Setup::Cluster(shape) => {
             let mut cluster = Cluster::start(shape, scratch).await?;
             let applications = start(drivers, setup, &cluster.nodes, cluster.scratch()).await?;
             let replicas = cluster.synced_replicas(0).await?;
-            fail_over(applications, &mut cluster.nodes, &replicas, fault, options.patience).await
+            fail_over(applications, &mut cluster.nodes, &replicas, fault, options.timeout).await
         }
     }
 }
@@ -126,7 +126,7 @@ async fn fail_over(
     nodes: &mut [Server],
     replicas: &[usize],
     fault: Fault,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Vec<Outcome>> {
     // The fault falls anywhere between two pings.
     tokio::time::sleep(Duration::from_millis(rand::random_range(0..1_000))).await;
@@ -138,7 +138,7 @@ async fn fail_over(
     }
     if fault == Fault::Sigstop { nodes[0].freeze() } else { nodes[0].kill() }?;
     let fault_s = now_s();
-    until_all_work(&mut applications, fault_s, patience).await;
+    until_all_work(&mut applications, fault_s, timeout).await;
     applications.iter_mut().try_for_each(|application| application.process.kill())?;
 
     let successor = wait::until("a replica has become the master", LIMIT, async || {
