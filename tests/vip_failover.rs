@@ -26,8 +26,9 @@ fn on_site(test: &str, shape: impl FnOnce() -> Shape, body: impl AsyncFnOnce(&mu
     });
 }
 
+/// No outage is measured here, so the client writes seldom and leaves the processors to other tests.
 fn usual() -> Shape {
-    Shape::usual().unwrap()
+    Shape { write_pause: Duration::from_millis(20), ..Shape::usual().unwrap() }
 }
 
 /// Does the fault in every round, and asserts what every fault has to keep.

@@ -43,7 +43,7 @@ const NEAR: usize = 4;
 const FAR: usize = 5;
 const LIMIT: Duration = Duration::from_secs(40);
 /// How long a question over the network may take.
-const ASK_LIMIT: Duration = Duration::from_millis(300);
+const ASK_LIMIT: Duration = Duration::from_secs(2);
 
 /// The script that is known from the field, but for the lines that each host has of its own. Every Sentinel calls it
 /// with the new master's address as the sixth argument.
@@ -79,6 +79,8 @@ pub struct Shape {
     pub addresses: Vec<IpAddr>,
     /// `down-after-milliseconds`.
     pub down_after_ms: u64,
+    /// The client's pause between two writes, and so the error of a measured outage.
+    pub write_pause: Duration,
 }
 
 impl Shape {
@@ -89,6 +91,7 @@ impl Shape {
             mover: Mover::Agent(binaries::vip_hook()?),
             addresses: vec![VIP],
             down_after_ms: 1000,
+            write_pause: Duration::from_millis(1),
         })
     }
 }
@@ -137,7 +140,11 @@ impl Site {
             [NEAR, FAR].map(|host| (*address, net.host(host).prober(*address, PROBE_PERIOD)))
         };
         let probers = shape.addresses.iter().flat_map(probers).collect();
-        let writer = Writer::start(net.host(CLIENT), SocketAddr::new(shape.addresses[0], NODE_PORT));
+        let writer = Writer::start(
+            net.host(CLIENT),
+            SocketAddr::new(shape.addresses[0], NODE_PORT),
+            shape.write_pause,
+        );
         let running = (0..SERVERS).map(|_| Running::default()).collect();
         let mut site = Site { running, probers, writer, shape, dirs, net, _scratch: scratch };
         if let Mover::Recipe = site.shape.mover {

@@ -19,15 +19,15 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Starts it in a host.
-    pub fn start(host: &Host, address: SocketAddr) -> Writer {
+    /// Starts it in a host. It pauses after each write, and twice as long after a failure.
+    pub fn start(host: &Host, address: SocketAddr, pause: Duration) -> Writer {
         let writer = Writer { acks: Arc::default(), stop: Arc::default() };
         let (acks, stop) = (writer.acks.clone(), writer.stop.clone());
         host.spawn(move || {
             let mut number = 0_u64;
             while !stop.load(Ordering::Relaxed) {
-                if write(address, &mut number, &acks, &stop).is_err() {
-                    std::thread::sleep(Duration::from_millis(2));
+                if write(address, pause, &mut number, &acks, &stop).is_err() {
+                    std::thread::sleep(2 * pause);
                 }
             }
         });
@@ -62,6 +62,7 @@ impl Drop for Writer {
 /// Writes over one connection until something fails.
 fn write(
     address: SocketAddr,
+    pause: Duration,
     number: &mut u64,
     acks: &Mutex<Vec<Instant>>,
     stop: &AtomicBool,
@@ -71,7 +72,7 @@ fn write(
         *number += 1;
         redis::cmd("SET").arg("written").arg(*number).exec(&mut connection)?;
         acks.lock().unwrap().push(Instant::now());
-        std::thread::sleep(Duration::from_millis(1));
+        std::thread::sleep(pause);
     }
     Ok(())
 }

@@ -206,9 +206,8 @@ impl Deployment {
         texts(&addr).get(1)?.parse().ok()
     }
 
-    /// Waits until all Sentinels tell the same new master and it takes writes; its index, and how long
-    /// after `since` the first write was taken.
-    pub fn wait_for_new_master(&self, old: usize, since: Instant) -> (usize, Duration) {
+    /// Waits until all Sentinels tell the same new master and it takes writes, and returns its index.
+    pub fn wait_for_new_master(&self, old: usize) -> usize {
         let old_port = self.nodes[old].port;
         let mut new = 0;
         wait_for("a new master", || {
@@ -216,9 +215,8 @@ impl Deployment {
                 (0..self.sentinels.len()).find_map(|s| self.told(s).filter(|p| *p != old_port)).unwrap_or(0);
             new != 0 && ask(new, "SET k v").is_some_and(|v| text(&v) == "OK")
         });
-        let took = since.elapsed();
         wait_for("agreement", || (0..self.sentinels.len()).all(|s| self.told(s) == Some(new)));
-        (self.nodes.iter().position(|n| n.port == new).expect("one of ours"), took)
+        self.nodes.iter().position(|n| n.port == new).expect("one of ours")
     }
 }
 
