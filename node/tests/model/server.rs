@@ -10,7 +10,7 @@ use redoubt_wire::resp::value::{Value, decode, encode_command};
 
 use crate::dice::{Words, words};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Program {
@@ -131,7 +131,7 @@ impl Server {
 }
 
 fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Some(found) = attempt() {
             return found;
@@ -151,7 +151,7 @@ pub struct Client(BufReader<UnixStream>);
 impl Client {
     fn connect(dir: &Path) -> Client {
         let stream = wait_for("the server's socket", || UnixStream::connect(dir.join("socket")).ok());
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         Client(BufReader::new(stream))
     }
 

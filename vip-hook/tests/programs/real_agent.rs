@@ -3,7 +3,7 @@
 //! Each test makes a user and network namespace of its own by running itself again under `unshare -rn`, and plays the
 //! node and the Sentinels in there, or starts Redis's.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use redoubt_wire::resp::value::{Decoder, ValueLimits};
+use redoubt_net::values::{Limits, ValueReader};
 
 const INSIDE: &str = "REDOUBT_VIP_TEST_INSIDE";
 const VIP: &str = "10.99.0.100";
@@ -342,35 +342,25 @@ fn play(is_master: &Arc<AtomicBool>, named: u16) -> u16 {
 }
 
 fn serve(mut stream: TcpStream, is_master: &AtomicBool, named: u16) {
-    let mut decoder = Decoder::new(ValueLimits::default());
-    let (mut buf, mut chunk) = (Vec::new(), [0; 4096]);
-    loop {
-        match stream.read(&mut chunk) {
-            Ok(0) | Err(_) => return,
-            Ok(len) => buf.extend_from_slice(&chunk[..len]),
-        }
-        while let Some((request, len)) = decoder.decode(&buf).unwrap() {
-            buf.drain(..len);
-            let words = request.as_slice().unwrap().iter();
-            let words: Vec<String> =
-                words.map(|word| String::from_utf8_lossy(word.as_bytes().unwrap()).into_owned()).collect();
-            let words: Vec<&str> = words.iter().map(String::as_str).collect();
-            let reply = match words[..] {
-                ["ROLE"] if is_master.load(Ordering::SeqCst) => {
-                    "*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n".to_owned()
-                }
-                ["ROLE"] => "*5\r\n$5\r\nslave\r\n$1\r\na\r\n:1\r\n$9\r\nconnected\r\n:0\r\n".into(),
-                ["SENTINEL", "VOUCH", _, _, _, "RELEASE"] => "+OK\r\n".into(),
-                ["SENTINEL", "VOUCH", _, _, port] if port == named.to_string() => {
-                    "*3\r\n$7\r\nvouched\r\n:3\r\n:3600000\r\n".into()
-                }
-                ["SUBSCRIBE", ..] => "*3\r\n$9\r\nsubscribe\r\n$6\r\n+odown\r\n:1\r\n".into(),
-                ["PING"] => "*2\r\n$4\r\npong\r\n$0\r\n\r\n".into(),
-                _ => "-ERR unknown command\r\n".into(),
-            };
-            if stream.write_all(reply.as_bytes()).is_err() {
-                return;
+    let mut requests = ValueReader::new(Limits::default());
+    while let Ok(request) = requests.read(&mut stream) {
+        let words = request.as_slice().unwrap().iter();
+        let words: Vec<String> =
+            words.map(|word| String::from_utf8_lossy(word.as_bytes().unwrap()).into_owned()).collect();
+        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+        let reply = match words[..] {
+            ["ROLE"] if is_master.load(Ordering::SeqCst) => "*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n".to_owned(),
+            ["ROLE"] => "*5\r\n$5\r\nslave\r\n$1\r\na\r\n:1\r\n$9\r\nconnected\r\n:0\r\n".into(),
+            ["SENTINEL", "VOUCH", _, _, _, "RELEASE"] => "+OK\r\n".into(),
+            ["SENTINEL", "VOUCH", _, _, port] if port == named.to_string() => {
+                "*3\r\n$7\r\nvouched\r\n:3\r\n:3600000\r\n".into()
             }
+            ["SUBSCRIBE", ..] => "*3\r\n$9\r\nsubscribe\r\n$6\r\n+odown\r\n:1\r\n".into(),
+            ["PING"] => "*2\r\n$4\r\npong\r\n$0\r\n\r\n".into(),
+            _ => "-ERR unknown command\r\n".into(),
+        };
+        if stream.write_all(reply.as_bytes()).is_err() {
+            return;
         }
     }
 }
