@@ -3,7 +3,8 @@
 //! A row is written once and gives everything: the field of [`Config`] with its documentation and
 //! default, and the entry of [`LIVE`] from which files are read, `CONFIG GET`, `SET` and `REWRITE`
 //! answered, and help is printed. To add a directive, add a row; to change a rule, change its row.
-//! Names, defaults and ranges are those of Redis 7.2, but for the few that say "Redoubt's own".
+//! Names, defaults and ranges are those of Redis 7.2, except for the rows that say "Redoubt's own".
+//! Those are listed in `docs/configuration.md` with their comments as they stand here; a test keeps the two in step.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -124,7 +125,7 @@ directives! {
     "logfile" [IMMUTABLE] logfile: PathBuf = PathBuf::new(), Text;
     /// Whether a signal that ends the process leaves a line in the log.
     "crash-log-enabled" crash_log_enabled: bool = true, YesNo;
-    /// Form of log lines: redis, json. Redoubt's own.
+    /// Format of log lines: `redis`, or `json` for one object per line. Redoubt's own.
     "log-format" [IMMUTABLE] log_format: LogFormat = LogFormat::Redis, OneOf;
     /// Seconds that a shutdown waits for replicas that lack writes; 0 does not wait.
     "shutdown-timeout" shutdown_timeout_secs: u32 = 10, int(0, INT_MAX);
@@ -166,7 +167,7 @@ directives! {
     "rdb-save-incremental-fsync" rdb_save_incremental_fsync: bool = true, YesNo;
     /// Deletes snapshots made for replication alone, where nothing else persists.
     "rdb-del-sync-files" rdb_del_sync_files: bool = false, YesNo;
-    /// Keeps data that make way for an unrelated or shorter history, and files that were not loaded, beside the node's own. Redoubt's own.
+    /// Saves a dataset before an unrelated or shorter history replaces it, and keeps files that the node did not load. Redoubt's own.
     "set-aside-replaced-data" set_aside_replaced_data: bool = true, YesNo;
     /// Refuses writes while the last snapshot has failed.
     "stop-writes-on-bgsave-error" stop_writes_on_bgsave_error: bool = true, YesNo;
@@ -214,13 +215,13 @@ directives! {
     "replica-serve-stale-data" | "slave-serve-stale-data" replica_serve_stale_data: bool = true, YesNo;
     /// Refuses writes of clients on a replica.
     "replica-read-only" | "slave-read-only" replica_read_only: bool = true, YesNo;
-    /// Has a node that starts as a master, and was one with replicas before, refuse writes until a replica continues with it or a Sentinel confirms it. Redoubt's own.
+    /// A restarted master that had replicas refuses writes until a replica continues with it or a Sentinel confirms it. Redoubt's own.
     "master-rejoin-guard" master_rejoin_guard: bool = false, YesNo;
     /// Replicas in the in-sync set: replies wait for them, and only they take over. 0 turns the set off. Redoubt's own.
     "target-sync-replicas" target_sync_replicas: u32 = 0, int(0, redoubt_insync::MOST_REPLICAS as _);
     /// Refuses writes while the in-sync set has fewer replicas. Redoubt's own.
     "min-sync-replicas" min_sync_replicas: u32 = 0, int(0, redoubt_insync::MOST_REPLICAS as _);
-    /// Replies do not wait for the in-sync set, but writes are refused while it is further behind, in ms; 0 has them wait. Redoubt's own.
+    /// If set, replies do not wait for the in-sync set, but writes are refused while it lags by more milliseconds than this. Redoubt's own.
     "max-unacknowledged-ms" max_unacknowledged_ms: u32 = 0, int(0, redoubt_insync::LONGEST_UNACKNOWLEDGED_MS as _);
     /// Order in which Sentinel promotes replicas, lowest first; 0 never.
     "replica-priority" | "slave-priority" replica_priority: u32 = 100, int(0, INT_MAX);
@@ -240,17 +241,17 @@ directives! {
     "repl-diskless-sync-max-replicas" repl_diskless_sync_max_replicas: u32 = 0, int(0, INT_MAX);
     /// How a replica loads its master's snapshot: disabled (through a file), on-empty-db, swapdb.
     "repl-diskless-load" [DENY_LOADING] repl_diskless_load: DisklessLoad = DisklessLoad::Disabled, OneOf;
-    /// Whether snapshot and stream of a full synchronisation take two connections where the other side can: yes, no, or Redoubt's own auto.
+    /// Sends the snapshot of a full synchronisation on a second connection if both sides can: `yes`, `no`, or Redoubt's own `auto`.
     "repl-rdb-channel" | "dual-channel-replication-enabled" repl_rdb_channel: RdbChannel = RdbChannel::Auto, OneOf;
     /// Bytes of the stream that a replica holds meanwhile; 0 for the hard limit of `client-output-buffer-limit replica`.
     "replica-full-sync-buffer-limit" replica_full_sync_buffer_limit: u64 = 0, mem(0, LONG_MAX);
-    /// The most by which a batch of writes is slowed while a replica nears its output buffer limit; 0 slows nobody. Redoubt's own.
+    /// Longest delay, in milliseconds, of a batch of writes while a replica nears its output buffer limit; 0 for none. Redoubt's own.
     "repl-max-write-delay-ms" repl_max_write_delay_ms: u32 = 50, int(0, 1000);
     /// What follows when a command of the master or of the append-only file fails: ignore, panic, panic-on-replicas.
     "propagation-error-behavior" propagation_error_behavior: PropagationErrors = PropagationErrors::Ignore, OneOf;
     /// Seconds between the pings that a master puts into its stream.
     "repl-ping-replica-period" | "repl-ping-slave-period" repl_ping_replica_period_secs: u32 = 10, int(1, INT_MAX);
-    /// Seconds for which a supervised replica keeps its data from a master that was restarted with less; 0 has it follow at once. Redoubt's own.
+    /// Seconds for which a supervised replica keeps its data from a master that was restarted with less; with 0 it copies that master at once. Redoubt's own.
     "repl-hold-timeout" repl_hold_timeout_secs: u32 = 60, int(0, INT_MAX);
     /// Seconds of silence after which a replication link counts as lost.
     "repl-timeout" repl_timeout_secs: u32 = 60, int(1, INT_MAX);
@@ -281,9 +282,9 @@ directives! {
     "cluster-replica-validity-factor" | "cluster-slave-validity-factor" cluster_replica_validity_factor: u32 = 10, int(0, INT_MAX);
     /// Keeps this replica from taking over, except by CLUSTER FAILOVER.
     "cluster-replica-no-failover" | "cluster-slave-no-failover" cluster_replica_no_failover: bool = false, YesNo;
-    /// Of replicas with the same data, the one with the lowest number takes over.
+    /// Among a cluster's replicas with the same data, the one with the lowest number takes over. Redoubt's own.
     "cluster-replica-priority" cluster_replica_priority: u32 = 0, int(0, INT_MAX);
-    /// Redoubt's own: members, as `host:port`, at which a node looks for its cluster when most addresses have changed.
+    /// Members, as `host:port`, at which a node looks for its cluster when most addresses have changed. Redoubt's own.
     "cluster-seeds" [MULTI_ARG] cluster_seeds: Vec<String> = Vec::new(), Seeds;
     /// Replicas that a master keeps when one of them moves to a master without any.
     "cluster-migration-barrier" cluster_migration_barrier: u32 = 1, int(0, INT_MAX);
@@ -324,7 +325,7 @@ directives! {
 
     /// Bytes of data at which eviction begins; 0 for no limit.
     "maxmemory" maxmemory: u64 = 0, mem(0, u64::MAX as i128);
-    /// What all clients may hold, in bytes or in percent of `maxmemory`; 0 for no limit. `auto` is Redoubt's own: a tenth, once memory is short.
+    /// Memory for all clients together, in bytes or in percent of `maxmemory`; 0 for no limit. `auto` is Redoubt's own: a tenth, once memory is short.
     "maxmemory-clients" maxmemory_clients: Share = Share::Auto, BytesOrPercent;
     /// What is evicted at `maxmemory`.
     "maxmemory-policy" maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::NoEviction, OneOf;
@@ -380,7 +381,7 @@ directives! {
     "notify-keyspace-events" notify_keyspace_events: KeyspaceEvents = KeyspaceEvents::NONE, EventLetters;
     /// Milliseconds after which other clients are answered BUSY while a script runs; 0 lets them wait.
     "busy-reply-threshold" | "lua-time-limit" busy_reply_threshold_ms: u64 = 5000, int(0, LONG_MAX);
-    /// Bytes that the interpreter of scripts may take, and that of functions; 0 for no limit. Redoubt's own.
+    /// Bytes that Lua may use for scripts, and separately for functions; 0 for no limit. Redoubt's own.
     "lua-memory-limit" lua_memory_limit: u64 = 1024 * MIB, mem(0, LONG_MAX);
     /// Microseconds from which a command enters the slow log; 0 logs all, -1 none.
     "slowlog-log-slower-than" slowlog_log_slower_than_us: i64 = 10000, int(-1, LONG_MAX);

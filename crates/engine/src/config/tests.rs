@@ -1,5 +1,6 @@
 //! Tests over the whole table and over files.
 
+mod manual;
 mod rewriting;
 
 use std::path::{Path, PathBuf};
