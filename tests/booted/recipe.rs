@@ -17,6 +17,8 @@ use super::machine::{Booted, LIMIT, as_root, programs, sources};
 /// The page and its section.
 const PAGE: &str = "docs/virtual-ip.md";
 const HEADING: &str = "## Three hosts, from nothing to a tested failover\n";
+/// The link at which the reader types the install steps of the README.
+const INSTALL_LINK: &str = "(../README.md#install-it)";
 /// The machine of the application.
 const FOURTH: usize = 3;
 
@@ -26,6 +28,14 @@ enum On {
     Each,
     First,
     Fourth,
+}
+
+/// The commands of the README's section on installing.
+fn install_steps() -> String {
+    let readme = fs::read_to_string(sources().join("README.md")).unwrap();
+    let section = readme.split("\n## ").find(|section| section.starts_with("Install it\n"));
+    let lines = section.expect("the README has the install steps").lines();
+    lines.filter_map(|line| line.strip_prefix("    ")).map(|command| format!("{command}\n")).collect()
 }
 
 /// The blocks of commands, each with the place that was named last before it.
@@ -44,6 +54,9 @@ fn recipe() -> Vec<(On, String)> {
             if line.contains(words) {
                 on = Some(place);
             }
+        }
+        if line.contains(INSTALL_LINK) {
+            blocks.push((on.expect("the recipe says where to install"), install_steps()));
         }
         match line.strip_prefix("    ") {
             Some(command) if in_block => {
