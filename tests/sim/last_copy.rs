@@ -7,7 +7,7 @@ use redoubt_lab::sim::world::World;
 
 use super::stories::{await_agreement, introduced, settled};
 
-fn patient(seed: u64) -> Plan {
+fn slow_to_suspect(seed: u64) -> Plan {
     Plan { down_after_ms: 10_000, ..introduced(seed, 3, 3) }
 }
 
@@ -40,7 +40,7 @@ fn a_replica_takes_over_from_a_master_that_returns_with_other_data_than_it_had()
     for (seed, folder) in [Folder::Empty, Folder::Older, Folder::Stranger].into_iter().enumerate() {
         for (rejoin_guard, redis_nodes) in [(false, vec![]), (true, vec![]), (false, vec![0])] {
             let (mut world, held) =
-                returned(Plan { rejoin_guard, redis_nodes, ..patient(seed as u64) }, folder, |_| {});
+                returned(Plan { rejoin_guard, redis_nodes, ..slow_to_suspect(seed as u64) }, folder, |_| {});
             let new = successor(&mut world);
             assert!(world.nodes[new].promoted_at.abs_diff(held) < 1000, "{folder:?}, {rejoin_guard}");
         }
@@ -50,7 +50,7 @@ fn a_replica_takes_over_from_a_master_that_returns_with_other_data_than_it_had()
 #[test]
 fn a_replica_takes_over_although_it_and_all_sentinels_were_restarted_too() {
     let (mut world, held) =
-        returned(Plan { redis_nodes: vec![0, 1], ..patient(1) }, Folder::Empty, |world| {
+        returned(Plan { redis_nodes: vec![0, 1], ..slow_to_suspect(1) }, Folder::Empty, |world| {
             world.nodes[1].priority = 1;
             world.kill_node(2);
             (0..3).for_each(|s| world.crash_sentinel(s));
@@ -63,14 +63,14 @@ fn a_replica_takes_over_although_it_and_all_sentinels_were_restarted_too() {
 
 #[test]
 fn redis_sentinels_vote_for_the_replica_that_holds_back() {
-    let plan = Plan { sentinels: vec![Kind::Classic, Kind::Classic, Kind::Redoubt], ..patient(2) };
+    let plan = Plan { sentinels: vec![Kind::Classic, Kind::Classic, Kind::Redoubt], ..slow_to_suspect(2) };
     successor(&mut returned(plan, Folder::Empty, |_| {}).0);
 }
 
 #[test]
 fn a_master_that_returns_whole_or_restored_stays_the_master() {
     for folder in [Folder::Whole, Folder::Restore] {
-        let (mut world, _) = returned(patient(3), folder, |_| {});
+        let (mut world, _) = returned(slow_to_suspect(3), folder, |_| {});
         world.run(15 * SECOND);
         assert_eq!(
             (world.agreed(), world.checks.holds, world.checks.failovers),
@@ -82,7 +82,7 @@ fn a_master_that_returns_whole_or_restored_stays_the_master() {
 
 #[test]
 fn without_a_majority_of_sentinels_a_hold_ends_by_its_timeout() {
-    let plan = Plan { hold_timeout_ms: 20_000, ..patient(4) };
+    let plan = Plan { hold_timeout_ms: 20_000, ..slow_to_suspect(4) };
     let (mut world, _) = returned(plan, Folder::Empty, |world| (0..2).for_each(|s| world.crash_sentinel(s)));
     world.run(19 * SECOND);
     assert!(world.nodes[0].guarded && world.holds_back(1) && world.holds_back(2));

@@ -3,6 +3,7 @@
 use redoubt_lab::sim::plan::Plan;
 use redoubt_lab::sim::time::{MS, SECOND, Us};
 use redoubt_lab::sim::world::World;
+use redoubt_simkit::seeds::short_or_long;
 use redoubt_wire::resp::value::Value;
 
 fn start(plan: Plan) -> World {
@@ -254,7 +255,7 @@ fn a_leader_that_dies_after_the_promotion_leaves_a_config_that_converges() {
 #[test]
 fn the_new_master_is_not_suspected_because_of_the_old_one() {
     // In the original, the limiter of reconnections survived the switch and a second failover followed.
-    for seed in 0..200 {
+    for seed in 0..short_or_long(40, 200) {
         let mut world = start(Plan { introduced: true, ..Plan::calm(seed, 3, 3) });
         world.run(4 * SECOND);
         world.kill_node(0);

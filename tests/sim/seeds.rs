@@ -2,22 +2,34 @@
 //!
 //! `redoubt-lab sim` runs more of them, and replays one by its seed.
 
-use redoubt_lab::sim::campaign::{Campaign, Summary, run_campaign, run_seed};
+use redoubt_lab::sim::campaign::{Campaign, Summary, run_campaign};
 use redoubt_lab::sim::checks::Rule;
 use redoubt_lab::sim::plan::{Plan, Planted, Scenario};
 use redoubt_lab::sim::run::{Trace, run};
+use redoubt_simkit::seeds::short_or_long;
 
-/// Runs of each test. The long scenarios come in parts, so that all processors have work and no part comes near the time limit of a test
-/// on a slow machine.
-const STORMS: u64 = 150;
-const MIXED: u64 = 225;
-const OUTAGES: u64 = 28;
-const IN_SYNC: u64 = 40;
-const BOUNDED: u64 = 20;
+/// The runs of one test: by default, and with `REDOUBT_LONG=1`.
+#[derive(Clone, Copy)]
+struct Runs {
+    short: u64,
+    long: u64,
+}
+
+// The long scenarios come in parts, so that all processors have work and no part comes near the time limit of a test on a slow machine.
+const STORMS: Runs = Runs { short: 4, long: 150 };
+const MIXED: Runs = Runs { short: 5, long: 225 };
+const OUTAGES: Runs = Runs { short: 1, long: 28 };
+const IN_SYNC: Runs = Runs { short: 5, long: 40 };
+const BOUNDED: Runs = Runs { short: 4, long: 20 };
 /// Within so many runs a planted mistake has to be found.
 const TO_FIND: u64 = 150;
 
-fn sound(scenario: Scenario, first_seed: u64, runs: u64, least_failovers: u64) -> Summary {
+/// Runs one part of a scenario's seeds. No run may break a rule, and the whole part must average `failovers_per_run`.
+fn sound(scenario: Scenario, part: u64, runs: Runs, failovers_per_run: u64) -> Summary {
+    let first_seed = part * runs.long;
+    // A few runs say little about an average.
+    let least_failovers = short_or_long(runs.short, failovers_per_run * runs.long);
+    let runs = short_or_long(runs.short, runs.long);
     let campaign = Campaign { scenario: Some(scenario), violations: 5, ..Campaign::new(first_seed, runs) };
     let sum = run_campaign(&campaign, &|_| {});
     for outcome in &sum.violations {
@@ -30,17 +42,21 @@ fn sound(scenario: Scenario, first_seed: u64, runs: u64, least_failovers: u64) -
 }
 
 fn storms(part: u64) {
-    let sum = sound(Scenario::Storm, part * STORMS, STORMS, 8 * STORMS);
+    let sum = sound(Scenario::Storm, part, STORMS, 8);
     assert_eq!(sum.by_original, 0, "there is no other Sentinel in these");
 }
 
 fn mixed_quorums(part: u64) {
-    let sum = sound(Scenario::Mixed, part * MIXED, MIXED, 4 * MIXED);
-    assert!(sum.by_original < MIXED / 5, "{} runs ended early", sum.by_original);
+    let sum = sound(Scenario::Mixed, part, MIXED, 4);
+    assert!(
+        sum.by_original < short_or_long(MIXED.short, MIXED.long / 5),
+        "{} runs ended early",
+        sum.by_original
+    );
 }
 
 fn outages(part: u64) {
-    sound(Scenario::Outage, part * OUTAGES, OUTAGES, 30 * OUTAGES);
+    sound(Scenario::Outage, part, OUTAGES, 30);
 }
 
 macro_rules! in_parts {
@@ -60,18 +76,20 @@ in_parts!(twenty_masters_that_die_at_once_again_and_again_break_no_rule, outages
 
 #[test]
 fn storms_do_not_break_the_promise_of_an_in_sync_set() {
-    sound(Scenario::InSync, 0, IN_SYNC, 5 * IN_SYNC);
+    sound(Scenario::InSync, 0, IN_SYNC, 5);
 }
 
 #[test]
 fn storms_lose_no_more_than_the_bound_allows() {
-    sound(Scenario::BoundedLoss, 0, BOUNDED, 5 * BOUNDED);
+    sound(Scenario::BoundedLoss, 0, BOUNDED, 5);
 }
 
 #[test]
 fn a_seed_replays_exactly() {
     for scenario in Scenario::ALL {
-        let replay = || run_seed(11, Some(scenario), None, Trace::default());
+        let mut plan = Plan::draw(11, scenario);
+        plan.rounds = short_or_long(plan.rounds.div_ceil(7), plan.rounds);
+        let replay = || run(plan.clone(), scenario, Trace::default());
         let (once, again) = (replay(), replay());
         let told = |o: &redoubt_lab::sim::run::Outcome| (o.failovers, o.virtual_ms, o.agreed_in_ms);
         assert_eq!(told(&once), told(&again), "{scenario:?}");

@@ -6,6 +6,7 @@ use redoubt_lab::sim::plan::{Kind, Plan};
 use redoubt_lab::sim::sentinel::Fuse;
 use redoubt_lab::sim::time::{MS, SECOND, Us};
 use redoubt_lab::sim::world::World;
+use redoubt_simkit::seeds::short_or_long;
 
 /// The deployment of a plan, connected and in good health.
 pub fn settled(plan: Plan) -> World {
@@ -39,9 +40,9 @@ pub fn await_agreement(world: &mut World, bound: Us) {
 
 #[test]
 fn twenty_masters_that_die_at_once_are_replaced_as_fast_as_one() {
-    const SEEDS: u64 = 20;
+    let seeds = short_or_long(3, 20);
     let mut epochs = 0;
-    for seed in 0..SEEDS {
+    for seed in 0..seeds {
         let mut world = settled(Plan { masters: 20, ..introduced(seed, 3, 3) });
         let died_at = world.now;
         (0..20).for_each(|m| world.kill_node(3 * m));
@@ -55,8 +56,8 @@ fn twenty_masters_that_die_at_once_are_replaced_as_fast_as_one() {
     }
     // How many a run takes is chance, two to six.
     assert!(
-        epochs as u64 <= 4 * SEEDS,
-        "{epochs} epochs in {SEEDS} runs, whose twenty elections could share one"
+        epochs as u64 <= 4 * seeds,
+        "{epochs} epochs in {seeds} runs, whose twenty elections could share one"
     );
 }
 
@@ -147,14 +148,14 @@ fn a_former_master_that_comes_back_takes_no_writes_behind_its_guard() {
         assert_eq!((world.nodes[0].of, world.nodes[0].guarded), (None, rejoin_guard));
         // It is out of the Sentinels' reach for a moment, but not out of its clients'.
         for s in 0..3 {
-            world.ways.cut(s, world.host_of_node(0));
+            world.routes.cut(s, world.host_of_node(0));
         }
-        world.ways_changed();
+        world.routes_changed();
         world.run(200 * MS);
         for s in 0..3 {
-            world.ways.mend(s, world.host_of_node(0));
+            world.routes.heal(s, world.host_of_node(0));
         }
-        world.ways_changed();
+        world.routes_changed();
         await_agreement(&mut world, 20 * SECOND);
         assert!(!world.nodes[0].guarded);
         // What it had beyond its successor when it died is lost either way; behind the guard nothing is added.

@@ -68,7 +68,7 @@ impl Agents {
             _ => return world.violated(Rule::Sound, format!("an answer to VOUCH: {answer:?}")),
         };
         world.note_told(s, m, n, epoch);
-        let now = world.sentinels[s].clock.read(world.now);
+        let now = world.sentinels[s].clock.read_ms(world.now);
         let vouched = self.vouched.entry((s, m)).or_default();
         let others = vouched.iter().filter(|(other, _)| **other != n);
         let latest = others.max_by_key(|(_, at)| **at).map(|(other, at)| (*other, *at));

@@ -31,7 +31,7 @@ enum Cure {
     Disk(usize),
     Loss,
     Quicken(Host),
-    Mend(Vec<(Host, Host)>),
+    Heal(Vec<(Host, Host)>),
 }
 
 /// The faults that go on, and chance.
@@ -266,11 +266,11 @@ impl Nemesis {
                 world.sentinels[s].bad_disk = false;
             }
             Cure::Loss => world.loss = world.plan.loss,
-            Cure::Quicken(host) => world.ways.set_slow(host, 0),
-            Cure::Mend(ways) => {
-                world.trace(|_| format!("ways are mended: {ways:?}"));
-                ways.into_iter().for_each(|(from, to)| world.ways.mend(from, to));
-                world.ways_changed();
+            Cure::Quicken(host) => world.routes.set_slow(host, 0),
+            Cure::Heal(routes) => {
+                world.trace(|_| format!("routes are healed: {routes:?}"));
+                routes.into_iter().for_each(|(from, to)| world.routes.heal(from, to));
+                world.routes_changed();
             }
             Cure::StartNode(_) | Cure::CutStartShort(_) | Cure::StartSentinel(_) => {}
         }
@@ -432,30 +432,30 @@ impl Nemesis {
         match self.rng.random_range(0..10) {
             0..3 => {
                 let inside: Vec<bool> = (0..hosts).map(|_| self.rng.random()).collect();
-                let mut ways = Vec::new();
+                let mut routes = Vec::new();
                 for from in 0..hosts {
-                    ways.extend((0..hosts).filter(|to| inside[from] != inside[*to]).map(|to| (from, to)));
+                    routes.extend((0..hosts).filter(|to| inside[from] != inside[*to]).map(|to| (from, to)));
                 }
-                self.cut(world, ways, span);
+                self.cut(world, routes, span);
             }
             3 => {
                 let alone = some(&mut self.rng);
                 let others = (0..hosts).filter(|h| *h != alone);
-                let ways = others.flat_map(|h| [(alone, h), (h, alone)]).collect();
-                self.cut(world, ways, span);
+                let routes = others.flat_map(|h| [(alone, h), (h, alone)]).collect();
+                self.cut(world, routes, span);
             }
             4 => {
                 // Only what one host sends, or only what is sent to it.
                 let (mute, alone) = (self.rng.random(), some(&mut self.rng));
                 let others = (0..hosts).filter(|h| *h != alone);
-                let ways = others.map(|h| if mute { (alone, h) } else { (h, alone) }).collect();
-                self.cut(world, ways, span);
+                let routes = others.map(|h| if mute { (alone, h) } else { (h, alone) }).collect();
+                self.cut(world, routes, span);
             }
             5..7 => {
-                let ways = (0..self.rng.random_range(1..=4))
+                let routes = (0..self.rng.random_range(1..=4))
                     .map(|_| (some(&mut self.rng), some(&mut self.rng)))
                     .collect();
-                self.cut(world, ways, span);
+                self.cut(world, routes, span);
             }
             7 => {
                 world.loss = self.rng.random_range(100..1500);
@@ -466,7 +466,7 @@ impl Nemesis {
                 let host = some(&mut self.rng);
                 let by = self.span(1, 8);
                 world.trace(|_| format!("host {host} is slow by {} ms", by / MS));
-                world.ways.set_slow(host, by);
+                world.routes.set_slow(host, by);
                 self.later(world, span, Cure::Quicken(host));
             }
             _ => {
@@ -478,11 +478,11 @@ impl Nemesis {
         }
     }
 
-    fn cut(&mut self, world: &mut World, ways: Vec<(Host, Host)>, span: Us) {
-        world.trace(|_| format!("ways are cut: {ways:?}"));
-        ways.iter().for_each(|(from, to)| world.ways.cut(*from, *to));
-        world.ways_changed();
-        self.later(world, span, Cure::Mend(ways));
+    fn cut(&mut self, world: &mut World, routes: Vec<(Host, Host)>, span: Us) {
+        world.trace(|_| format!("routes are cut: {routes:?}"));
+        routes.iter().for_each(|(from, to)| world.routes.cut(*from, *to));
+        world.routes_changed();
+        self.later(world, span, Cure::Heal(routes));
     }
 
     fn operator(&mut self, world: &mut World) {

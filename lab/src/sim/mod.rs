@@ -26,5 +26,6 @@ pub mod replication;
 pub mod report;
 pub mod run;
 pub mod sentinel;
-pub mod time;
 pub mod world;
+
+pub use redoubt_simkit::time;

@@ -11,63 +11,18 @@ use std::collections::VecDeque;
 use rand::Rng;
 use redoubt_sentinel::core::link::ConnId;
 use redoubt_sentinel::core::value::Value;
+/// A machine with one process. Sentinels come first, then the nodes.
+pub use redoubt_simkit::network::Host;
+use redoubt_simkit::network::InOrder;
 
 use super::time::{SECOND, Us};
 use super::world::{Event, World};
-
-/// A machine with one process. Sentinels come first, then the nodes.
-pub type Host = usize;
 
 /// A command with its arguments.
 pub type Command = Vec<Vec<u8>>;
 
 /// How long after a way opens what waited may still wait.
 const RETRANSMIT_MAX: Us = SECOND;
-
-/// Which ways are open.
-#[derive(Debug)]
-pub struct Ways {
-    cut: Vec<u128>,
-    gone: u128,
-    slow: Vec<Us>,
-}
-
-impl Ways {
-    /// All ways among so many hosts are open.
-    pub fn new(hosts: usize) -> Self {
-        Ways { cut: vec![0; hosts], gone: 0, slow: vec![0; hosts] }
-    }
-
-    /// Whether what `from` sends reaches `to`.
-    pub fn open(&self, from: Host, to: Host) -> bool {
-        (self.gone & (1 << from | 1 << to)) == 0 && self.cut[from] & (1 << to) == 0
-    }
-
-    /// Cuts one direction.
-    pub fn cut(&mut self, from: Host, to: Host) {
-        self.cut[from] |= 1 << to;
-    }
-
-    /// Opens one direction.
-    pub fn mend(&mut self, from: Host, to: Host) {
-        self.cut[from] &= !(1 << to);
-    }
-
-    /// Opens every direction that was cut.
-    pub fn mend_all(&mut self) {
-        self.cut.fill(0);
-    }
-
-    /// Takes a host off the network, or puts it back.
-    pub fn set_gone(&mut self, host: Host, gone: bool) {
-        self.gone = if gone { self.gone | 1 << host } else { self.gone & !(1 << host) };
-    }
-
-    /// What every message from and to a host takes in addition.
-    pub fn set_slow(&mut self, host: Host, by: Us) {
-        self.slow[host] = by;
-    }
-}
 
 /// Names a connection; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,8 +73,7 @@ pub enum Message {
 #[derive(Debug, Default)]
 pub struct Pipe {
     queue: VecDeque<Message>,
-    /// The latest arrival so far.
-    last_at: Us,
+    order: InOrder,
     /// How many found the way cut, and wait to be sent again.
     stalled: usize,
     /// How many lie in the receiver's kernel, since its process does not run.
@@ -229,7 +183,7 @@ impl World {
     /// What a message from one host to another takes.
     pub(super) fn delay(&mut self, from: Host, to: Host) -> Us {
         let (least, most) = self.plan.delay;
-        let mut delay = self.rng.random_range(least..=most) + self.ways.slow[from] + self.ways.slow[to];
+        let mut delay = self.rng.random_range(least..=most) + self.routes.extra_delay(from, to);
         if self.loss > 0 {
             let mut again = self.plan.retransmit;
             while self.rng.random_range(0..10_000) < self.loss && again < 8 * SECOND {
@@ -259,7 +213,7 @@ impl World {
     pub(super) fn syn(&mut self, key: ConnKey) {
         let Some(conn) = self.conns.get(key) else { return };
         let (from, to) = (conn.sentinel, conn.to);
-        if !self.ways.open(from, to) || !self.ways.open(to, from) {
+        if !self.routes.connects(from, to) {
             return self.queue.push(self.now + SECOND, Event::Syn(key));
         }
         if self.listens(to)
@@ -284,9 +238,8 @@ impl World {
         let at = self.now + self.delay(from, to);
         let Some(conn) = self.conns.get_mut(key) else { return };
         let pipe = if way == Way::Out { &mut conn.out } else { &mut conn.back };
-        pipe.last_at = pipe.last_at.max(at);
         pipe.queue.push_back(message);
-        self.queue.push(pipe.last_at, Event::Deliver(key, way));
+        self.queue.push(pipe.order.arrival(at), Event::Deliver(key, way));
     }
 
     /// The oldest message of a direction arrives.
@@ -306,7 +259,7 @@ impl World {
         if way == Way::Out && !conn.server {
             // Nobody has this connection any more; its client is about to hear so.
             pipe.queue.pop_front();
-        } else if pipe.stalled > 0 || !self.ways.open(from, to) {
+        } else if pipe.stalled > 0 || !self.routes.is_open(from, to) {
             pipe.stalled += 1;
         } else if pipe.arrived > 0 || !runs {
             pipe.arrived += 1;
@@ -412,13 +365,13 @@ impl World {
         }
     }
 
-    /// Ways may have opened: what waited is sent again, or the connection did not survive.
-    pub fn ways_changed(&mut self) {
+    /// Routes may have opened: what waited is sent again, or the connection did not survive.
+    pub fn routes_changed(&mut self) {
         for key in self.conns.keys() {
             let Some(conn) = self.conns.get(key) else { continue };
             let (s, to) = (conn.sentinel, conn.to);
-            let out = conn.out.stalled > 0 && self.ways.open(s, to);
-            let back = conn.back.stalled > 0 && self.ways.open(to, s);
+            let out = conn.out.stalled > 0 && self.routes.is_open(s, to);
+            let back = conn.back.stalled > 0 && self.routes.is_open(to, s);
             if (out || back) && conn.server && self.rng.random_ratio(1, 4) {
                 self.drop_server(key);
             }
@@ -436,9 +389,9 @@ impl World {
         let at = self.now + self.rng.random_range(0..RETRANSMIT_MAX);
         let Some(conn) = self.conns.get_mut(key) else { return };
         let pipe = if way == Way::Out { &mut conn.out } else { &mut conn.back };
-        pipe.last_at = pipe.last_at.max(at);
+        let at = pipe.order.arrival(at);
         for _ in 0..std::mem::take(&mut pipe.stalled) {
-            self.queue.push(pipe.last_at, Event::Deliver(key, way));
+            self.queue.push(at, Event::Deliver(key, way));
         }
     }
 

@@ -196,7 +196,7 @@ impl World {
         self.trace(|w| format!("the machine of {} is gone", w.node_name(n)));
         self.note_witnesses(n);
         self.nodes[n].life = Life::Dead;
-        self.ways.set_gone(self.host_of_node(n), true);
+        self.routes.set_isolated(self.host_of_node(n), true);
         self.replication_changed();
     }
 
@@ -204,9 +204,9 @@ impl World {
     pub fn return_node(&mut self, n: usize) {
         self.trace(|w| format!("the machine of {} is back", w.node_name(n)));
         let host = self.host_of_node(n);
-        self.ways.set_gone(host, false);
+        self.routes.set_isolated(host, false);
         self.drop_all_servers(host);
-        self.ways_changed();
+        self.routes_changed();
     }
 
     /// Commands arrive at a node.

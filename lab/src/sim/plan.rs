@@ -8,9 +8,6 @@ use redoubt_sentinel::core::timers::{Ms, Timers};
 
 use super::time::{MS, SECOND, Us};
 
-/// The most hosts that a world has room for.
-pub const MAX_HOSTS: usize = 128;
-
 /// Which program a Sentinel is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {

@@ -166,8 +166,8 @@ impl World {
         let Some(of) = self.nodes[n].of else { return };
         let runs = |node: &Node| node.life == Life::Running;
         let (own, its) = (self.host_of_node(n), self.host_of_node(of));
-        let ways = self.ways.open(own, its) && self.ways.open(its, own);
-        let flows = ways && runs(&self.nodes[n]) && runs(&self.nodes[of]);
+        let connects = self.routes.connects(own, its);
+        let flows = connects && runs(&self.nodes[n]) && runs(&self.nodes[of]);
         if flows == self.nodes[n].link.flows {
             return;
         }
@@ -182,7 +182,7 @@ impl World {
             }
             self.nodes[n].link.flows = true;
         } else {
-            let reset = ways && self.nodes[of].life == Life::Dead;
+            let reset = connects && self.nodes[of].life == Life::Dead;
             let held = self.offset(n);
             let (now, link) = (self.now, &mut self.nodes[n].link);
             let was_up = now >= link.ready_at;

@@ -128,7 +128,7 @@ impl World {
         let sentinel = &mut self.sentinels[s];
         sentinel.lives += 1;
         sentinel.life = Life::Running;
-        let now = sentinel.clock.read(self.now);
+        let now = sentinel.clock.read_ms(self.now);
         let brain = Brain::start(sentinel.kind, config, &self.plan, resolved, seed, now);
         sentinel.id = brain.id().to_string();
         sentinel.brain = Some(brain);
@@ -250,7 +250,7 @@ impl World {
     pub fn jump_clock(&mut self, s: usize, by_ms: i64) {
         self.trace(|w| format!("the clock of {} jumps by {by_ms} ms", w.sentinel_name(s)));
         let now = self.now;
-        self.sentinels[s].clock.jump(now, by_ms);
+        self.sentinels[s].clock.jump(now, by_ms * MS as i64);
         self.checks.clock_jumped_at = now;
         self.set_wake(s);
     }
@@ -277,7 +277,7 @@ impl World {
             }
             return;
         }
-        let local = sentinel.clock.read(now);
+        let local = sentinel.clock.read_ms(now);
         if let Some(brain) = sentinel.brain.as_mut() {
             brain.handle(local, input);
             self.drain(s);
@@ -288,7 +288,7 @@ impl World {
     pub(super) fn wake(&mut self, s: usize) {
         let now = self.now;
         let sentinel = &mut self.sentinels[s];
-        let local = sentinel.clock.read(now);
+        let local = sentinel.clock.read_ms(now);
         if let Some(brain) = sentinel.brain.as_mut() {
             brain.handle_timeout(local);
             self.drain(s);
@@ -299,7 +299,7 @@ impl World {
         let now = self.now;
         let sentinel = &mut self.sentinels[s];
         let due = sentinel.brain.as_ref().filter(|_| sentinel.runs()).map(Brain::poll_timeout);
-        sentinel.wake = due.map_or(Us::MAX, |due| sentinel.clock.when(due, now));
+        sentinel.wake = due.map_or(Us::MAX, |due| sentinel.clock.when_ms(due, now));
     }
 
     /// Carries out what a Sentinel wants done. A reply makes way for its client's next command, of which there

@@ -11,17 +11,19 @@ use std::io::Write;
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_sentinel::core::Input;
+use redoubt_simkit::network::{MAX_HOSTS, Routes};
+use redoubt_simkit::queue::Queue;
 use redoubt_wire::resp::reply::Protocol;
 use redoubt_wire::resp::value::Value;
 
 use super::checks::{Checks, Rule, Violation};
 use super::files::Histories;
 use super::insync::{Promise, Store};
-use super::net::{Command, ConnKey, Conns, Host, Way, Ways};
+use super::net::{Command, ConnKey, Conns, Host, Way};
 use super::node::{Life, Node};
-use super::plan::{MAX_HOSTS, Plan};
+use super::plan::Plan;
 use super::sentinel::Sentinel;
-use super::time::{Clock, MS, Queue, SECOND, Us};
+use super::time::{Clock, MS, SECOND, Us};
 
 /// What will happen.
 #[derive(Debug)]
@@ -72,8 +74,8 @@ pub struct World {
     pub promise: Promise,
     /// The Sentinels.
     pub sentinels: Vec<Sentinel>,
-    /// Which ways are open. Call [`World::ways_changed`] after a change.
-    pub ways: Ways,
+    /// Which routes are open. Call [`World::routes_changed`] after a change.
+    pub routes: Routes,
     /// Of 10,000 messages, how many TCP has to send again.
     pub loss: u32,
     /// The protocol in which [`World::ask`] is answered.
@@ -136,7 +138,7 @@ impl World {
             nodes,
             stores: Vec::new(),
             promise: Promise::default(),
-            ways: Ways::new(hosts),
+            routes: Routes::default(),
             loss: plan.loss,
             protocol: Protocol::Resp2,
             history: None,
@@ -150,7 +152,7 @@ impl World {
             histories: Histories::new(plan.masters),
             conns: Conns::default(),
             accepted: vec![Vec::new(); hosts],
-            queue: Queue::new(),
+            queue: Queue::default(),
             rng,
             replies: BTreeMap::new(),
             clients: 0,
@@ -199,8 +201,8 @@ impl World {
             // What has arrived is taken in before a timer fires.
             if event_at <= wake_at {
                 self.now = self.now.max(event_at);
-                if let Some(event) = self.queue.pop() {
-                    self.happen(event);
+                if let Some(entry) = self.queue.pop_due(event_at) {
+                    self.happen(entry.event);
                 }
             } else {
                 self.now = self.now.max(wake_at);
@@ -356,13 +358,9 @@ impl World {
 
     /// Cuts these hosts off from the others, in both directions; nobody at all: heals everything.
     pub fn partition(&mut self, inside: &[Host]) {
-        self.ways.mend_all();
-        let outside: Vec<Host> = (0..self.accepted.len()).filter(|h| !inside.contains(h)).collect();
-        for (a, b) in inside.iter().flat_map(|a| outside.iter().map(move |b| (*a, *b))) {
-            self.ways.cut(a, b);
-            self.ways.cut(b, a);
-        }
-        self.ways_changed();
+        self.routes.heal_all();
+        self.routes.partition(inside.iter().copied());
+        self.routes_changed();
     }
 
     /// The node that a Sentinel tells clients is the master.

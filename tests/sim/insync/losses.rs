@@ -27,9 +27,9 @@ fn an_order_does_not_reach_another_copy_at_the_same_address() {
     tell(pair(), &[(Flaw::Node(Mistake::ObeysForAnother), Rule::Kept)], |w| {
         // The Sentinels have lost A, but B has not. It takes a full sync while the order is on its way.
         cut(w, w.host_of_node(A), &[0, 1, 2]);
-        w.ways.set_slow(w.host_of_node(B), 150 * MS);
+        w.routes.set_slow(w.host_of_node(B), 150 * MS);
         until_asked(w);
-        w.ways.set_slow(w.host_of_node(B), 0);
+        w.routes.set_slow(w.host_of_node(B), 0);
         w.drop_data(B);
         w.close_links(B);
         w.kill_node(A);
@@ -277,7 +277,7 @@ fn the_settings_outlive_the_master() {
         w.stores[B].settings = target(0);
         restart(w, B, Disk::Whole);
         takes_over(w, B);
-        mend(w);
+        heal(w);
         expect(w, w.members() == [A, B]);
     });
 }
@@ -310,7 +310,7 @@ fn an_acknowledgement_in_another_mastership_releases_no_reply() {
         w.run(300 * MS);
         w.stop_node(A);
         takes_over(w, B);
-        mend(w);
+        heal(w);
         says(w, 1, "FAILOVER m0", "OK");
         takes_over(w, A);
         expect(w, w.promise.uncommitted > 0);

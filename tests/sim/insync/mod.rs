@@ -46,7 +46,7 @@ fn begun(plan: Plan) -> World {
     world
 }
 
-/// Tells a story in a deployment that has run for a while. Service has to come back when all is mended.
+/// Tells a story in a deployment that has run for a while. Service has to come back when all is healed.
 fn tell(plan: Plan, flaws: &[(Flaw, Rule)], story: impl Fn(&mut World)) {
     for flaw in std::iter::once(None).chain(flaws.iter().map(Some)) {
         let mut world = begun(match flaw {
@@ -54,11 +54,11 @@ fn tell(plan: Plan, flaws: &[(Flaw, Rule)], story: impl Fn(&mut World)) {
             Some(&(Flaw::Sentinel(planted), _)) => Plan { planted: Some(planted), ..plan.clone() },
             None => plan.clone(),
         });
-        mend(&mut world);
+        heal(&mut world);
         world.run(1500 * MS);
         (world.promise.longest_pause, world.history) = (0, Some(Vec::new()));
         story(&mut world);
-        mend(&mut world);
+        heal(&mut world);
         assert_eq!(
             world.violation.as_ref().map(|v| v.rule),
             flaw.map(|f| f.1),
@@ -87,9 +87,9 @@ fn until(w: &mut World, done: impl Fn(&World) -> bool) {
     expect(w, is_done);
 }
 
-/// Mends every fault, and waits until everybody agrees and the set is whole.
+/// Heals every fault, and waits until everybody agrees and the set is whole.
 #[track_caller]
-fn mend(w: &mut World) {
+fn heal(w: &mut World) {
     w.partition(&[]);
     w.promise.only_reads.clear();
     for s in 0..w.sentinels.len() {
@@ -109,10 +109,10 @@ fn mend(w: &mut World) {
 
 fn cut(w: &mut World, one: usize, others: &[usize]) {
     for other in others {
-        w.ways.cut(one, *other);
-        w.ways.cut(*other, one);
+        w.routes.cut(one, *other);
+        w.routes.cut(*other, one);
     }
-    w.ways_changed();
+    w.routes_changed();
 }
 
 fn cut_nodes(w: &mut World, one: usize, other: usize) {

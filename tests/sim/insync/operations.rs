@@ -9,7 +9,7 @@ fn a_change_of_the_set_is_no_failover_to_scripts_and_agents() {
     tell(pair(), &[], |w| {
         says(w, 1, "INSYNC m0", "master 10.0.0.0:6379 replicas 10.0.0.1:6379");
         leave_out(w, B);
-        mend(w);
+        heal(w);
         w.run(3 * SECOND);
         for s in 0..3 {
             let events = w.history.iter().flatten().filter(|p| p.by == s).map(|p| p.event.as_str());
@@ -43,7 +43,7 @@ fn sentinels_that_have_not_met_make_one_first_record() {
     }
     until(w, |w| w.promise.newest().is_some());
     assert_eq!(w.promise.newest().unwrap().seats.len(), 3);
-    mend(w);
+    heal(w);
 }
 
 #[test]
@@ -86,12 +86,12 @@ fn all_sentinels_may_be_replaced_one_after_the_other() {
         for s in 0..2 {
             w.lose_file(s);
             w.sentinels[s].id = s.to_string().repeat(40);
-            mend(w);
+            heal(w);
         }
         says(w, 2, "REMOVE m0", "OK");
         expect(w, w.record_of(2).is_none());
         says(w, 2, "MONITOR m0 10.0.0.0 6379 2", "OK");
-        mend(w);
+        heal(w);
         w.kill_node(A);
         takes_over(w, B);
     });
@@ -121,7 +121,7 @@ fn the_mode_ends_and_starts_again_although_a_sentinel_and_a_replica_missed_its_e
         w.kill_node(A);
         w.start_sentinel(2);
         until(w, |w| w.nodes[B].of.is_none() && state(w, B) == State::Off);
-        mend(w);
+        heal(w);
         says(w, 2, "INSYNC m0", "state off");
         w.stores[B].member.configure(target(1));
         until(w, |w| w.members() == [A, B]);
@@ -139,7 +139,7 @@ fn planned_restarts_in_quick_succession_take_one_election_each_and_lose_nothing(
                     w.run_until(200 * MS, |w| w.nodes[master].of.is_some()),
                     "{nodes} nodes, {replicas_in_set}"
                 );
-                mend(w);
+                heal(w);
             }
             assert_eq!((w.count("+elected-leader"), w.promise.uncommitted), (10, 0));
         });
@@ -166,9 +166,9 @@ fn after_a_tie_of_the_two_that_are_left_one_stands_again_at_once() {
         w.crash_sentinel(2);
         w.kill_node(A);
         until(w, |w| w.count("+odown") == 2);
-        w.ways.set_slow(0, 40 * MS);
+        w.routes.set_slow(0, 40 * MS);
         until(w, |w| w.count("+try-failover") == 2);
-        w.ways.set_slow(0, 0);
+        w.routes.set_slow(0, 0);
         assert!(w.run_until(200 * MS, |w| w.nodes[B].of.is_none()));
     });
 }
@@ -215,7 +215,7 @@ fn a_master_that_leaves_takes_a_spare_in_where_its_successor_needs_one() {
     tell(Plan { insync: Some(Settings { min: 1, ..target(1) }), ..plan(3, 1) }, &[], |w| {
         w.restart_gently(A);
         until(w, |w| w.nodes[A].of.is_some());
-        mend(w);
+        heal(w);
         assert_eq!((w.count("+insync-alone"), w.members()), (0, vec![B, C]));
     });
 }
@@ -247,7 +247,7 @@ fn a_majority_finishes_an_end_of_the_mode_that_was_never_told() {
 fn info_tells_of_a_set_that_is_blocked() {
     let status = |w: &mut World, word: &str| {
         let Some(Brain::Redoubt(core)) = &w.sentinels[0].brain else { panic!("it runs") };
-        let text = core.info_section(w.sentinels[0].clock.read(w.now));
+        let text = core.info_section(w.sentinels[0].clock.read_ms(w.now));
         assert!(text.contains(&format!("status={word},")), "{text}");
     };
     tell(pair(), &[], |w| {
@@ -257,7 +257,7 @@ fn info_tells_of_a_set_that_is_blocked() {
         nothing_is_acknowledged(w);
         status(w, "blocked");
         says(w, 0, "FAILOVER m0 ACCEPT-LOSS", "OK");
-        mend(w);
+        heal(w);
         status(w, "ok");
     });
 }
@@ -270,13 +270,13 @@ fn a_restored_master_begins_the_set_anew_although_members_are_in_reach() {
             w.stores[A].disk = Disk::Backup;
             w.start_slowly(A, 3 * SECOND);
             takes_over(w, A);
-            mend(w);
+            heal(w);
             expect(w, w.nodes[A].of.is_none());
             // The promise holds again, and the restore counts only once.
             w.promise.is_waived = false;
             w.partition(&[w.host_of_node(A)]);
             until(w, |w| !w.members().contains(&A));
-            mend(w);
+            heal(w);
             expect(w, w.nodes[A].of.is_some());
         });
     }
@@ -289,7 +289,7 @@ fn a_restore_on_a_master_that_was_replaced_meanwhile_costs_no_write() {
         takes_over(w, B);
         restart(w, A, Disk::Backup);
         w.promise.is_waived = false;
-        mend(w);
+        heal(w);
         expect(w, w.nodes[A].of == Some(B));
     });
 }

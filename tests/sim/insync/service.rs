@@ -55,7 +55,7 @@ fn all_nodes_and_sentinels_may_restart_with_their_files() {
     tell(pair(), &[], |w| {
         (0..3).for_each(|s| w.crash_sentinel(s));
         [A, B].into_iter().for_each(|n| w.kill_node(n));
-        mend(w);
+        heal(w);
         paused_at_most(w, BOUND);
     });
 }
@@ -144,7 +144,7 @@ fn any_one_node_may_die_as_soon_as_the_set_is_whole_again() {
                     w.crash_sentinel(round % 3);
                 }
                 paused_at_most(w, BOUND);
-                mend(w);
+                heal(w);
             }
         });
     }

@@ -137,8 +137,7 @@ impl World {
             self.hosts[host].upstream = None;
             return None;
         }
-        let cut = self.net.is_blocked(master, host) || self.net.is_blocked(host, master);
-        (!cut && there.stopped_until <= self.now).then_some(master)
+        (self.net.routes.connects(master, host) && there.stopped_until <= self.now).then_some(master)
     }
 
     /// Whether a replica synchronises with the node `id`, to which it connected at `since`.

@@ -71,7 +71,7 @@ impl World {
     }
 
     fn make_peace(&mut self) {
-        self.net.heal();
+        self.net.routes.heal_all();
         self.jitter_ms = 0;
         for host in 0..self.hosts.len() {
             let machine = &mut self.hosts[host];
@@ -104,7 +104,7 @@ impl World {
                     self.note(host, &format!("is told to meet host {with}: {done:?}"));
                 }
             }
-            Fault::Heal => self.net.heal(),
+            Fault::Heal => self.net.routes.heal_all(),
             Fault::Calm => self.jitter_ms = 0,
         }
     }
@@ -128,7 +128,7 @@ impl World {
             3 => self.split(long),
             4 => {
                 let other = self.rng.random_range(0..self.hosts.len());
-                self.net.block(host, other);
+                self.net.routes.cut(host, other);
                 self.heal_after(long);
             }
             5..=6 => {
@@ -167,13 +167,7 @@ impl World {
     /// Cuts some hosts off from all others.
     fn split(&mut self, long: Ms) {
         let sides: Vec<bool> = self.hosts.iter().map(|_| self.rng.random_bool(0.3)).collect();
-        for (from, one) in sides.iter().enumerate() {
-            for (to, other) in sides.iter().enumerate() {
-                if one != other {
-                    self.net.block(from, to);
-                }
-            }
-        }
+        self.net.routes.partition((0..sides.len()).filter(|host| sides[*host]));
         self.note(0, &format!("network falls apart: {sides:?}"));
         self.heal_after(long);
     }

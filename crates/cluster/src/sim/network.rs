@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use redoubt_simkit::network::Routes;
+
 use crate::ConnId;
 use crate::message::Message;
 
@@ -37,7 +39,7 @@ pub(super) struct Network {
     pub ends: BTreeMap<(usize, ConnId), (u64, usize)>,
     next: u64,
     next_inbound: u64,
-    blocked: Vec<(usize, usize)>,
+    pub routes: Routes,
 }
 
 impl Network {
@@ -74,20 +76,5 @@ impl Network {
                 (wire, 1 - side)
             })
             .collect()
-    }
-
-    /// Cuts the way from one host to another.
-    pub fn block(&mut self, from: usize, to: usize) {
-        if !self.blocked.contains(&(from, to)) {
-            self.blocked.push((from, to));
-        }
-    }
-
-    pub fn heal(&mut self) {
-        self.blocked.clear();
-    }
-
-    pub fn is_blocked(&self, from: usize, to: usize) -> bool {
-        self.blocked.contains(&(from, to))
     }
 }

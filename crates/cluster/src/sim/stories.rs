@@ -96,14 +96,14 @@ fn a_master_that_stands_still_is_replaced_and_follows_when_it_goes_on() {
 fn the_minority_takes_no_writes() {
     let mut world = World::peaceful(2, Plan::small(3, 1));
     for host in 1..6 {
-        world.net.block(0, host);
-        world.net.block(host, 0);
+        world.net.routes.cut(0, host);
+        world.net.routes.cut(host, 0);
     }
     let cut = world.now;
     world.run_until(cut + TIMEOUT, |world| !world.hosts[0].serves(0));
     assert!(!world.hosts[0].serves(0), "it stops before the others have replaced it");
     world.until_served(0, cut + TIMEOUT + TIMEOUT / 10 + 50 - world.now);
-    world.net.heal();
+    world.net.routes.heal_all();
     world.settle(5000);
     assert_ne!(world.server(0), Some(0));
 }
@@ -329,7 +329,7 @@ fn the_priority_decides_between_replicas_with_the_same_data() {
     for (plan, lagging, winner) in [(rising.clone(), None, 3), (falling, None, 6), (rising, Some(3), 6)] {
         let mut world = World::peaceful(1, plan);
         if let Some(replica) = lagging {
-            world.net.block(0, replica);
+            world.net.routes.cut(0, replica);
         }
         world.run_until(world.now + 400, |_| false);
         world.kill(0, true);

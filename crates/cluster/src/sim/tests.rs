@@ -1,12 +1,10 @@
 //! Runs of the simulator.
 
+use redoubt_simkit::seeds::{Seeds, replayed};
+
 use super::{Outcome, World};
 use crate::mistakes::Mistake;
 use crate::sim::plan::Plan;
-
-fn setting(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
 
 /// A mixed run has a classic node in every second or third place.
 fn plan_of(seed: u64, mixed: bool, returns: bool) -> Plan {
@@ -29,7 +27,7 @@ const MISTAKES: [(Mistake, u64); 7] = [
 /// The mistakes that show only when nodes return changed: each with its first seed, and words of the rule that it breaks.
 const MISTAKES_AT_RETURNS: [(Mistake, u64, &str); 5] = [
     (Mistake::CopyStranger, 2, "for a stranger"),
-    (Mistake::NoAddressNoFailure, 28, "a stranger has its address"),
+    (Mistake::NoAddressNoFailure, 35, "a stranger has its address"),
     (Mistake::CopyForgetful, 0, "a master that forgot"),
     (Mistake::ImportStrayKeys, 1, "that their owner has deleted"),
     (Mistake::OpenSlotsStay, 2, "the open slot leads"),
@@ -39,7 +37,7 @@ const MISTAKES_AT_RETURNS: [(Mistake, u64, &str); 5] = [
 /// `REDOUBT_CLUSTER_RETURNS` has nodes return changed, and `REDOUBT_CLUSTER_MISTAKE` names a mistake to plant.
 #[test]
 fn one_seed() {
-    if let Some(seed) = setting("REDOUBT_CLUSTER_SEED") {
+    if let Some(seed) = replayed("CLUSTER") {
         let mixed = std::env::var("REDOUBT_CLUSTER_MIXED").is_ok();
         let returns = std::env::var("REDOUBT_CLUSTER_RETURNS").is_ok();
         let mut all = MISTAKES.map(|row| row.0).into_iter().chain(MISTAKES_AT_RETURNS.map(|row| row.0));
@@ -50,40 +48,38 @@ fn one_seed() {
     }
 }
 
-/// Runs many seeds, and names those that break a rule.
-fn campaign(mixed: bool, returns: bool, usual: u64) -> Outcome {
-    let mut broken = Vec::new();
+/// Runs a series of seeds. None may break a rule, and together they must hold more elections than `too_few` of their number.
+fn campaign(mixed: bool, returns: bool, seeds: Seeds, too_few: fn(u64) -> u64) {
     let mut total = Outcome::default();
-    for seed in 0..setting("REDOUBT_CLUSTER_SEEDS").unwrap_or(usual) {
-        let outcome = World::run(seed, plan_of(seed, mixed, returns), None, false);
+    seeds.run(|seed| {
+        let outcome = World::run(seed, plan_of(seed, mixed, returns), None, seeds.is_replay());
         total.elections += outcome.elections;
         total.messages += outcome.messages;
         total.agreed_after_ms = total.agreed_after_ms.max(outcome.agreed_after_ms);
-        broken.extend(outcome.broken.map(|what| format!("seed {seed}: {what}")));
-    }
+        outcome.broken
+    });
     println!("{total:?}");
-    assert!(broken.is_empty(), "{} broken:\n{}", broken.len(), broken.join("\n"));
-    total
+    assert!(seeds.is_replay() || total.elections as u64 > too_few(seeds.count()), "{total:?}");
 }
 
 #[test]
 fn faults_never_break_a_rule() {
-    assert!(campaign(false, false, 8).elections > 8);
+    campaign(false, false, Seeds::new("CLUSTER", 0..8, 3), |runs| runs);
 }
 
 #[test]
 fn faults_never_break_a_rule_beside_classic_nodes() {
-    assert!(campaign(true, false, 8).elections > 3);
+    campaign(true, false, Seeds::new("CLUSTER", 0..8, 5), |runs| runs * 3 / 8);
 }
 
 #[test]
 fn faults_never_break_a_rule_when_nodes_return_changed() {
-    assert!(campaign(false, true, 6).elections > 6);
+    campaign(false, true, Seeds::new("CLUSTER", 0..6, 2), |runs| runs);
 }
 
 #[test]
 fn faults_never_break_a_rule_when_nodes_return_changed_beside_classic_nodes() {
-    assert!(campaign(true, true, 4).elections > 2);
+    campaign(true, true, Seeds::new("CLUSTER", 0..4, 2), |runs| runs / 2);
 }
 
 #[test]

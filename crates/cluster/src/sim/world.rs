@@ -1,10 +1,10 @@
 //! The world in which the machines run: events in the order of their time.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
+use redoubt_simkit::queue::{Entry, Queue};
 
 use super::Outcome;
 use super::checks::Checks;
@@ -70,8 +70,7 @@ pub(crate) struct World {
     pub(super) hosts: Vec<Host>,
     pub(super) net: Network,
     pub(super) checks: Checks,
-    events: BTreeMap<(Ms, bool, u64), Event>,
-    seq: u64,
+    events: Queue<Event>,
     seed: u64,
     pub(super) planted: Option<Mistake>,
     /// The last number that a key or a history was given.
@@ -91,8 +90,7 @@ impl World {
             net: Network::default(),
             checks: Checks::new(&plan),
             plan,
-            events: BTreeMap::new(),
-            seq: 0,
+            events: Queue::default(),
             seed,
             planted,
             numbers: 0,
@@ -108,13 +106,7 @@ impl World {
     }
 
     fn after(&mut self, delay: Ms, event: Event) {
-        self.at(self.now + delay, event);
-    }
-
-    /// Input comes before timers of the same moment: a message that has arrived is never taken for missing.
-    fn at(&mut self, at: Ms, event: Event) {
-        self.seq += 1;
-        self.events.insert((at, matches!(event, Event::Timer { .. }), self.seq), event);
+        self.events.push(self.now + delay, event);
     }
 
     pub(super) fn schedule(&mut self, delay: Ms, fault: Fault) {
@@ -131,20 +123,18 @@ impl World {
             if done(self) {
                 return true;
             }
-            let Some((&(at, _, _), _)) = self.events.first_key_value() else { return false };
-            if at > until {
+            let Some(entry) = self.events.pop_due(until) else {
                 self.now = self.now.max(until);
                 return false;
-            }
-            let Some(((at, late, seq), event)) = self.events.pop_first() else { return false };
-            self.now = at;
-            self.step((late, seq), event);
+            };
+            self.now = entry.at;
+            self.step(entry);
         }
         false
     }
 
-    fn step(&mut self, order: (bool, u64), event: Event) {
-        let target = match &event {
+    fn step(&mut self, entry: Entry<Event>) {
+        let target = match &entry.event {
             Event::Timer { host } | Event::Input { host, .. } => Some(*host),
             Event::Arrive { wire, side } => self.net.wires.get(wire).map(|wire| wire.ends[*side].host),
             _ => None,
@@ -153,10 +143,9 @@ impl World {
         if let Some(until) =
             target.map(|host| self.hosts[host].stopped_until).filter(|until| *until > self.now)
         {
-            self.events.insert((until, order.0, order.1), event);
-            return;
+            return self.events.postpone(entry, until);
         }
-        match event {
+        match entry.event {
             Event::Timer { host } => {
                 if self.hosts[host].timer_at.is_some_and(|at| at <= self.now) {
                     self.hosts[host].timer_at = None;
@@ -282,7 +271,7 @@ impl World {
         let due = due.max(self.now + 1);
         if machine.timer_at.is_none_or(|at| at > due) {
             machine.timer_at = Some(due);
-            self.at(due, Event::Timer { host });
+            self.events.push_last(due, Event::Timer { host });
         }
     }
 
@@ -368,7 +357,7 @@ impl World {
     fn arrive(&mut self, wire: u64, side: usize) {
         let Some(ends) = self.net.wires.get(&wire).map(|connection| connection.ends) else { return };
         let (from, to) = (ends[1 - side], ends[side]);
-        let reachable = self.hosts[to.host].power && !self.net.is_blocked(from.host, to.host);
+        let reachable = self.hosts[to.host].power && self.net.routes.is_open(from.host, to.host);
         if !reachable {
             return self.after(RESEND_MS, Event::Arrive { wire, side });
         }
@@ -407,8 +396,7 @@ impl World {
         if self.hosts[from.host].life != from.life {
             return;
         }
-        let cut = self.net.is_blocked(from.host, to) || self.net.is_blocked(to, from.host);
-        let silent = cut || !self.hosts[to].power;
+        let silent = !self.net.routes.connects(from.host, to) || !self.hosts[to].power;
         if silent && self.now < until {
             return self.after(RESEND_MS, Event::Dial { from, to, until });
         }
@@ -419,7 +407,7 @@ impl World {
             let life = self.hosts[to].life;
             let there = self.net.join(from, (to, life));
             let (local_ip, peer_ip) = (self.plan.ip(to).into(), self.plan.ip(from.host).into());
-            self.at(
+            self.events.push(
                 self.now,
                 Event::Input {
                     host: to,
@@ -441,7 +429,7 @@ impl World {
         if let Some(text) = text.filter(|_| !error) {
             self.hosts[host].file = text;
         }
-        self.at(self.now, Event::Input { host, life, input: Input::Persisted { seq, result } });
+        self.events.push(self.now, Event::Input { host, life, input: Input::Persisted { seq, result } });
     }
 
     pub(super) fn note(&self, host: usize, what: &str) {

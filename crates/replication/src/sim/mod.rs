@@ -14,6 +14,7 @@ use std::collections::{HashMap, VecDeque};
 use node::{DataSet, Node};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use redoubt_simkit::network::InOrder;
 
 use super::feed::FeedConfig;
 use super::lineage::ReplId;
@@ -54,7 +55,7 @@ impl Truth {
 #[derive(Default)]
 struct Pipe {
     pieces: VecDeque<(u64, Vec<u8>)>,
-    last_delivery: u64,
+    order: InOrder,
 }
 
 impl Pipe {
@@ -156,17 +157,9 @@ impl World {
         self.next_conn += 1;
         let at = self.now + self.rng.random_range(0..=self.weather.max_delay_ms);
         let (established_at, broken_at) = if reachable { (Some(at), None) } else { (None, Some(at)) };
-        self.conns.insert(
-            id,
-            Conn {
-                replica,
-                master,
-                up: Pipe { last_delivery: at, ..Pipe::default() },
-                down: Pipe::default(),
-                established_at,
-                broken_at,
-            },
-        );
+        let mut up = Pipe::default();
+        up.order.delay_until(at);
+        self.conns.insert(id, Conn { replica, master, up, down: Pipe::default(), established_at, broken_at });
         id
     }
 
@@ -179,8 +172,7 @@ impl World {
                 bytes.split_at(self.rng.random_range(1..=self.weather.max_piece).min(bytes.len()));
             bytes = rest;
             let at = self.now + self.rng.random_range(0..=self.weather.max_delay_ms);
-            pipe.last_delivery = pipe.last_delivery.max(at);
-            pipe.pieces.push_back((pipe.last_delivery, piece.to_vec()));
+            pipe.pieces.push_back((pipe.order.arrival(at), piece.to_vec()));
         }
     }
 
@@ -188,7 +180,7 @@ impl World {
     fn close(&mut self, id: ConnId, by_replica: bool) {
         if let Some(conn) = self.conns.get_mut(&id) {
             let pipe = if by_replica { &mut conn.up } else { &mut conn.down };
-            conn.broken_at = Some(self.now.max(pipe.last_delivery));
+            conn.broken_at = Some(self.now.max(pipe.order.last()));
         }
     }
 

@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use redoubt_simkit::seeds::Seeds;
+
 use super::*;
 use crate::backlog::{BACKLOG_MIN_SIZE, OutputLimit};
 use crate::info::{FailoverState, LinkState};
@@ -110,9 +112,14 @@ impl World {
     }
 }
 
+/// A series of seeds, of which the first `short` run unless all are asked for.
+fn series(all: Range<u64>, short: u64) -> Seeds {
+    Seeds::new("REPLICATION", all, short)
+}
+
 /// Disturbs a deployment, then heals it, and wants everybody to hold the same in the end.
-fn chaos(seeds: Range<u64>, nodes: usize, config: &FeedConfig) {
-    for seed in seeds {
+fn chaos(seeds: Seeds, nodes: usize, config: &FeedConfig) {
+    seeds.run(|seed| {
         let mut world = World::new(seed, nodes, config);
         let mut master = 0;
         for who in 1..nodes {
@@ -139,30 +146,30 @@ fn chaos(seeds: Range<u64>, nodes: usize, config: &FeedConfig) {
             world.follow(who, whom);
         }
         world.write(master, 2, 100);
-        println!("seed {seed}");
         world.run_until_in_sync_with(master);
-    }
+        None
+    });
 }
 
 #[test]
 fn any_schedule_ends_in_agreement_with_three_nodes() {
-    chaos(0..60, 3, &config());
+    chaos(series(0..60, 20), 3, &config());
 }
 
 #[test]
 fn any_schedule_ends_in_agreement_with_two_nodes() {
-    chaos(1000..1040, 2, &config());
+    chaos(series(1000..1040, 20), 2, &config());
 }
 
 #[test]
 fn any_schedule_ends_in_agreement_with_payloads_from_files() {
-    chaos(2000..2040, 4, &FeedConfig { diskless_sync: false, ..config() });
+    chaos(series(2000..2040, 20), 4, &FeedConfig { diskless_sync: false, ..config() });
 }
 
 #[test]
 fn any_schedule_ends_in_agreement_with_tight_output_limits() {
     let output_limit = OutputLimit { hard_bytes: 20_000, soft_bytes: 10_000, soft_ms: 1_000 };
-    chaos(3000..3040, 3, &FeedConfig { output_limit, backlog_ttl_ms: 3_000, ..config() });
+    chaos(series(3000..3040, 20), 3, &FeedConfig { output_limit, backlog_ttl_ms: 3_000, ..config() });
 }
 
 /// For a long night: `cargo test --release -- --ignored thousands_of_schedules`.
@@ -170,12 +177,16 @@ fn any_schedule_ends_in_agreement_with_tight_output_limits() {
 #[ignore = "takes minutes"]
 fn thousands_of_schedules_end_in_agreement() {
     let output_limit = OutputLimit { hard_bytes: 20_000, soft_bytes: 10_000, soft_ms: 1_000 };
-    chaos(10_000..11_000, 3, &config());
-    chaos(20_000..21_000, 5, &FeedConfig { output_limit, ..config() });
-    chaos(30_000..31_000, 4, &FeedConfig { diskless_sync: false, backlog_ttl_ms: 3_000, ..config() });
-    failovers(50_000..53_000, 3);
-    failovers(60_000..61_000, 2);
-    failovers(70_000..71_000, 5);
+    chaos(series(10_000..11_000, 1000), 3, &config());
+    chaos(series(20_000..21_000, 1000), 5, &FeedConfig { output_limit, ..config() });
+    chaos(
+        series(30_000..31_000, 1000),
+        4,
+        &FeedConfig { diskless_sync: false, backlog_ttl_ms: 3_000, ..config() },
+    );
+    failovers(series(50_000..53_000, 3000), 3);
+    failovers(series(60_000..61_000, 1000), 2);
+    failovers(series(70_000..71_000, 1000), 5);
 }
 
 #[test]
@@ -360,9 +371,9 @@ fn a_failing_disk_delays_but_does_not_wedge() {
 
 /// Hands the mastership around while links break and nodes are cut off, and wants that at no moment
 /// two nodes take writes, and that no write is ever lost.
-fn failovers(seeds: Range<u64>, nodes: usize) {
-    let (runs, mut handed_over) = (seeds.end - seeds.start, 0);
-    for seed in seeds {
+fn failovers(seeds: Seeds, nodes: usize) {
+    let (runs, mut handed_over) = (seeds.count(), 0);
+    seeds.run(|seed| {
         let mut world = World::new(seed, nodes, &config());
         (1..nodes).for_each(|who| world.follow(who, 0));
         world.run_until_in_sync_with(0);
@@ -399,7 +410,6 @@ fn failovers(seeds: Range<u64>, nodes: usize) {
             }
         }
         (0..nodes).for_each(|who| world.isolate(who, false));
-        println!("seed {seed}");
         // Who waits for a replica that was lost meanwhile waits in vain, as it takes no replicas now.
         (0..nodes).for_each(|who| world.give_up_waiting(who));
         // Whatever else is under way comes to an end.
@@ -416,14 +426,15 @@ fn failovers(seeds: Range<u64>, nodes: usize) {
         }
         world.write(master, 2, 100);
         world.run_until_in_sync_with(master);
-    }
-    assert!(handed_over > 3 * runs, "{handed_over} changes of master in {runs} runs");
+        None
+    });
+    assert!(seeds.is_replay() || handed_over > 3 * runs, "{handed_over} changes of master in {runs} runs");
 }
 
 #[test]
 fn failovers_never_make_two_masters_and_lose_no_write() {
-    failovers(40_000..40_040, 3);
-    failovers(41_000..41_020, 2);
+    failovers(series(40_000..40_040, 20), 3);
+    failovers(series(41_000..41_020, 20), 2);
 }
 
 #[test]

@@ -129,7 +129,7 @@ impl World {
         }
         for from in 0..self.nodes.len() {
             while is_ready(self)
-                && self.ways.open(self.host_of_node(from), self.host_of_node(n))
+                && self.routes.is_open(self.host_of_node(from), self.host_of_node(n))
                 && let Some(queue) = self.stores[n].inbox.get_mut(&from)
                 && queue.front().is_some_and(|packet| packet.at <= self.now)
                 && let Some(packet) = queue.pop_front()

@@ -127,7 +127,7 @@ impl World {
     }
 
     fn node_ms(&self, n: usize) -> Ms {
-        self.stores[n].clock.read(self.now)
+        self.stores[n].clock.read_ms(self.now)
     }
 
     /// A node's process has started in the role of its file.

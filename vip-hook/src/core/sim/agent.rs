@@ -6,9 +6,9 @@ use super::Flaw;
 use super::host::Process;
 use super::plan::Fault;
 use super::sentinel::{Said, ToSentinel};
-use super::time::{MS, Us};
 use super::world::{ADDRESSES, Event, World, virtual_address};
 use crate::core::types::{Action, AddressState, Answer, Input, NodeRole, OnQuorumLoss, Output};
+use redoubt_simkit::time::{MS, Us};
 
 impl World {
     /// Something reaches the process of an agent, if it is still the one it was meant for.
@@ -26,7 +26,7 @@ impl World {
     /// One turn of the driver's loop: an input or the timer, then what comes out, then the next timer.
     pub(super) fn run_agent(&mut self, host: usize, input: Option<Input>) {
         let it = &mut self.hosts[host];
-        let now = it.clock.show(self.now);
+        let now = it.clock.read(self.now);
         let held = it.holder.held;
         match input {
             Some(input) => it.holder.handle(now, input),
@@ -43,7 +43,7 @@ impl World {
         let it = &mut self.hosts[host];
         it.timer += 1;
         let (boot, timer) = (it.boot, it.timer);
-        let due = it.clock.when(it.holder.poll_timeout());
+        let due = it.clock.when(it.holder.poll_timeout(), self.now);
         if due <= self.now {
             self.outcome.turns_at_once += 1;
             if self.outcome.turns_at_once > 1000 {
@@ -190,7 +190,7 @@ impl World {
         match action {
             Action::Hold { until } => {
                 // Whole milliseconds, rounded down, as the kernel takes them; it may fire late by its granularity.
-                let remaining = until.saturating_sub(it.clock.show(now)).as_millis() as Us * MS;
+                let remaining = until.saturating_sub(it.clock.read(now)).as_millis() as Us * MS;
                 if remaining < MS {
                     return Err("the lease is over".into());
                 }
@@ -203,8 +203,8 @@ impl World {
                 address.ours = true;
                 let clock = it.clock;
                 let address = &mut it.kernel[number];
-                let fires =
-                    clock.when(clock.show(now) + std::time::Duration::from_micros(remaining)) + granularity;
+                let fires = clock.when(clock.read(now) + std::time::Duration::from_micros(remaining), now)
+                    + granularity;
                 // Without a fence the valid lifetime of the address, whole seconds, is all there is.
                 address.live_until = if fence { fires } else { now + 2_000_000 };
                 self.say(|_| format!("host {host} holds {number} until {:.3} ms", fires as f64 / 1000.0));

@@ -2,9 +2,9 @@
 //! way, holds its addresses.
 
 use super::host::Process;
-use super::time::{MS, SECOND, Us};
 use super::world::{Event, World};
 use crate::core::types::{OnConflict, OnQuorumLoss};
+use redoubt_simkit::time::{MS, SECOND, Us};
 
 /// How soon an address must be held once nothing is in the way.
 const WITHIN: Us = SECOND;
@@ -37,7 +37,7 @@ impl World {
             if fit && self.is_named(host) {
                 self.outcome.checked += 1;
                 if !self.hosts[host].kernel[0].answers(self.now) {
-                    let view = self.hosts[host].holder.view(self.hosts[host].clock.show(self.now));
+                    let view = self.hosts[host].holder.view(self.hosts[host].clock.read(self.now));
                     self.broken(format!("host {host} should have held for long: {}", view.why));
                 }
             }

@@ -6,9 +6,9 @@
 use rand::Rng;
 
 use super::host::Process;
-use super::time::{MS, SECOND, Us};
 use super::world::{Event, World};
 use crate::core::types::Hint;
+use redoubt_simkit::time::{MS, SECOND, Us};
 
 /// How long a master is out of sight before it counts as down.
 const DOWN_AFTER: Us = SECOND;

@@ -104,7 +104,7 @@ impl World {
                 self.tell_of_link(host);
                 self.after(lasts, Event::Heal(fault));
             }
-            Fault::ClockJumps { host, by } => self.hosts[host].clock.offset += by,
+            Fault::ClockJumps { host, by } => self.hosts[host].clock.jump(self.now, by as i64),
             Fault::Maintenance { host, lasts } => {
                 self.wish(host, Input::Maintenance(true));
                 self.hosts[host].maintenance = true;
@@ -176,7 +176,7 @@ impl World {
         let addresses = 3 - self.hosts[host].holder.settings().addresses.len();
         let settings = settings(&self.plan, host, addresses);
         let it = &mut self.hosts[host];
-        let now = it.clock.show(self.now);
+        let now = it.clock.read(self.now);
         it.holder.handle_timeout(now);
         let held = it.holder.held;
         self.carry_outputs(host, held);

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
-use super::time::{Clock, Us};
 use crate::core::Holder;
 use crate::core::types::{Action, Input};
+use redoubt_simkit::time::{Clock, Us};
 
 /// What a process does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -19,7 +19,6 @@ mod plan;
 mod sentinel;
 mod stories;
 mod tests;
-mod time;
 mod world;
 
 use super::mistakes::Mistake;

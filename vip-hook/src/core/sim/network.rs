@@ -7,9 +7,9 @@ use rand::Rng;
 use super::Flaw;
 use super::host::Process;
 use super::sentinel::{Said, ToSentinel};
-use super::time::{MS, Us};
 use super::world::{Event, World};
 use crate::core::types::Input;
+use redoubt_simkit::time::{MS, Us};
 
 impl World {
     /// Whether packets pass between a host and a Sentinel.
@@ -40,9 +40,8 @@ impl World {
             }
             _ => self.delay(),
         };
-        let last = self.order.entry((connection, there)).or_default();
-        *last = (self.now + span).max(*last + 1);
-        *last - self.now
+        let direction = self.order.entry((connection, there)).or_default();
+        direction.arrival((self.now + span).max(direction.last() + 1)) - self.now
     }
 
     /// Whether a message that arrives now is held up: by a cut, or by what was held up before it.
@@ -107,7 +106,7 @@ impl World {
         let mut stalled = std::mem::take(&mut self.stalled);
         let connections: BTreeSet<(u64, bool)> = stalled.iter().filter_map(Event::connection).collect();
         stalled.extend(
-            self.take_events(|event| event.connection().is_some_and(|key| connections.contains(&key))),
+            self.queue.remove(|event| event.connection().is_some_and(|key| connections.contains(&key))),
         );
         let some = self.random.random_range(0..400 * MS);
         let mut again: BTreeMap<(u64, bool), Us> = BTreeMap::new();
@@ -117,8 +116,7 @@ impl World {
             let span = again.entry(key).or_insert(fresh);
             *span += 1;
             let span = *span;
-            let last = self.order.entry(key).or_default();
-            *last = (*last).max(self.now + span);
+            self.order.entry(key).or_default().delay_until(self.now + span);
             self.after(span, event);
         }
     }

@@ -3,8 +3,8 @@
 use rand::Rng;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
-use super::time::{MS, SECOND, Us};
 use crate::core::types::{OnConflict, OnQuorumLoss};
+use redoubt_simkit::time::{MS, SECOND, Us};
 
 /// A deployment and its misfortunes.
 #[derive(Clone, Debug)]

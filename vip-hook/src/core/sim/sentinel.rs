@@ -1,8 +1,8 @@
 //! A model of a Sentinel: what it names as the master, and what it remembers of having vouched.
 
 use super::host::Process;
-use super::time::{Clock, MS, Us};
 use crate::core::types::Answer;
+use redoubt_simkit::time::{Clock, MS, Us};
 
 /// One Sentinel.
 pub(super) struct Sentinel {

@@ -3,6 +3,8 @@
 //! A seed means something else as soon as the simulator or the state machine changes. What one found is a test of its
 //! own, in `core/tests/` or `stories.rs`.
 
+use redoubt_simkit::seeds::{Seeds, replayed};
+
 use super::super::mistakes::Mistake;
 use super::{Flaw, Outcome, run};
 
@@ -17,8 +19,8 @@ fn first_double(seeds: std::ops::Range<u64>, flaw: Flaw) -> Option<(u64, String)
 /// `REDOUBT_VIP_SEED=17 cargo test -p redoubt-vip-hook --lib one_seed -- --nocapture` shows a run.
 #[test]
 fn one_seed_replays_exactly() {
-    let wish = std::env::var("REDOUBT_VIP_SEED").ok();
-    let seed = wish.as_deref().map_or(17, |seed| seed.parse().expect("REDOUBT_VIP_SEED is a number"));
+    let wish = replayed("VIP");
+    let seed = wish.unwrap_or(17);
     let outcome = run(seed, None, wish.is_some());
     assert_eq!(outcome, run(seed, None, false));
     assert_eq!(outcome.broken, None);
@@ -27,28 +29,21 @@ fn one_seed_replays_exactly() {
 #[test]
 fn no_two_hosts_hold_and_one_does() {
     let mut all = Outcome::default();
-    let seeds = std::env::var("REDOUBT_VIP_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(3000);
-    let mut broken = Vec::new();
-    for seed in 0..seeds {
-        let outcome = run(seed, None, false);
-        if let Some(what) = outcome.broken {
-            broken.push(format!("seed {seed} {what}"));
-        }
+    let seeds = Seeds::new("VIP", 0..3000, 500);
+    seeds.run(|seed| {
+        let outcome = run(seed, None, seeds.is_replay());
         all.events += outcome.events;
         all.failovers += outcome.failovers;
         all.takings += outcome.takings;
         all.checked += outcome.checked;
         all.turns_at_once = all.turns_at_once.max(outcome.turns_at_once);
-    }
+        outcome.broken
+    });
     println!("{all:?}");
-    assert!(
-        broken.is_empty(),
-        "{} of {seeds} seeds broke a rule: {:#?}",
-        broken.len(),
-        &broken[..broken.len().min(5)]
-    );
     // A simulator in which nothing happens finds nothing.
-    assert!(all.failovers > seeds && all.takings > 2 * seeds && all.checked > 100 * seeds, "{all:?}");
+    let runs = seeds.count();
+    let is_eventful = all.failovers > runs && all.takings > 2 * runs && all.checked > 100 * runs;
+    assert!(seeds.is_replay() || is_eventful, "{all:?}");
 }
 
 /// A flaw is noticed by two hosts that answer, within this many seeds.

@@ -6,16 +6,18 @@ use std::time::Duration;
 
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
+use redoubt_simkit::network::InOrder;
+use redoubt_simkit::queue::Queue;
 
 use super::failover::Failover;
 use super::host::{Address, Host, Process};
 use super::plan::{Fault, Plan};
 use super::sentinel::{Sentinel, ToSentinel};
-use super::time::{Clock, MS, SECOND, Us};
 use super::{Flaw, Outcome};
 use crate::core::Holder;
 use crate::core::mistakes::Planted;
 use crate::core::types::{Hint, Input, Settings, VirtualAddress};
+use redoubt_simkit::time::{Clock, MS, SECOND, Us};
 
 /// Something that will happen.
 #[derive(Clone, Debug)]
@@ -107,8 +109,7 @@ pub(super) struct World {
     pub(super) plan: Plan,
     pub(super) random: Xoshiro256PlusPlus,
     pub(super) now: Us,
-    queue: BTreeMap<(Us, u64), Event>,
-    sequence: u64,
+    pub(super) queue: Queue<Event>,
     pub(super) hosts: Vec<Host>,
     pub(super) sentinels: Vec<Sentinel>,
     /// For each host how many faults keep it from what is elsewhere.
@@ -116,7 +117,7 @@ pub(super) struct World {
     pub(super) cut_from_clients: Vec<usize>,
     pub(super) next_connection: u64,
     /// For each connection and direction: nothing sent later arrives before this.
-    pub(super) order: BTreeMap<(u64, bool), Us>,
+    pub(super) order: BTreeMap<(u64, bool), InOrder>,
     /// What waits for a cut to heal.
     pub(super) stalled: Vec<Event>,
     pub(super) last_epoch: u64,
@@ -146,14 +147,13 @@ impl World {
     pub(super) fn new(seed: u64, flaw: Option<Flaw>, trace: bool) -> World {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let plan = Plan::draw(&mut random);
-        let clock = |random: &mut Xoshiro256PlusPlus| Clock {
-            offset: random.random_range(0..1000 * SECOND),
-            ppm: random.random_range(-100..=100),
+        let clock = |random: &mut Xoshiro256PlusPlus| {
+            Clock::showing(0, random.random_range(0..1000 * SECOND), random.random_range(-100..=100))
         };
         let hosts: Vec<Host> = (0..plan.hosts)
             .map(|index| {
                 let clock = clock(&mut random);
-                let holder = Holder::new(settings(&plan, index, plan.addresses), None, clock.show(0));
+                let holder = Holder::new(settings(&plan, index, plan.addresses), None, clock.read(0));
                 Host::new(clock, holder, index == 0, plan.sentinels.len())
             })
             .collect();
@@ -184,8 +184,7 @@ impl World {
             plan,
             random,
             now: 0,
-            queue: BTreeMap::new(),
-            sequence: 0,
+            queue: Queue::default(),
             hosts,
             sentinels,
             next_connection: 0,
@@ -226,13 +225,12 @@ impl World {
 
     /// Runs to the end, or to the first rule that is broken.
     pub(super) fn run(mut self) -> Outcome {
-        while let Some(((at, _), event)) = self.queue.pop_first() {
-            if at > self.plan.end || self.outcome.broken.is_some() {
-                break;
-            }
-            self.now = at;
+        while self.outcome.broken.is_none()
+            && let Some(entry) = self.queue.pop_due(self.plan.end)
+        {
+            self.now = entry.at;
             self.outcome.events += 1;
-            self.step(event);
+            self.step(entry.event);
         }
         self.outcome
     }
@@ -272,15 +270,7 @@ impl World {
     }
 
     pub(super) fn after(&mut self, span: Us, event: Event) {
-        self.sequence += 1;
-        self.queue.insert((self.now + span, self.sequence), event);
-    }
-
-    /// Takes events out of the queue, in the order in which they would have happened.
-    pub(super) fn take_events(&mut self, which: impl Fn(&Event) -> bool) -> Vec<Event> {
-        let keys: Vec<(Us, u64)> =
-            self.queue.iter().filter(|(_, event)| which(event)).map(|(key, _)| *key).collect();
-        keys.into_iter().filter_map(|key| self.queue.remove(&key)).collect()
+        self.queue.push(self.now + span, event);
     }
 
     pub(super) fn say(&self, what: impl FnOnce(&World) -> String) {
@@ -365,7 +355,7 @@ impl World {
         let it = &mut self.hosts[host];
         it.boot += 1;
         it.agent = Process::Runs;
-        it.holder = Holder::new(settings, it.stored_epoch, it.clock.show(self.now));
+        it.holder = Holder::new(settings, it.stored_epoch, it.clock.read(self.now));
         if let Some(Flaw::Holder(mistake)) = flaw {
             it.holder.planted = Planted(Some(mistake));
         }

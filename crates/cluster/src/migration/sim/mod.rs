@@ -22,6 +22,7 @@ mod world;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
+use redoubt_simkit::seeds::Seeds;
 use world::{Channel, DiskMistake, SOURCE, TARGET, World};
 
 use super::Phase;
@@ -98,28 +99,27 @@ fn random_blows(rng: &mut Xoshiro256PlusPlus) -> Vec<Blow> {
 
 #[test]
 fn no_fault_loses_a_write_or_leaves_two_owners() {
-    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    let one = number("REDOUBT_MIGRATION_SEED");
-    let seeds = one.map_or(0..number("REDOUBT_MIGRATION_SEEDS").unwrap_or(40), |seed| seed..seed + 1);
-    let (mut moved, mut stayed, mut broken) = (0, 0, Vec::new());
-    for seed in seeds {
+    let seeds = Seeds::new("MIGRATION", 0..40, 12);
+    let (mut moved, mut stayed) = (0, 0);
+    seeds.run(|seed| {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let replicas = usize::from(rng.random_bool(0.7));
         let blows = random_blows(&mut rng);
         let is_new = rng.random_bool(0.4);
         let world = World::new(rng, replicas, &blows, None);
         let mut world = if is_new { world.with_new_target() } else { world };
-        world.traces = one.is_some();
+        world.traces = seeds.is_replay();
         match world.run() {
             Ok(TARGET) => moved += 1,
             Ok(_) => stayed += 1,
-            Err(rule) => broken
-                .push(format!("seed {seed}: {rule}; {replicas} replicas, new target: {is_new}, {blows:?}")),
+            Err(rule) => {
+                return Some(format!("{rule}; {replicas} replicas, new target: {is_new}, {blows:?}"));
+            }
         }
-    }
+        None
+    });
     println!("the slots moved in {moved} runs, and stayed in {stayed}");
-    assert!(broken.is_empty(), "{}", broken.join("\n"));
-    assert!(one.is_some() || moved > 0 && stayed > 0);
+    assert!(seeds.is_replay() || moved > 0 && stayed > 0);
 }
 
 #[test]

@@ -5,6 +5,8 @@ use std::mem::discriminant;
 
 use rand::Rng;
 use rand_xoshiro::Xoshiro256PlusPlus;
+use redoubt_simkit::network::InOrder;
+use redoubt_simkit::queue::Queue;
 
 use super::node::{Dataset, Node, SLOT};
 use super::{Blow, Fault};
@@ -67,10 +69,9 @@ pub struct World {
     planted: Option<Mistake>,
     now: Now,
     nodes: Vec<Node>,
-    /// By time and number: sender, receiver, event.
-    events: BTreeMap<(Ms, u64), (usize, usize, Event)>,
-    count: u64,
-    busy_until: BTreeMap<(usize, Channel), Ms>,
+    /// Each event has its sender and its receiver before it.
+    events: Queue<(usize, usize, Event)>,
+    channels: BTreeMap<(usize, Channel), InOrder>,
     /// The other end of each connection of the bus.
     ends: BTreeMap<(usize, ConnId), (usize, ConnId)>,
     blows: Vec<Blow>,
@@ -96,9 +97,8 @@ impl World {
             planted,
             now: Now::default(),
             nodes: Vec::new(),
-            events: BTreeMap::new(),
-            count: 0,
-            busy_until: BTreeMap::new(),
+            events: Queue::default(),
+            channels: BTreeMap::new(),
             ends: BTreeMap::new(),
             blows: blows.to_vec(),
             troubled_until: BEGIN_MS,
@@ -151,11 +151,11 @@ impl World {
                     false => _ = self.nodes[TARGET].with(self.now, |all, host| all.import(host, slots))?,
                 }
             }
-            while let Some(entry) = self.events.first_entry().filter(|entry| entry.key().0 <= ms) {
-                let ((_, number), (from, to, event)) = entry.remove_entry();
+            while let Some(entry) = self.events.pop_due(ms) {
+                let (from, to, _) = entry.event;
                 match self.nodes[to].frozen_until {
-                    thaw if thaw > ms => drop(self.events.insert((thaw, number), (from, to, event))),
-                    _ => self.arrive(from, to, event),
+                    thaw if thaw > ms => self.events.postpone(entry, thaw),
+                    _ => self.arrive(from, to, entry.event.2),
                 }
             }
             for host in 0..self.nodes.len() {
@@ -236,14 +236,12 @@ impl World {
     }
 
     fn schedule(&mut self, at: Ms, from: usize, to: usize, event: Event) {
-        self.count += 1;
-        self.events.insert((at, self.count), (from, to, event));
+        self.events.push(at, (from, to, event));
     }
 
     fn send(&mut self, from: usize, to: usize, channel: Channel, event: Event) {
-        let busy = self.busy_until.entry((from, channel)).or_default();
-        *busy = (self.now.ms + self.rng.random_range(1..=3)).max(*busy);
-        let at = *busy;
+        let earliest = self.now.ms + self.rng.random_range(1..=3);
+        let at = self.channels.entry((from, channel)).or_default().arrival(earliest);
         self.schedule(at, from, to, event);
     }
 
@@ -353,7 +351,7 @@ impl World {
                 node.is_up = false;
                 let dataset = if let Fault::Crash(_) = fault { &node.store.dataset } else { &node.snapshot };
                 let start = Event::Start(dataset.clone());
-                self.events.retain(|_, (from, to, _)| *from != host && *to != host);
+                self.events.remove(|(from, to, _)| *from == host || *to == host);
                 for (_, conn) in self.ends.keys().copied().filter(|end| end.0 == host).collect::<Vec<_>>() {
                     self.close(host, conn);
                 }
@@ -362,8 +360,7 @@ impl World {
             Fault::FailedSync => node.fails_to_sync = true,
             Fault::Freeze(ms) => node.frozen_until = now.ms + ms,
             Fault::Delay(channel, ms) => {
-                let busy = self.busy_until.entry((host, channel)).or_default();
-                *busy = (now.ms + ms).max(*busy);
+                self.channels.entry((host, channel)).or_default().delay_until(now.ms + ms)
             }
             Fault::Break => self.answered(host, Answer::Refused("the connection broke".into())),
             // By a new epoch a master that is being replaced would undo its own failover, with or without a migration.
@@ -440,7 +437,7 @@ impl World {
             }
             Next::Save | Next::Wait | Next::End => return,
         };
-        let (number, verb) = (self.count, request.verb);
+        let (number, verb) = (self.events.pushed(), request.verb);
         node.asked = Some((number, verb, self.now.ms + self.plan.node_timeout_ms));
         let writes = if matches!(verb, Verb::Save | Verb::Sync | Verb::Take) {
             node.store.dataset.writes.clone()
@@ -466,7 +463,7 @@ impl World {
                     let to = (0..self.nodes.len()).find(|to| ip(*to) == *address).unwrap();
                     let mut input = Input::Disconnected { conn };
                     if self.nodes[to].is_up {
-                        let theirs = ConnId::In(self.count);
+                        let theirs = ConnId::In(self.events.pushed());
                         self.ends.extend([((host, conn), (to, theirs)), ((to, theirs), (host, conn))]);
                         let accepted =
                             Input::Accepted { conn: theirs, local_ip: address, peer_ip: ip(host).into() };

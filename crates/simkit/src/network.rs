@@ -1,0 +1,136 @@
+//! A simulated network: which hosts reach each other, and the order in which TCP delivers. Times are in the simulator's own unit.
+
+/// The number of a simulated machine, below [`MAX_HOSTS`].
+pub type Host = usize;
+
+/// The most hosts that a network has room for.
+pub const MAX_HOSTS: usize = u128::BITS as usize;
+
+/// The routes between all hosts. Each direction is cut by itself. By default all are open and none is slow.
+#[derive(Debug)]
+pub struct Routes {
+    /// For each sender, a bit for each receiver that it cannot reach.
+    cut: Vec<u128>,
+    /// A bit for each host that is off the network.
+    isolated: u128,
+    slow: Vec<u64>,
+}
+
+impl Default for Routes {
+    fn default() -> Self {
+        Routes { cut: vec![0; MAX_HOSTS], isolated: 0, slow: vec![0; MAX_HOSTS] }
+    }
+}
+
+impl Routes {
+    /// Whether packets of `from` reach `to`.
+    pub fn is_open(&self, from: Host, to: Host) -> bool {
+        self.isolated & (1 << from | 1 << to) == 0 && self.cut[from] & 1 << to == 0
+    }
+
+    /// Whether packets pass in both directions, as a new connection needs.
+    pub fn connects(&self, one: Host, other: Host) -> bool {
+        self.is_open(one, other) && self.is_open(other, one)
+    }
+
+    /// Cuts one direction.
+    pub fn cut(&mut self, from: Host, to: Host) {
+        self.cut[from] |= 1 << to;
+    }
+
+    /// Cuts both directions between the hosts that are `inside` and all others. Earlier cuts stay.
+    pub fn partition(&mut self, inside: impl IntoIterator<Item = Host>) {
+        let inside = inside.into_iter().fold(0_u128, |bits, host| bits | 1 << host);
+        for (host, cut) in self.cut.iter_mut().enumerate() {
+            *cut |= if inside & 1 << host == 0 { inside } else { !inside };
+        }
+    }
+
+    /// Opens one direction.
+    pub fn heal(&mut self, from: Host, to: Host) {
+        self.cut[from] &= !(1 << to);
+    }
+
+    /// Opens every direction that was cut. Isolated hosts stay isolated.
+    pub fn heal_all(&mut self) {
+        self.cut.fill(0);
+    }
+
+    /// Takes a host off the network, or puts it back.
+    pub fn set_isolated(&mut self, host: Host, is_isolated: bool) {
+        self.isolated = self.isolated & !(1 << host) | u128::from(is_isolated) << host;
+    }
+
+    /// Whether a host is off the network.
+    pub fn is_isolated(&self, host: Host) -> bool {
+        self.isolated & 1 << host != 0
+    }
+
+    /// Adds `delay` to every message from and to a host; 0 ends that.
+    pub fn set_slow(&mut self, host: Host, delay: u64) {
+        self.slow[host] = delay;
+    }
+
+    /// The delay that slow hosts add to a message.
+    pub fn extra_delay(&self, from: Host, to: Host) -> u64 {
+        self.slow[from] + self.slow[to]
+    }
+}
+
+/// One direction of a connection, in which no message overtakes an earlier one.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct InOrder {
+    last: u64,
+}
+
+impl InOrder {
+    /// The arrival time of a message that would arrive at `earliest` if it were alone. Later messages arrive no sooner.
+    pub fn arrival(&mut self, earliest: u64) -> u64 {
+        self.last = self.last.max(earliest);
+        self.last
+    }
+
+    /// Lets no further message arrive before `until`.
+    pub fn delay_until(&mut self, until: u64) {
+        self.arrival(until);
+    }
+
+    /// The latest arrival time so far.
+    pub fn last(&self) -> u64 {
+        self.last
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cut_has_one_direction() {
+        let mut routes = Routes::default();
+        routes.cut(0, MAX_HOSTS - 1);
+        assert!(!routes.is_open(0, MAX_HOSTS - 1) && routes.is_open(MAX_HOSTS - 1, 0));
+        assert!(!routes.connects(MAX_HOSTS - 1, 0));
+        routes.heal(0, MAX_HOSTS - 1);
+        assert!(routes.connects(MAX_HOSTS - 1, 0));
+    }
+
+    #[test]
+    fn a_partition_leaves_each_side_whole_and_its_healing_leaves_an_isolated_host_out() {
+        let mut routes = Routes::default();
+        routes.partition([1, 2]);
+        assert!(routes.connects(1, 2) && routes.connects(0, 3));
+        assert!(!routes.is_open(1, 0) && !routes.is_open(3, 2));
+        routes.set_isolated(3, true);
+        routes.heal_all();
+        assert!(routes.connects(0, 1) && !routes.is_open(0, 3) && !routes.is_open(3, 0));
+        routes.set_isolated(3, false);
+        assert!(routes.connects(0, 3));
+    }
+
+    #[test]
+    fn a_quick_message_waits_for_a_slow_one() {
+        let mut direction = InOrder::default();
+        assert_eq!([9, 3, 12].map(|earliest| direction.arrival(earliest)), [9, 9, 12]);
+    }
+}
