@@ -12,7 +12,7 @@ use redoubt_replication::hold::Standing;
 use redoubt_replication::info::LinkState;
 use redoubt_replication::lineage::ReplId;
 use redoubt_replication::link::LinkConfig;
-use redoubt_replication::role::Directives;
+use redoubt_replication::role::{Directives, Input};
 use redoubt_wire::log::Level;
 
 use super::load::Loading;
@@ -269,7 +269,7 @@ impl Engine {
         let wanted = match db {
             Some(db) => self.replication.load_succeeded(now_ms, db),
             None => {
-                self.replication.load_failed(now_ms);
+                self.replication.handle(now_ms, Input::LoadFailed);
                 false
             }
         };
@@ -453,7 +453,7 @@ mod tests {
 
     /// What the node asks its master for.
     fn shake_hands(h: &mut Harness) -> String {
-        h.engine.replication.master_connected(0);
+        h.engine.replication.handle(0, Input::Connected);
         for line in ["+PONG\r\n", "+OK\r\n", "+OK\r\n", "+OK\r\n"] {
             asked(h);
             let _ = h.engine.replication.handle_master_bytes(0, &mut line.as_bytes());

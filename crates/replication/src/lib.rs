@@ -24,7 +24,7 @@
 //!   `feed.snapshot_finished` when all of it is handed over. To a file it calls that when the file is
 //!   complete, sends it where `SendFile` says (`$<length>` before it), and calls `feed.payload_sent`. When
 //!   BGSAVE and its like hold the one cut, `feed.set_background_busy`.
-//! - **REPLICAOF.** `follow` and `promote`. `Connect` and `Close` concern the one connection to the
+//! - **REPLICAOF.** `follow` and `promote`. `Connect`, `Close` and `handle` concern the one connection to the
 //!   master; after `Close` nothing of the old connection is reported any more, and what was
 //!   read from it is thrown away.
 //! - **FAILOVER.** `start_failover` and `abort_failover`; while one is under way `failover_step` after
@@ -36,7 +36,7 @@
 //! - **A second connection.** After `ConnectSecond` the bytes to hand in are those of the connection that
 //!   `link.listens_to()` names, which may change with any call. `Close` ends both.
 //! - **Loading.** `load_starting` when the old data go (at `StartLoad` if parsed from the socket, at
-//!   `PayloadEnd` if from a file, with `replaces: false` for swapdb), then `load_succeeded` or `load_failed`,
+//!   `PayloadEnd` if from a file, with `replaces: false` for swapdb), then `load_succeeded` or `Input::LoadFailed`,
 //!   both after `PayloadEnd` or, if the loader fails earlier, at once.
 mod acks;
 mod attach;

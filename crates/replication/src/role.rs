@@ -22,6 +22,17 @@ use super::payload::Framing;
 use crate::master_stream::{StreamCommand, StreamReader};
 use crate::stream::{Audience, Part, Stretch};
 
+/// What happened to the link to the master.
+#[derive(Clone, Copy, Debug)]
+pub enum Input<'a> {
+    /// The connection that `Connect` asked for was made.
+    Connected,
+    /// The connection could not be made, or has ended, for this reason. The driver does not report that after `Close`.
+    Closed(&'a str),
+    /// The payload could not be loaded; the driver has emptied what it loaded half.
+    LoadFailed,
+}
+
 /// What the bytes from the master mean to the driver.
 #[derive(Debug, PartialEq, Eq)]
 pub enum MasterEvent<'a> {
@@ -352,19 +363,13 @@ impl Replication {
         self.settle();
     }
 
-    /// The connection that `Connect` asked for was made.
-    pub fn master_connected(&mut self, now_ms: u64) {
-        self.with_link(|link| link.connected(now_ms));
-    }
-
-    /// It could not be made, for this reason.
-    pub fn master_connect_failed(&mut self, now_ms: u64, reason: &str) {
-        self.with_link(|link| link.connect_failed(now_ms, reason));
-    }
-
-    /// It was closed, by the other side or by an error. Not to be called after `Close`.
-    pub fn master_closed(&mut self, now_ms: u64, reason: &str) {
-        self.with_link(|link| link.closed(now_ms, reason));
+    /// Takes in what happened to the link. Its bytes go to [`Replication::handle_master_bytes`], whose result borrows from them.
+    pub fn handle(&mut self, now_ms: u64, input: Input<'_>) {
+        self.with_link(|link| match input {
+            Input::Connected => link.connected(now_ms),
+            Input::Closed(reason) => link.closed(now_ms, reason),
+            Input::LoadFailed => link.load_failed(now_ms),
+        });
     }
 
     /// Bytes from the master; see [`ReplicaLink::handle_bytes`].
@@ -449,11 +454,6 @@ impl Replication {
         self.stream = StreamReader::at_db(db);
         self.settle();
         true
-    }
-
-    /// The payload could not be loaded; the driver has emptied what it loaded half.
-    pub fn load_failed(&mut self, now_ms: u64) {
-        self.with_link(|link| link.load_failed(now_ms));
     }
 
     /// The next command from the master, to be executed at once; [`Replication::finish_unit`] follows

@@ -11,7 +11,7 @@ use std::ops::Range;
 
 /// Chooses between a test's figure for everyday runs and its figure under `REDOUBT_LONG=1`.
 pub fn short_or_long<T>(short: T, long: T) -> T {
-    let is_long = std::env::var_os("REDOUBT_LONG").is_some_and(|value| !value.is_empty() && value != "0");
+    let is_long = std::env::var_os("REDOUBT_LONG").is_some();
     if is_long { long } else { short }
 }
 

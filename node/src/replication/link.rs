@@ -18,7 +18,7 @@ use redoubt_engine::facts::ShutdownPhase;
 use redoubt_engine::session::ClientId;
 use redoubt_replication::info::LinkState;
 use redoubt_replication::link::LinkOutput;
-use redoubt_replication::role::MasterEvent;
+use redoubt_replication::role::{Input, MasterEvent};
 use redoubt_replication::second::Channel;
 use redoubt_wire::resp::reply::{Protocol, Reply};
 use redoubt_wire::{log, warning};
@@ -260,7 +260,7 @@ impl Driver {
         let replication = &mut core.engine.replication;
         match self.event.take() {
             None | Some(Event::Read) => {}
-            Some(Event::Connected) => replication.master_connected(now_ms),
+            Some(Event::Connected) => replication.handle(now_ms, Input::Connected),
             Some(Event::Lost(reason)) => {
                 // What arrived before the end counts.
                 self.take_bytes(core, now_ms);
@@ -268,11 +268,11 @@ impl Driver {
                     self.more = self.apply(core, now_ms);
                 }
                 self.close(core);
-                core.engine.replication.master_closed(now_ms, &reason);
+                core.engine.replication.handle(now_ms, Input::Closed(&reason));
             }
             Some(Event::Killed) => {
                 self.close(core);
-                core.engine.replication.master_closed(now_ms, "Connection closed by CLIENT KILL");
+                core.engine.replication.handle(now_ms, Input::Closed("Connection closed by CLIENT KILL"));
             }
         }
     }
@@ -340,7 +340,7 @@ impl Driver {
                 warning!(
                     "The master's snapshot cannot be read: {error}. This node keeps the data that it has. Follow a master whose snapshots it can read, or update this node."
                 );
-                core.engine.replication.load_failed(now_ms);
+                core.engine.replication.handle(now_ms, Input::LoadFailed);
             }
             // One that is cut short is the loader's to complain about.
             None | Some(Ok(())) => {
@@ -529,7 +529,7 @@ mod tests {
         driver.turn();
         let snapshot = {
             let mut core = stage.shared.lock();
-            core.engine.replication.master_connected(clock::monotonic_ms());
+            core.engine.replication.handle(clock::monotonic_ms(), Input::Connected);
             empty_rdb(&core, clock::unix_ms(), false)
         };
         driver.first.input = b"+PONG\r\n+OK\r\n+OK\r\n+OK\r\n".to_vec();

@@ -19,6 +19,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use redoubt_engine::config::DisklessLoad;
 use redoubt_engine::load::Loading;
 use redoubt_persist::rdb::{Item, RdbError, RdbLoader, RdbReader, Step};
+use redoubt_replication::role::Input;
 use redoubt_wire::{notice, warning};
 use tokio::task::JoinHandle;
 
@@ -368,7 +369,7 @@ fn finish(shared: &Shared, plan: Plan, result: Result<LoadFigures, LoadError>) {
     } else {
         // It ended before anything was put in.
         let now_ms = core.engine.monotonic_ms();
-        core.engine.replication.load_failed(now_ms);
+        core.engine.replication.handle(now_ms, Input::LoadFailed);
     }
     let _ = shared.deliver(&mut core);
     shared.replication.notify_one();
@@ -405,7 +406,7 @@ mod tests {
             let mut core = stage.shared.lock();
             let replication = &mut core.engine.replication;
             while replication.poll_output(None).is_some() {}
-            replication.master_connected(0);
+            replication.handle(0, Input::Connected);
             let mut input: &[u8] = b"+PONG\r\n+OK\r\n+OK\r\n+OK\r\n+FULLRESYNC aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa 1\r\n$3\r\nabc";
             while replication.handle_master_bytes(0, &mut input).is_some() {}
             assert!(replication.link().is_some_and(|link| link.is_loading()));

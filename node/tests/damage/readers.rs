@@ -9,7 +9,7 @@ use redoubt_persist::aof::scan;
 use redoubt_persist::aof::scan::{Ending, Scanner};
 use redoubt_persist::rdb::{EncodeOptions, Item, RdbReader, ReadOptions, Step, ValueLimits, dump_payload};
 use redoubt_replication::link::{LinkConfig, LinkOutput};
-use redoubt_replication::role::{Directives, MasterEvent, Replication};
+use redoubt_replication::role::{Directives, Input, MasterEvent, Replication};
 
 /// The values are kept, so that their memory counts, and written again, so that what was accepted is used.
 pub fn snapshot(mut chunks: Chunks<'_, u8>) -> bool {
@@ -54,7 +54,7 @@ pub fn append_only_file(mut chunks: Chunks<'_, u8>) -> bool {
 fn replica() -> Replication {
     let mut replica = Replication::new(0, Directives::default(), StdRng::seed_from_u64(7));
     replica.follow(0, LinkConfig::default());
-    replica.master_connected(0);
+    replica.handle(0, Input::Connected);
     loop {
         match replica.poll_output(None) {
             Some(LinkOutput::Send(bytes)) if bytes.starts_with(b"*3\r\n$5\r\nPSYNC") => return replica,

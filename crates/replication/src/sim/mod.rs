@@ -14,7 +14,7 @@ use std::collections::{HashMap, VecDeque};
 use node::{DataSet, Node};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use redoubt_simkit::network::InOrder;
+use redoubt_simkit::network::{InOrder, Routes};
 
 use super::feed::FeedConfig;
 use super::lineage::ReplId;
@@ -109,6 +109,7 @@ struct World {
     nodes: Vec<Node>,
     conns: HashMap<ConnId, Conn>,
     next_conn: ConnId,
+    routes: Routes,
     truth: Truth,
     weather: Weather,
     /// Masters introduce themselves, which Redis and Valkey do not.
@@ -131,6 +132,7 @@ impl World {
             nodes,
             conns: HashMap::new(),
             next_conn: 0,
+            routes: Routes::default(),
             truth: Truth::default(),
             weather: Weather::default(),
             introduces: true,
@@ -152,7 +154,7 @@ impl World {
 
     fn connect(&mut self, replica: usize, port: u16) -> ConnId {
         let master = usize::from(port);
-        let reachable = !self.nodes[replica].isolated && !self.nodes[master].isolated;
+        let reachable = self.routes.connects(replica, master);
         let id = self.next_conn;
         self.next_conn += 1;
         let at = self.now + self.rng.random_range(0..=self.weather.max_delay_ms);
@@ -194,7 +196,7 @@ impl World {
     }
 
     fn isolate(&mut self, who: usize, isolated: bool) {
-        self.nodes[who].isolated = isolated;
+        self.routes.set_isolated(who, isolated);
         if isolated {
             let touched = |conn: &Conn| conn.replica == who || conn.master == who;
             let mut ids: Vec<ConnId> =

@@ -16,7 +16,7 @@ use crate::feed::{FeedConfig, FeedOutput, ReplicaId, SnapshotTarget, SyncRequest
 use crate::info::LinkState;
 use crate::link::{LinkConfig, LinkOutput, command};
 use crate::options::{Replconf, ReplicaOptions};
-use crate::role::{Directives, MasterEvent, Replication};
+use crate::role::{Directives, Input, MasterEvent, Replication};
 use crate::second::Channel;
 
 /// A data set, reduced to what tells two of them apart.
@@ -63,7 +63,6 @@ struct Loading {
 pub(super) struct Node {
     pub(super) repl: Replication,
     pub(super) data: DataSet,
-    pub(super) isolated: bool,
     /// Clients' writes are held back (FAILOVER).
     pub(super) paused: bool,
     /// Makes snapshots and loads fail.
@@ -95,7 +94,6 @@ impl Node {
         Node {
             repl,
             data: DataSet::default(),
-            isolated: false,
             paused: false,
             broken_disk: false,
             log: Vec::new(),
@@ -398,7 +396,7 @@ impl World {
     pub(super) fn established(&mut self, id: ConnId, replica: usize, master: usize) {
         if self.nodes[replica].master_conn == Some(id) {
             self.nodes[master].sessions.insert(id, Session::default());
-            self.nodes[replica].repl.master_connected(self.now);
+            self.nodes[replica].repl.handle(self.now, Input::Connected);
             self.settle(replica);
         } else if self.nodes[replica].second_conn == Some(id) {
             self.nodes[master].sessions.insert(id, Session::default());
@@ -416,7 +414,7 @@ impl World {
             self.nodes[replica].master_conn = None;
             self.nodes[replica].loading = None;
             self.nodes[replica].queued.clear();
-            self.nodes[replica].repl.master_closed(now, "connection lost");
+            self.nodes[replica].repl.handle(now, Input::Closed("connection lost"));
         } else if self.nodes[replica].second_conn == Some(id) {
             self.nodes[replica].second_ended = true;
             self.take_master_input(replica);

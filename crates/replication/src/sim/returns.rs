@@ -3,6 +3,7 @@
 use super::*;
 use crate::hold::{Hold, Standing};
 use crate::info::LinkState;
+use crate::role::Input;
 
 const SUCCESSOR: Standing = Standing { has_data: true, may_be_promoted: true, master_answered: true };
 const HOLD_MS: u64 = 60_000;
@@ -53,6 +54,7 @@ impl World {
             self.truth.note_fork(replid, offset, node.repl.feed.lineage().replid(), files.data.digest);
         }
         self.nodes[who] = node;
+        self.isolate(who, false);
         self.note(who);
     }
 
@@ -72,6 +74,7 @@ impl World {
     fn replace_master(&mut self, node: Node) {
         self.isolate(0, true);
         self.nodes[0] = node;
+        self.isolate(0, false);
         self.note(0);
     }
 
@@ -196,7 +199,7 @@ fn a_replica_that_was_away_needs_proof() {
         world.restart(0, files);
         world.write(0, 1, 9);
         let files = if knows_more { world.save(0) } else { Files::default() };
-        world.nodes[1].isolated = false;
+        world.isolate(1, false);
         assert_eq!(world.keeps_data_against(files), holds);
     }
 }
@@ -249,7 +252,7 @@ fn a_master_that_was_restarted_twice_unseen_keeps_its_later_writes() {
         world.write(0, 1, 9);
     }
     world.nodes[1] = replica;
-    world.nodes[1].repl.master_closed(world.now, "connection lost");
+    world.nodes[1].repl.handle(world.now, Input::Closed("connection lost"));
     world.run_for(3_000);
     assert!(!world.holds_back(1));
 }
@@ -328,7 +331,7 @@ fn old_bytes_that_a_stopped_replica_reads_do_not_make_its_confirmed_master_a_str
         world.nodes[1].repl.handle_master_bytes(world.now + late_ms, &mut &b"*"[..]);
     }
     world.run_for(2);
-    world.nodes[1].repl.master_closed(world.now, "connection lost");
+    world.nodes[1].repl.handle(world.now, Input::Closed("connection lost"));
     world.run_for(3_000);
     assert!(!world.holds_back(1));
 }

@@ -90,7 +90,7 @@ impl World {
             }
             74..80 => {
                 let who = self.some_node();
-                let isolated = self.nodes[who].isolated;
+                let isolated = self.routes.is_isolated(who);
                 self.isolate(who, !isolated);
             }
             80..86 => {
@@ -397,7 +397,7 @@ fn failovers(seeds: Seeds, nodes: usize) {
                 }
                 (90..96, _) => {
                     let who = world.some_node();
-                    let isolated = world.nodes[who].isolated;
+                    let isolated = world.routes.is_isolated(who);
                     world.isolate(who, !isolated);
                 }
                 _ => {}

@@ -61,7 +61,7 @@ impl World {
             self.take_input(who, channel);
         }
         if last == Some(Channel::Second) && self.nodes[who].second_ended {
-            self.nodes[who].repl.master_closed(self.now, "second connection lost");
+            self.nodes[who].repl.handle(self.now, Input::Closed("second connection lost"));
         }
     }
 
@@ -129,7 +129,7 @@ impl World {
         let node = &mut self.nodes[who];
         if node.broken_disk || loading.payload.len() < 12 {
             node.data = DataSet::default();
-            return node.repl.load_failed(now);
+            return node.repl.handle(now, Input::LoadFailed);
         }
         let (db, digest) = loading.payload.split_at(4);
         let db = u32::from_le_bytes(db.try_into().expect("four bytes"));
