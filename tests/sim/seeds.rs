@@ -4,8 +4,9 @@
 
 use redoubt_lab::sim::campaign::{Campaign, Summary, run_campaign};
 use redoubt_lab::sim::checks::Rule;
-use redoubt_lab::sim::plan::{Plan, Planted, Scenario};
+use redoubt_lab::sim::plan::{Flaw, Plan, Scenario, SentinelMistake};
 use redoubt_lab::sim::run::{Trace, run};
+use redoubt_planted::Planted;
 use redoubt_simkit::seeds::short_or_long;
 
 /// The runs of one test: by default, and with `REDOUBT_LONG=1`.
@@ -97,42 +98,38 @@ fn a_seed_replays_exactly() {
 }
 
 /// The rule that a planted mistake breaks first.
-fn found(planted: Planted) -> Rule {
-    let campaign =
-        Campaign { planted: Some(planted), scenario: Some(Scenario::Storm), ..Campaign::new(0, TO_FIND) };
+fn found(flaw: Flaw) -> Rule {
+    let planted = Planted::new(Some(flaw));
+    let campaign = Campaign { planted, scenario: Some(Scenario::Storm), ..Campaign::new(0, TO_FIND) };
     let sum = run_campaign(&campaign, &|_| {});
-    let outcome = sum.violations.first().unwrap_or_else(|| panic!("{planted:?} was not found: {sum:?}"));
-    println!("{planted:?} was found in run {}: {:?}", sum.runs, outcome.violation);
+    let outcome = sum.violations.first().unwrap_or_else(|| panic!("{flaw:?} was not found: {sum:?}"));
+    println!("{flaw:?} was found in run {}: {:?}", sum.runs, outcome.violation);
     outcome.violation.as_ref().expect("a violation").rule
 }
 
 #[test]
 fn a_vote_that_is_told_before_it_is_on_disk_is_found() {
-    let rule = found(Planted::VoteBeforeWrite);
+    let rule = found(Flaw::Sentinel(SentinelMistake::VoteBeforeWrite));
     assert!(matches!(rule, Rule::VoteOnDisk | Rule::OneVote), "{rule:?}");
 }
 
 #[test]
 fn votes_of_older_epochs_that_count_are_found() {
-    let rule = found(Planted::OldVotesCount);
+    let rule = found(Flaw::Sentinel(SentinelMistake::OldVotesCount));
     assert!(matches!(rule, Rule::Majority | Rule::OneLeader), "{rule:?}");
 }
 
 #[test]
 fn a_second_promotion_in_the_same_epoch_is_found() {
-    assert_eq!(found(Planted::PromoteAgain), Rule::OneMaster);
+    assert_eq!(found(Flaw::Sentinel(SentinelMistake::PromoteAgain)), Rule::OneMaster);
 }
 
 #[test]
 fn a_sentinel_that_forgets_whom_it_vouched_for_is_found() {
-    assert_eq!(found(Planted::ForgetVouches), Rule::Vouched);
+    assert_eq!(found(Flaw::Sentinel(SentinelMistake::ForgetVouches)), Rule::Vouched);
 }
 
 #[test]
 fn a_replica_that_copies_a_master_which_forgot_is_found() {
-    let violation = (0..TO_FIND).find_map(|seed| {
-        let plan = Plan { copies_any_master: true, ..Plan::draw(seed, Scenario::Storm) };
-        run(plan, Scenario::Storm, Trace::default()).violation
-    });
-    assert_eq!(violation.map(|violation| violation.rule), Some(Rule::LastCopy));
+    assert_eq!(found(Flaw::CopiesAnyMaster), Rule::LastCopy);
 }

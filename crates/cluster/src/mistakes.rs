@@ -44,22 +44,13 @@ pub(super) enum Mistake {
     NoDefence,
     /// A migration leaves keys on the node that does not own their slots.
     KeysLeftBehind,
+    /// The target of a migration writes no snapshot. The simulator's model of its driver makes this mistake.
+    #[cfg(test)]
+    NoSnapshot,
+    /// The target of a migration reports a failed sync as a success. The model makes this one too.
+    #[cfg(test)]
+    FailedSyncIgnored,
 }
 
 /// Which mistake is planted.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Planted(#[cfg(test)] pub(super) Option<Mistake>);
-
-impl Planted {
-    /// Whether this rule is left out.
-    pub(super) fn is(self, mistake: Mistake) -> bool {
-        #[cfg(test)]
-        let planted = self.0 == Some(mistake);
-        #[cfg(not(test))]
-        let planted = {
-            let _ = mistake;
-            false
-        };
-        planted
-    }
-}
+pub(super) type Planted = redoubt_planted::Planted<Mistake>;

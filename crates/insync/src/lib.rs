@@ -49,6 +49,7 @@
 
 mod master_state;
 mod member;
+mod mistakes;
 mod order;
 mod status;
 #[cfg(test)]
@@ -56,7 +57,8 @@ mod tests;
 mod timeline;
 mod words;
 
-pub use member::{Facts, Link, Member, Mistake, Output, Refusal};
+pub use member::{Facts, Link, Member, Output, Refusal};
+pub use mistakes::Mistake;
 pub use order::{Order, Step};
 pub use status::{State, Status, Wish};
 pub use words::{CopyId, Receipt, Set, Settings, Terms};

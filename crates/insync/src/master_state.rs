@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
+use crate::mistakes::{Mistake, Planted};
 use crate::timeline::Timeline;
-use crate::{CopyId, Facts, Link, Mistake, Ms, Output, Refusal, Set, Settings, Terms, Wish};
+use crate::{CopyId, Facts, Link, Ms, Output, Refusal, Set, Settings, Terms, Wish};
 
 /// Where a replica stands. All but `Out` count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,11 +56,11 @@ pub(crate) struct MasterState {
     beat_at: Ms,
     /// A reply waits for the stream to get this far.
     awaited: u64,
-    mistake: Option<Mistake>,
+    planted: Planted,
 }
 
 impl MasterState {
-    pub fn new(me: CopyId, now: Ms, end: u64, hush_until: Ms, mistake: Option<Mistake>) -> MasterState {
+    pub fn new(me: CopyId, now: Ms, end: u64, hush_until: Ms, planted: Planted) -> MasterState {
         MasterState {
             me,
             terms: Terms::default(),
@@ -72,7 +73,7 @@ impl MasterState {
             is_stalled: false,
             beat_at: now,
             awaited: 0,
-            mistake,
+            planted,
         }
     }
 
@@ -152,7 +153,7 @@ impl MasterState {
 
     /// Checks the rules between the record, the followers and the replies, unless one was broken on purpose.
     fn check(&self) {
-        if !cfg!(debug_assertions) || self.mistake.is_some() {
+        if !cfg!(debug_assertions) || self.planted.get().is_some() {
             return;
         }
         assert!(self.set.contains(self.me), "a master is a member of its set (rule 4)");
@@ -206,7 +207,7 @@ impl MasterState {
                 free -= 1;
             }
             let Seat::Joining(goal) = follower.seat else { continue };
-            if follower.offset >= goal || self.mistake == Some(Mistake::WishesTooEarly) {
+            if follower.offset >= goal || self.planted.is(Mistake::WishesTooEarly) {
                 follower.seat = Seat::Wished;
             } else if is_barred {
                 // No Sentinel has heard of it.
@@ -220,7 +221,7 @@ impl MasterState {
     }
 
     fn counted(&self) -> impl Iterator<Item = &Follower> {
-        self.followers.iter().filter(|follower| match self.mistake {
+        self.followers.iter().filter(|follower| match self.planted.get() {
             Some(Mistake::NewcomerCountsLate) => follower.seat == Seat::In,
             Some(Mistake::LeavesUntold) => follower.seat != Seat::Out && self.keeps_up(follower),
             _ => follower.seat != Seat::Out,
@@ -300,7 +301,7 @@ impl MasterState {
         let is_fresh = |fed: Ms| now.saturating_sub(fed) * 10 < self.terms.ack_timeout_ms * 18;
         let is_proven = self.counted().next().is_none()
             || (!self.has_yielded && self.timeline.proof(self.held()).is_some_and(is_fresh))
-            || self.mistake == Some(Mistake::ReadsWithoutProof);
+            || self.planted.is(Mistake::ReadsWithoutProof);
         // Without a proof the reply waits for bytes that are written after it. Nor may it pass for kept at offset 0.
         let place = end + u64::from(!is_proven || end == 0);
         self.awaited = self.awaited.max(place);

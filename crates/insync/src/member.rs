@@ -12,6 +12,7 @@
 use std::collections::VecDeque;
 
 use crate::master_state::MasterState;
+use crate::mistakes::{Mistake, Planted};
 use crate::{CopyId, Ms, Order, Receipt, Settings, State, Status, Step, Terms, Wish};
 
 /// The first pause between two calls for the Sentinels, and the longest.
@@ -89,29 +90,6 @@ impl Refusal {
     }
 }
 
-/// A broken rule, which a simulator plants to show that it would notice.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mistake {
-    /// Rule 1: dropping the data leaves the id as it is.
-    KeepsItsId,
-    /// Rule 1: the disk's claim to the old id stays until the start is over.
-    EndsClaimLate,
-    /// Rule 5: an order for another copy is obeyed.
-    ObeysForAnother,
-    /// Rule 6: a newcomer counts only when the master is told.
-    NewcomerCountsLate,
-    /// Rule 7: the master wishes for a newcomer that lacks something.
-    WishesTooEarly,
-    /// Rule 8: a silent replica ceases to count before the master is told.
-    LeavesUntold,
-    /// Rule 9: replies need no proof.
-    ReadsWithoutProof,
-    /// Rule 9: a new master answers at once.
-    AnswersAtOnce,
-    /// Rule 10: a master that was started serves without being told.
-    ServesUntold,
-}
-
 #[derive(Clone, Debug)]
 enum Role {
     Replica,
@@ -147,7 +125,7 @@ pub struct Member {
     /// What the Sentinels were called for, when they are called again, and the pause after that.
     call: Option<(Need, Ms, Ms)>,
     outputs: VecDeque<Output>,
-    mistake: Option<Mistake>,
+    planted: Planted,
 }
 
 /// The epoch told, the wish, and whether the master wants to hand over.
@@ -171,7 +149,7 @@ impl Member {
             hands_over_until: None,
             call: None,
             outputs: VecDeque::new(),
-            mistake: None,
+            planted: Planted::default(),
         };
         if is_master {
             member.promoted();
@@ -181,8 +159,8 @@ impl Member {
 
     /// Breaks a rule, right after the start.
     pub fn plant(&mut self, mistake: Mistake) {
-        self.mistake = Some(mistake);
-        if mistake == Mistake::ServesUntold && self.is_waiting() {
+        self.planted = Planted::new(Some(mistake));
+        if self.planted.is(Mistake::ServesUntold) && self.is_waiting() {
             self.role = Role::Plain;
         }
     }
@@ -264,7 +242,7 @@ impl Member {
 
     /// The node is about to hold other data, under this id.
     pub fn replace_copy(&mut self, copy: CopyId) {
-        if self.mistake != Some(Mistake::KeepsItsId) {
+        if !self.planted.is(Mistake::KeepsItsId) {
             self.copy = copy;
         }
         self.stand_down();
@@ -329,7 +307,7 @@ impl Member {
     /// Why the node refuses.
     pub fn obey(&mut self, now: Ms, end: u64, order: &Order) -> Result<(), String> {
         let Order { epoch, copy, ref step } = *order;
-        if copy != self.copy && self.mistake != Some(Mistake::ObeysForAnother) {
+        if copy != self.copy && !self.planted.is(Mistake::ObeysForAnother) {
             return Err(format!("this node holds copy {}, not {copy}", self.copy));
         }
         self.copy = copy;
@@ -369,7 +347,7 @@ impl Member {
     }
 
     fn begin_serving(&mut self, now: Ms, end: u64, hush_ms: Ms, settings: Settings) {
-        let hush_until = match hush_ms > 0 && self.mistake != Some(Mistake::AnswersAtOnce) {
+        let hush_until = match hush_ms > 0 && !self.planted.is(Mistake::AnswersAtOnce) {
             // The old master may go by an older record than the leader has seen.
             true => self.fed.1 + hush_ms.max(2 * self.terms.ack_timeout_ms),
             false => 0,
@@ -384,7 +362,7 @@ impl Member {
             now,
             end,
             hush_until,
-            self.mistake,
+            self.planted,
         ))));
     }
 

@@ -4,9 +4,10 @@ use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
 use redoubt_lab::sim::campaign::Campaign;
-use redoubt_lab::sim::plan::{Planted, Scenario};
+use redoubt_lab::sim::plan::{Flaw, Scenario, SentinelMistake};
 use redoubt_lab::sim::report;
 use redoubt_lab::sim::run::Trace;
+use redoubt_planted::Planted;
 
 /// What is simulated.
 #[derive(Args, Debug)]
@@ -43,7 +44,7 @@ pub struct SimArgs {
     violations: usize,
 }
 
-/// The mistakes of [`Planted`] by name.
+/// The mistakes of [`SentinelMistake`] by name.
 #[derive(ValueEnum, Debug, Clone, Copy)]
 enum PlantedChoice {
     VoteBeforeWrite,
@@ -55,12 +56,20 @@ enum PlantedChoice {
 impl SimArgs {
     /// Replays one seed, or makes a campaign. It fails where a rule was broken.
     pub fn run(self) -> ExitCode {
-        let planted = self.planted.map(|choice| match choice {
-            PlantedChoice::VoteBeforeWrite => Planted::VoteBeforeWrite,
-            PlantedChoice::OldVotesCount => Planted::OldVotesCount,
-            PlantedChoice::PromoteAgain => Planted::PromoteAgain,
-            PlantedChoice::ForgetVouches => Planted::ForgetVouches,
+        if self.planted.is_some() && !redoubt_planted::ENABLED {
+            eprintln!(
+                "redoubt-lab: --planted needs Sentinels with mistakes in them, and this build has none. In the source tree, run:\n    \
+                 cargo run -p redoubt-lab --features redoubt-planted/enabled -- sim --planted ..."
+            );
+            return ExitCode::from(2);
+        }
+        let mistake = self.planted.map(|choice| match choice {
+            PlantedChoice::VoteBeforeWrite => SentinelMistake::VoteBeforeWrite,
+            PlantedChoice::OldVotesCount => SentinelMistake::OldVotesCount,
+            PlantedChoice::PromoteAgain => SentinelMistake::PromoteAgain,
+            PlantedChoice::ForgetVouches => SentinelMistake::ForgetVouches,
         });
+        let planted = Planted::new(mistake.map(Flaw::Sentinel));
         let sound = match self.seed {
             Some(seed) => {
                 let trace = Trace { events: self.trace, logs: self.logs };

@@ -4,7 +4,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use super::plan::{Plan, Planted, Scenario};
+use redoubt_planted::Planted;
+
+use super::plan::{Flaw, Plan, Scenario};
 use super::run::{Outcome, Trace, run};
 
 /// Which runs to make.
@@ -25,7 +27,7 @@ pub struct Campaign {
     /// Stop at so many violations.
     pub violations: usize,
     /// The deliberate mistake.
-    pub planted: Option<Planted>,
+    pub planted: Planted<Flaw>,
 }
 
 impl Campaign {
@@ -39,7 +41,7 @@ impl Campaign {
             scenario: None,
             jobs: 1,
             violations: 1,
-            planted: None,
+            planted: Planted::default(),
         }
     }
 }
@@ -81,7 +83,7 @@ impl Summary {
 }
 
 /// The scenario of a seed, and the run that it makes.
-pub fn run_seed(seed: u64, scenario: Option<Scenario>, planted: Option<Planted>, trace: Trace) -> Outcome {
+pub fn run_seed(seed: u64, scenario: Option<Scenario>, planted: Planted<Flaw>, trace: Trace) -> Outcome {
     let scenario = scenario.unwrap_or(Scenario::of_seed(seed));
     let mut plan = Plan::draw(seed, scenario);
     plan.planted = planted;

@@ -17,7 +17,7 @@ use rand::Rng;
 
 use super::checks::Rule;
 use super::node::Life;
-use super::plan::Kind;
+use super::plan::{Flaw, Kind};
 use super::replication::RETRY;
 use super::time::{MS, Us};
 use super::world::{Event, World};
@@ -81,7 +81,7 @@ impl World {
         }
         let can_continue = self.histories.is_known_to_contain(self.place(of), self.place(n));
         let has_forgotten = master.of.is_none() && !master.is_confirmed && !can_continue;
-        if has_forgotten && self.is_custodian(n, of) && !self.plan.copies_any_master {
+        if has_forgotten && self.is_custodian(n, of) && !self.plan.planted.is(Flaw::CopiesAnyMaster) {
             self.hold_back(n, of);
             return self.ask_again(n);
         }

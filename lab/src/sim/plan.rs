@@ -4,6 +4,8 @@
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_insync::{Mistake, Settings};
+use redoubt_planted::Planted;
+pub use redoubt_sentinel::core::mistakes::Mistake as SentinelMistake;
 use redoubt_sentinel::core::timers::{Ms, Timers};
 
 use super::time::{MS, SECOND, Us};
@@ -46,6 +48,17 @@ impl Scenario {
             _ => Scenario::Storm,
         }
     }
+}
+
+/// A mistake that is planted to see whether the simulator notices it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flaw {
+    /// In the Sentinels of this project.
+    Sentinel(SentinelMistake),
+    /// In the nodes of an in-sync set.
+    Node(Mistake),
+    /// In the other nodes: a replica copies whoever answers at its master's address.
+    CopiesAnyMaster,
 }
 
 /// A run.
@@ -97,14 +110,10 @@ pub struct Plan {
     pub sync: Us,
     /// How many rounds of faults there are.
     pub rounds: u32,
-    /// The deliberate mistake in the Sentinels of this project.
-    pub planted: Option<Planted>,
+    /// The deliberate mistake of this run.
+    pub planted: Planted<Flaw>,
     /// The nodes hold data, and have these directives of the in-sync set.
     pub insync: Option<Settings>,
-    /// The deliberate mistake in those nodes.
-    pub mistake: Option<Mistake>,
-    /// The deliberate mistake in the other nodes: a replica copies whoever answers at its master's address.
-    pub copies_any_master: bool,
 }
 
 impl Plan {
@@ -135,10 +144,8 @@ impl Plan {
             lag: 2 * MS,
             sync: 30 * MS,
             rounds: 0,
-            planted: None,
+            planted: Planted::default(),
             insync: None,
-            mistake: None,
-            copies_any_master: false,
         }
     }
 
@@ -230,5 +237,3 @@ const PLAN_STREAM: u64 = 0x706c_616e;
 fn pick<'a, T>(rng: &mut Xoshiro256PlusPlus, of: &'a [T]) -> &'a T {
     &of[rng.random_range(0..of.len())]
 }
-
-pub use redoubt_sentinel::core::config::Planted;

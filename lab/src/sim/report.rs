@@ -4,8 +4,10 @@ use std::io::{IsTerminal, Write, stderr, stdout};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use redoubt_planted::Planted;
+
 use super::campaign::{Campaign, Summary, run_campaign, run_seed};
-use super::plan::{Kind, Plan, Planted, Scenario};
+use super::plan::{Flaw, Kind, Plan, Scenario};
 use super::run::{Outcome, Trace};
 
 /// Prints a line; if nobody reads on, nobody misses it.
@@ -14,7 +16,7 @@ macro_rules! say {
 }
 
 /// Replays one seed and tells how it went. Whether no rule was broken.
-pub fn replay(seed: u64, scenario: Option<Scenario>, planted: Option<Planted>, trace: Trace) -> bool {
+pub fn replay(seed: u64, scenario: Option<Scenario>, planted: Planted<Flaw>, trace: Trace) -> bool {
     let scenario_run = scenario.unwrap_or(Scenario::of_seed(seed));
     say!("{}", describe(&Plan::draw(seed, scenario_run)));
     let outcome = run_seed(seed, scenario, planted, trace);

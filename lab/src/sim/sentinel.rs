@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use rand::Rng;
+use redoubt_planted::Planted;
 use redoubt_sentinel::core::config::Config;
 use redoubt_sentinel::core::link::ConnId;
 use redoubt_sentinel::core::model::Addr;
@@ -18,7 +19,7 @@ use redoubt_wire::resp::value::{Value, decode};
 use super::brain::Brain;
 use super::net::{Asked, Command, ConnKey, Message, Way};
 use super::node::{Life, NODE_PORT};
-use super::plan::Kind;
+use super::plan::{Flaw, Kind};
 use super::time::{Clock, MS, Us};
 use super::world::{Event, World};
 
@@ -122,7 +123,9 @@ impl World {
         }
         config.globals.port = SENTINEL_PORT;
         config.globals.loglevel = "notice".into();
-        config.planted = self.plan.planted;
+        if let Some(Flaw::Sentinel(mistake)) = self.plan.planted.get() {
+            config.planted = Planted::new(Some(mistake));
+        }
         let resolved = self.resolved_at_start(&config);
         let seed = self.rng.random();
         let sentinel = &mut self.sentinels[s];

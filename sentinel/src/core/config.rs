@@ -11,6 +11,7 @@ use std::ops::RangeInclusive;
 use redoubt_wire::directives::meant;
 
 use super::insync::Record;
+use super::mistakes::Planted;
 use super::scripts::ScriptCall;
 use super::timers::{Ms, Timers};
 use super::{forms, vip};
@@ -137,29 +138,7 @@ pub struct Config {
     pub executable: fn(&str) -> bool,
     /// A mistake that a simulator plants, to show that it would be found. No file can ask for it.
     #[doc(hidden)]
-    pub planted: Option<Planted>,
-}
-
-/// Mistakes of the kind that a simulator is to find.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Planted {
-    /// A vote is told before it is on disk.
-    VoteBeforeWrite,
-    /// Votes of older epochs count.
-    OldVotesCount,
-    /// A promotion that went out and was not confirmed is tried with another replica in the same epoch.
-    PromoteAgain,
-    /// Whom a Sentinel vouched for is not remembered.
-    ForgetVouches,
-    /// In-sync rule 2: a leader goes by the record that it had before the votes.
-    VoteWithoutRecord,
-    /// In-sync rule 3: any majority of the known Sentinels will do.
-    CountsByHearsay,
-    /// In-sync rule 4: a node outside of the set may take over.
-    PromotesOutsider,
-    /// In-sync rule 5: the master is told before a majority has the record.
-    TellsBeforeWrite,
+    pub planted: Planted,
 }
 
 const NO_MASTER: &str = "No such master with specified name.";
@@ -226,7 +205,7 @@ impl Config {
             masters: Vec::new(),
             scripts: Vec::new(),
             executable,
-            planted: None,
+            planted: Planted::default(),
         }
     }
 

@@ -19,7 +19,7 @@
 //! before. A candidate that learns of a newer epoch stands again in it at once, unless somebody in reach was
 //! elected there.
 
-use super::config::Planted;
+use super::mistakes::Mistake;
 use super::model::{Cause, Failover, FailoverState, MasterId, Peer, Replica, Target};
 use super::persist::Deferred;
 use super::timers::{
@@ -309,7 +309,7 @@ impl Core {
     /// Votes for us in the epoch of our failover, ours among them.
     fn votes(&self, m: usize, epoch: u64) -> usize {
         let master = &self.masters[m];
-        let valid = |e: u64| e == epoch || self.planted == Some(Planted::OldVotesCount);
+        let valid = |e: u64| e == epoch || self.planted.is(Mistake::OldVotesCount);
         let mine = |leader: &Option<String>, e: u64| valid(e) && leader.as_deref() == Some(self.id.as_str());
         usize::from(mine(&master.leader, master.leader_epoch))
             + master.peers.values().filter(|p| mine(&p.leader, p.leader_epoch)).count()

@@ -8,7 +8,7 @@
 //! Clients are told at the promotion: from then on the new master takes writes. The
 //! entry itself keeps the old address until the other replicas follow, as in Redis.
 
-use super::config::Planted;
+use super::mistakes::Mistake;
 use super::model::{Cause, FailoverState, Reconf, Replica, Target};
 use super::timers::{Due, FRESH_INFO_MS, Ms};
 use super::{Core, Level, Output};
@@ -161,7 +161,7 @@ impl Core {
         let dead = sent && master.promoted().is_none_or(|r| r.me.s_down() || loads(r));
         let limit = self.handover_limit(m).unwrap_or(master.cfg.failover_timeout_ms);
         if due.passed(now, since + limit + 1) || dead {
-            if sent && self.planted == Some(Planted::PromoteAgain) {
+            if sent && self.planted.is(Mistake::PromoteAgain) {
                 if let Some(f) = self.masters[m].failover.as_mut() {
                     f.sent = false;
                 }

@@ -17,6 +17,7 @@ pub mod config;
 pub mod info;
 pub mod insync;
 pub mod link;
+pub mod mistakes;
 pub mod model;
 pub mod timers;
 pub mod value;
@@ -260,7 +261,7 @@ pub struct Core {
     crash_after_election: bool,
     crash_after_promotion: bool,
     executable: fn(&str) -> bool,
-    planted: Option<config::Planted>,
+    planted: mistakes::Planted,
     next_id: u64,
 }
 

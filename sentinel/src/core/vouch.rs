@@ -36,7 +36,7 @@
 
 use std::net::IpAddr;
 
-use super::config::Planted;
+use super::mistakes::Mistake;
 use super::model::{Addr, FailoverState, Master};
 use super::timers::Ms;
 use super::{ClientId, Core};
@@ -124,7 +124,7 @@ impl Core {
             let (ip, epoch) = (&addr.ip, master.config_epoch);
             return Err(format!("other-master {ip} {} It is the master since epoch {epoch}", addr.port));
         }
-        if self.planted == Some(Planted::ForgetVouches) {
+        if self.planted.is(Mistake::ForgetVouches) {
             self.masters[m].vouched.latest.clear();
         }
         Ok(self.masters[m].vouched.note(&addr, client, now))

@@ -39,7 +39,7 @@ fn an_order_does_not_reach_another_copy_at_the_same_address() {
 
 #[test]
 fn a_replica_that_restarted_empty_is_not_promoted() {
-    tell(pair(), &[(Flaw::Sentinel(Planted::PromotesOutsider), Rule::Kept)], |w| {
+    tell(pair(), &[(Flaw::Sentinel(SentinelMistake::PromotesOutsider), Rule::Kept)], |w| {
         w.kill_node(A);
         restart(w, B, Disk::Empty);
         nothing_is_acknowledged(w);
@@ -109,7 +109,7 @@ fn the_newest_set_counts_even_if_one_voter_alone_has_it() {
 
 #[test]
 fn a_leader_does_not_go_by_the_set_that_it_knew_before_the_vote() {
-    tell(pair(), &[(Flaw::Sentinel(Planted::VoteWithoutRecord), Rule::Kept)], |w| {
+    tell(pair(), &[(Flaw::Sentinel(SentinelMistake::VoteWithoutRecord), Rule::Kept)], |w| {
         cut(w, 2, &[0, 1]);
         leave_out(w, B);
         w.kill_node(A);
@@ -123,7 +123,7 @@ fn a_leader_does_not_go_by_the_set_that_it_knew_before_the_vote() {
 
 #[test]
 fn a_new_master_has_its_own_set_on_disk_before_it_serves() {
-    tell(pair(), &[(Flaw::Sentinel(Planted::TellsBeforeWrite), Rule::Recorded)], |w| {
+    tell(pair(), &[(Flaw::Sentinel(SentinelMistake::TellsBeforeWrite), Rule::Recorded)], |w| {
         w.stop_node(A);
         w.plan.write = 50 * MS;
         takes_over(w, B);
@@ -193,7 +193,7 @@ fn a_silent_member_counts_until_the_sentinels_have_struck_it() {
 
 #[test]
 fn a_sentinel_with_a_fresh_file_has_no_vote() {
-    tell(pair(), &[(Flaw::Sentinel(Planted::CountsByHearsay), Rule::Kept)], |w| {
+    tell(pair(), &[(Flaw::Sentinel(SentinelMistake::CountsByHearsay), Rule::Kept)], |w| {
         one_sentinel_sleeps_through_a_change(w);
         w.lose_file(1);
         (1..3).for_each(|s| w.start_sentinel(s));

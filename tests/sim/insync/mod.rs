@@ -11,20 +11,15 @@ use redoubt_insync::{Mistake, Settings, State, Step};
 use redoubt_lab::sim::checks::Rule;
 use redoubt_lab::sim::insync::Disk;
 use redoubt_lab::sim::node::Life;
-use redoubt_lab::sim::plan::{Kind, Plan, Planted};
+use redoubt_lab::sim::plan::{Flaw, Kind, Plan, SentinelMistake};
 use redoubt_lab::sim::time::{MS, SECOND, Us};
 use redoubt_lab::sim::world::World;
+use redoubt_planted::Planted;
 
 /// The nodes; A begins as the master. The hosts of the Sentinels are 0, 1 and 2.
 const A: usize = 0;
 const B: usize = 1;
 const C: usize = 2;
-
-#[derive(Clone, Copy, Debug)]
-enum Flaw {
-    Node(Mistake),
-    Sentinel(Planted),
-}
 
 fn target(target: u32) -> Settings {
     Settings { target, ..Settings::default() }
@@ -49,11 +44,7 @@ fn begun(plan: Plan) -> World {
 /// Tells a story in a deployment that has run for a while. Service has to come back when all is healed.
 fn tell(plan: Plan, flaws: &[(Flaw, Rule)], story: impl Fn(&mut World)) {
     for flaw in std::iter::once(None).chain(flaws.iter().map(Some)) {
-        let mut world = begun(match flaw {
-            Some(&(Flaw::Node(mistake), _)) => Plan { mistake: Some(mistake), ..plan.clone() },
-            Some(&(Flaw::Sentinel(planted), _)) => Plan { planted: Some(planted), ..plan.clone() },
-            None => plan.clone(),
-        });
+        let mut world = begun(Plan { planted: Planted::new(flaw.map(|f| f.0)), ..plan.clone() });
         heal(&mut world);
         world.run(1500 * MS);
         (world.promise.longest_pause, world.history) = (0, Some(Vec::new()));
@@ -71,7 +62,7 @@ fn tell(plan: Plan, flaws: &[(Flaw, Rule)], story: impl Fn(&mut World)) {
 /// Asserts something of the product as it is, without a planted mistake.
 #[track_caller]
 fn expect(w: &World, holds: bool) {
-    let is_flawed = w.plan.mistake.is_some() || w.plan.planted.is_some();
+    let is_flawed = w.plan.planted.get().is_some();
     assert!(
         holds || is_flawed,
         "at {} ms, longest pause {} ms, {:?}",

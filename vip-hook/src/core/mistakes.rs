@@ -19,19 +19,4 @@ pub(super) enum Mistake {
 }
 
 /// Which mistake is planted.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Planted(#[cfg(test)] pub(super) Option<Mistake>);
-
-impl Planted {
-    /// Whether this rule is left out.
-    pub(super) fn is(self, mistake: Mistake) -> bool {
-        #[cfg(test)]
-        let planted = self.0 == Some(mistake);
-        #[cfg(not(test))]
-        let planted = {
-            let _ = mistake;
-            false
-        };
-        planted
-    }
-}
+pub(super) type Planted = redoubt_planted::Planted<Mistake>;

@@ -187,7 +187,7 @@ impl World {
             }
             conf => {
                 let mut cluster = Cluster::new(config, conf, seed, clock);
-                cluster.planted = Planted(planted);
+                cluster.planted = Planted::new(planted);
                 Machine::Ours(Box::new(cluster))
             }
         });

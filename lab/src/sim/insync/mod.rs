@@ -14,6 +14,7 @@ use rand::Rng;
 use redoubt_insync::{CopyId, Facts, Link, Member, Mistake, Ms, Order, Output, Settings, Step, Terms, WAKE};
 
 use super::node::Life;
+use super::plan::Flaw;
 use super::time::{Clock, MS, SECOND, Us};
 use super::world::{Event, World};
 
@@ -146,10 +147,10 @@ impl World {
             Disk::Moved => (fresh, store.member.terms(), 0),
             Disk::Empty => (fresh, Terms::default(), 0),
         };
-        let ends_claim_late = disk == Disk::Moved && self.plan.mistake == Some(Mistake::EndsClaimLate);
+        let ends_claim_late = disk == Disk::Moved && self.plan.planted.is(Flaw::Node(Mistake::EndsClaimLate));
         store.false_claim = ends_claim_late.then_some(claim);
         // A node that never changes its id would keep the one under which it loads.
-        let first = if self.plan.mistake == Some(Mistake::KeepsItsId) { copy } else { fresh };
+        let first = if self.plan.planted.is(Flaw::Node(Mistake::KeepsItsId)) { copy } else { fresh };
         store.recalled = (copy != first).then_some(copy);
         store.log.truncate(length);
         store.young.clear();
@@ -158,7 +159,9 @@ impl World {
             store.member.declare_restore();
             self.promise.is_waived = true;
         }
-        self.plan.mistake.into_iter().for_each(|mistake| store.member.plant(mistake));
+        if let Some(Flaw::Node(mistake)) = self.plan.planted.get() {
+            store.member.plant(mistake);
+        }
         (store.kept, store.held, store.restarts_at) = (0, Vec::new(), None);
         self.trace(|w| format!("{} holds copy {copy} up to {length}", w.node_name(n)));
         self.queue.push(self.nodes[n].loading_until.max(self.now), Event::Work(n));

@@ -5,7 +5,7 @@ use redoubt_wire::resp::reply::Reply;
 
 use super::change::refuse;
 use super::{Answer, Call};
-use crate::core::config::Planted;
+use crate::core::mistakes::Mistake;
 use crate::core::model::Target;
 use crate::core::names::Unresolved;
 use crate::core::timers::Due;
@@ -42,7 +42,7 @@ impl Core {
         let Some(m) = found else { return Answer::Now };
         self.ask_back(m, call.now);
         self.masters[m].due = call.now;
-        if !candidate || self.planted == Some(Planted::VoteBeforeWrite) {
+        if !candidate || self.planted.is(Mistake::VoteBeforeWrite) {
             return Answer::Now;
         }
         let mut without = Reply::new(call.reply.protocol);

@@ -12,8 +12,8 @@ use super::plan::{Plan, Purpose};
 use super::record::Holder;
 use super::stand::{Change, Phase, Stepped};
 use super::{InSync, Record, Seen};
-use crate::core::config::Planted;
 use crate::core::link::{LinkKey, Pending};
+use crate::core::mistakes::Mistake;
 use crate::core::model::{Cause, Target};
 use crate::core::refusals::as_one_line;
 use crate::core::timers::{Due, Ms};
@@ -278,7 +278,7 @@ impl Core {
             }
             (Phase::Write, _) => {
                 if self.check_majority(m, &draft.record, &change.step.agreed).is_err()
-                    && self.planted != Some(Planted::TellsBeforeWrite)
+                    && !self.planted.is(Mistake::TellsBeforeWrite)
                 {
                     return self.canvass(m, "WRITE", now, due);
                 }

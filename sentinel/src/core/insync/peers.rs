@@ -9,8 +9,8 @@ use rand::Rng;
 
 use super::{Record, Report, Seat};
 use crate::core::Core;
-use crate::core::config::Planted;
 use crate::core::link::{LinkKey, Pending};
+use crate::core::mistakes::Mistake;
 use crate::core::model::{MasterId, Target};
 use crate::core::refusals::as_one_line;
 use crate::core::timers::{MAX_PENDING_COMMANDS, Ms};
@@ -138,7 +138,7 @@ impl Core {
 
     fn hear(&mut self, m: usize, report: &Report, is_write: bool, now: Ms) {
         let newer = report.record.as_ref().filter(|record| record.epoch > self.masters[m].insync.epoch());
-        if let Some(record) = newer.filter(|_| is_write || self.planted != Some(Planted::VoteWithoutRecord)) {
+        if let Some(record) = newer.filter(|_| is_write || !self.planted.is(Mistake::VoteWithoutRecord)) {
             self.keep_record(m, record.clone(), now);
         }
         let from = &report.seat.run_id;

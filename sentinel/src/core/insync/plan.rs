@@ -11,8 +11,8 @@ use super::nodes::Node;
 use super::record::Holder;
 use super::{Record, Seat};
 use crate::core::Core;
-use crate::core::config::Planted;
 use crate::core::link::LinkKey;
+use crate::core::mistakes::Mistake;
 use crate::core::model::Cause;
 use crate::core::timers::Ms;
 
@@ -124,9 +124,8 @@ impl Core {
             ));
         }
         let Some(base) = in_force else { return self.plan_start(m, nodes, now) };
-        let is_member = |node: &Node<'_>| {
-            base.has(node.seen.status.copy) || self.planted == Some(Planted::PromotesOutsider)
-        };
+        let is_member =
+            |node: &Node<'_>| base.has(node.seen.status.copy) || self.planted.is(Mistake::PromotesOutsider);
         let members: Vec<&Node<'_>> =
             nodes.iter().filter(|node| !node.is_loading && is_member(node)).collect();
         match members.iter().find(|node| node.seen.status.copy == base.master.copy && node.seen.serves_set())

@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 
 use super::{Record, Report, Seat};
 use crate::core::Core;
-use crate::core::config::Planted;
 use crate::core::link::ConnState;
+use crate::core::mistakes::Mistake;
 use crate::core::model::Target;
 use crate::core::timers::Ms;
 
@@ -53,8 +53,8 @@ impl Core {
         record: &Record,
         seats: &BTreeSet<Seat>,
     ) -> Result<(), String> {
-        let by_hearsay = self.planted == Some(Planted::CountsByHearsay)
-            && 2 * seats.len() > self.masters[m].peers.len() + 1;
+        let by_hearsay =
+            self.planted.is(Mistake::CountsByHearsay) && 2 * seats.len() > self.masters[m].peers.len() + 1;
         if record.is_majority(seats) || by_hearsay {
             return Ok(());
         }

@@ -64,7 +64,7 @@ fn round_of(stage: &Stage) -> u64 {
 
 #[test]
 fn a_renewal_without_the_age_rule_is_noticed() {
-    assert!(both_hold_after_two_quick_failovers(Planted(Some(Mistake::NoAgeOnRenewal))));
+    assert!(both_hold_after_two_quick_failovers(Planted::new(Some(Mistake::NoAgeOnRenewal))));
     assert!(!both_hold_after_two_quick_failovers(Planted::default()));
 }
 

@@ -357,7 +357,7 @@ impl World {
         it.agent = Process::Runs;
         it.holder = Holder::new(settings, it.stored_epoch, it.clock.read(self.now));
         if let Some(Flaw::Holder(mistake)) = flaw {
-            it.holder.planted = Planted(Some(mistake));
+            it.holder.planted = Planted::new(Some(mistake));
         }
         it.inbox.clear();
         it.platform.clear();

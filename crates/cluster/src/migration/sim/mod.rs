@@ -23,7 +23,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_simkit::seeds::Seeds;
-use world::{Channel, DiskMistake, SOURCE, TARGET, World};
+use world::{Channel, SOURCE, TARGET, World};
 
 use super::Phase;
 use crate::Ms;
@@ -152,20 +152,12 @@ fn each_rule_is_needed() {
 #[test]
 fn a_target_without_a_replica_has_the_keys_on_disk_before_the_source_gives_them_up() {
     let restart = (Phase::Clearing, 0, TARGET, Fault::OldSnapshot(30));
-    let stories: [(DiskMistake, &[Blow], usize); 2] = [
-        (DiskMistake::NoSnapshot, &[restart], TARGET),
-        (
-            DiskMistake::FailedSyncIgnored,
-            &[(Phase::Receiving, 0, TARGET, Fault::FailedSync), restart],
-            SOURCE,
-        ),
+    let stories: [(Mistake, &[Blow], usize); 2] = [
+        (Mistake::NoSnapshot, &[restart], TARGET),
+        (Mistake::FailedSyncIgnored, &[(Phase::Receiving, 0, TARGET, Fault::FailedSync), restart], SOURCE),
     ];
     for (mistake, blows, owner) in stories {
-        let run = |planted| {
-            let mut world = World::new(Xoshiro256PlusPlus::seed_from_u64(1), 0, blows, None);
-            world.disk_mistake = planted;
-            world.run()
-        };
+        let run = |planted| World::new(Xoshiro256PlusPlus::seed_from_u64(1), 0, blows, planted).run();
         assert_eq!(run(None), Ok(owner), "the story of {mistake:?}");
         assert!(
             run(Some(mistake)).is_err_and(|rule| rule.contains("without write")),

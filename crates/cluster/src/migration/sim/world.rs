@@ -38,13 +38,6 @@ pub enum Channel {
     Disk,
 }
 
-/// A mistake of the target's driver, which the simulator must notice.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DiskMistake {
-    NoSnapshot,
-    FailedSyncIgnored,
-}
-
 enum Event {
     Bus(Input),
     Written(u64, String),
@@ -60,7 +53,6 @@ enum Event {
 
 pub struct World {
     pub traces: bool,
-    pub disk_mistake: Option<DiskMistake>,
     /// The longest virtual time in which nobody served the slot, since the migration began.
     pub longest_outage_ms: Ms,
     served_at: Ms,
@@ -89,7 +81,6 @@ impl World {
         let replaces = |blow: &Blow| forgets(blow) || matches!(blow.3, Fault::Crash(_) | Fault::Freeze(_));
         let mut world = World {
             traces: false,
-            disk_mistake: None,
             longest_outage_ms: 0,
             served_at: BEGIN_MS,
             rng,
@@ -127,7 +118,7 @@ impl World {
     fn start(&mut self, host: usize, file: String, mut dataset: Dataset) -> Node {
         let conf = NodesConf::parse(&file, false).unwrap();
         let mut bus = Cluster::new(self.plan.config(host), Some(conf), self.rng.random(), self.now);
-        bus.planted = Planted(self.planted);
+        bus.planted = Planted::new(self.planted);
         let has_visible_keys = !dataset.writes.is_empty() && dataset.records.is_empty();
         if has_visible_keys && !bus.data_loaded(self.now, &[SLOT].into_iter().collect()).is_empty() {
             dataset.writes.clear();
@@ -264,10 +255,10 @@ impl World {
             }
             Event::Saved(name, dataset) => {
                 node.is_saving = false;
-                if !node.fails_to_sync && self.disk_mistake != Some(DiskMistake::NoSnapshot) {
+                if !node.fails_to_sync && self.planted != Some(Mistake::NoSnapshot) {
                     node.snapshot = dataset;
                 }
-                let reports = node.fails_to_sync && self.disk_mistake != Some(DiskMistake::FailedSyncIgnored);
+                let reports = node.fails_to_sync && self.planted != Some(Mistake::FailedSyncIgnored);
                 let result = if reports { Err("the sync failed".into()) } else { Ok(()) };
                 node.with(now, |all, host| all.handle(host, name, migration::Input::Saved(result)));
             }

@@ -1,0 +1,25 @@
+//! Mistakes that the simulator must notice: each takes a rule out of the Sentinel. Only tests can plant one.
+
+/// A rule left out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mistake {
+    /// A vote is told before it is on disk.
+    VoteBeforeWrite,
+    /// Votes of older epochs count.
+    OldVotesCount,
+    /// A promotion that went out and was not confirmed is tried with another replica in the same epoch.
+    PromoteAgain,
+    /// Whom a Sentinel vouched for is not remembered.
+    ForgetVouches,
+    /// In-sync rule 2: a leader goes by the record that it had before the votes.
+    VoteWithoutRecord,
+    /// In-sync rule 3: any majority of the known Sentinels will do.
+    CountsByHearsay,
+    /// In-sync rule 4: a node outside of the set may take over.
+    PromotesOutsider,
+    /// In-sync rule 5: the master is told before a majority has the record.
+    TellsBeforeWrite,
+}
+
+/// Which mistake is planted.
+pub type Planted = redoubt_planted::Planted<Mistake>;
