@@ -5,8 +5,10 @@
 //! meet at the engine's lock, in [`shared`]. Nothing here knows what a command does.
 
 pub mod check;
+pub mod clock;
 pub mod cluster;
 pub mod connection;
+pub mod fault;
 pub mod persistence;
 pub mod process;
 pub mod replication;

@@ -4,12 +4,15 @@
 //! The lock is held for one batch of one client. Outputs are delivered while it is held, so
 //! that two batches cannot overtake each other on their way to a third client.
 
+mod lock_priority;
+
 use std::collections::HashMap;
 use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use lock_priority::LockPriority;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use redoubt_engine::Engine;
 use redoubt_engine::commands::client;
@@ -27,13 +30,15 @@ use super::replication::writer::ReplicaWriter;
 use crate::connection::busy_script::BusyScript;
 use crate::connection::client_memory::ClientMemory;
 use crate::connection::outbox::{Close, Outbox, Verdict};
+use crate::fault::Vital;
 use crate::persistence::aof::Aof;
 use crate::persistence::aside::Aside;
 use crate::persistence::snapshot_point::SnapshotPoints;
 use crate::persistence::watermark::Watermark;
-use crate::process::fault::Vital;
-use crate::process::lock_priority::LockPriority;
 use crate::replication::insync::{Hold, InSync};
+
+/// At most this many connections own their buffer for input.
+pub(crate) const MOST_OWNERS: usize = 8;
 
 /// Shared by the workers, the control thread and the pool.
 #[derive(Debug)]
@@ -127,21 +132,6 @@ impl DerefMut for Locked<'_> {
     }
 }
 
-/// A client's place among `maxclients`, which is given back when this is dropped, whatever becomes of its connection.
-#[derive(Debug)]
-pub struct Place {
-    /// Where the place is.
-    pub shared: Arc<Shared>,
-    /// The client's number.
-    pub id: ClientId,
-}
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        self.shared.disconnect(self.id);
-    }
-}
-
 /// A request to the control thread.
 #[derive(Debug)]
 pub enum Control {
@@ -200,7 +190,7 @@ impl Shared {
             aside: Aside::default(),
             cluster: None,
             on_disk: Watermark::default(),
-            owners: Arc::new(Semaphore::new(crate::connection::input::MOST_OWNERS)),
+            owners: Arc::new(Semaphore::new(MOST_OWNERS)),
             writers: RwLock::default(),
             write_delay_ms: AtomicU64::new(0),
             trash,
@@ -213,7 +203,7 @@ impl Shared {
         Locked::new(self.core.try_lock().unwrap_or_else(|| self.busy_script.wait_outside(&self.core)))
     }
 
-    /// As [`Shared::lock`], but does not wait for the end of a slow script (`lobby.rs`). The caller may then find half a script in
+    /// As [`Shared::lock`], but does not wait for the end of a slow script (`connection/busy_script.rs`). The caller may then find half a script in
     /// the engine, and nothing but the engine in the core.
     #[inline]
     pub fn visit(&self) -> Locked<'_> {
@@ -221,7 +211,7 @@ impl Shared {
         Locked::new(core.unwrap_or_else(|| self.busy_script.wait_inside(&self.core)))
     }
 
-    /// One of the many turns with the lock of work that has a thread of its own. Clients go first (`right_of_way.rs`).
+    /// One of the many turns with the lock of work that has a thread of its own. Clients go first (`shared/lock_priority.rs`).
     pub fn background_turn<T>(&self, work: impl FnOnce(&mut Core) -> T) -> T {
         self.lock_priority.turn(|| self.lock(), |mut core| work(&mut core))
     }

@@ -13,8 +13,9 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::connection::Connection;
-use super::shared::{Control, Place, Shared};
-use crate::process::clock;
+use super::shared::{Control, Shared};
+use crate::clock;
+use crate::connection::ClientHandle;
 
 /// What the connections of a node share, and the ends of its channels.
 #[derive(Debug)]
@@ -40,8 +41,8 @@ impl Stage {
     pub fn connect(&self) -> (Connection<UnixStream>, ClientId, UnixStream) {
         let (ours, theirs) = UnixStream::pair().expect("a pair of sockets");
         let (id, outbox) = self.shared.lock().connect("/client:0", "/node:0", -1, clock::unix_ms());
-        let place = Place { shared: self.shared.clone(), id };
-        (Connection::new(place, ours, outbox), id, theirs)
+        let client = ClientHandle { shared: self.shared.clone(), id };
+        (Connection::new(client, ours, outbox), id, theirs)
     }
 
     /// Runs a command line as another client, and returns its encoded reply.

@@ -30,7 +30,7 @@
 //! A command whose arguments mean something else later (XREAD with `$`) passes `wait_for_keys` the arguments to be run with.
 //!
 //! Clients are served in the order in which they began to wait for a key, and keys in the order in which they have changed. Who
-//! finds nothing after all (the key has expired) keeps its turn. A change that a served command makes serves others in turn,
+//! finds nothing after all (the key has expired) keeps its ticket. A change that a served command makes serves others in turn,
 //! before any other client's command runs.
 
 use std::sync::Arc;
@@ -43,7 +43,7 @@ use super::commands::long_double::LongDouble;
 use super::commands::{Command, Cx};
 use super::error::CommandError;
 use super::execute::{Caller, Executed};
-use super::key_index::{KEY_OVERHEAD, KeyFigures, Turn};
+use super::key_index::{KEY_OVERHEAD, KeyFigures, Ticket};
 use super::request::{EndOfWait, Output, Unblock};
 use super::session::{ClientId, Session};
 use super::transaction::Queued;
@@ -67,7 +67,7 @@ pub struct KeyWait {
     /// Runs again when a key has changed.
     command: Queued,
     db: usize,
-    keys: Vec<(Arc<[u8]>, Turn)>,
+    keys: Vec<(Arc<[u8]>, Ticket)>,
     kind: Kind,
     on_loss: bool,
     /// Unix time at which it ends, in ms.
@@ -132,18 +132,18 @@ impl Cx<'_> {
         self.engine.has_key_observers = true;
         self.engine.has_begun_to_wait = true;
         if self.engine.is_serving {
-            // It keeps its turns and its deadline.
+            // It keeps its tickets and its deadline.
             return true;
         }
         let (db, client) = (self.session.db, self.session.id);
-        let mut keys: Vec<(Arc<[u8]>, Turn)> = Vec::with_capacity(wait.keys.len());
+        let mut keys: Vec<(Arc<[u8]>, Ticket)> = Vec::with_capacity(wait.keys.len());
         let mut sorted = wait.keys.to_vec();
         sorted.sort_unstable();
         sorted.dedup();
         for key in sorted {
             let key: Arc<[u8]> = Arc::from(key);
-            let turn = self.engine.watch.wait(db, key.clone(), client, wait.on_loss);
-            keys.push((key, turn));
+            let ticket = self.engine.watch.wait(db, key.clone(), client, wait.on_loss);
+            keys.push((key, ticket));
         }
         let command = Queued::new(self.command, args);
         let memory = command.memory() + keys.iter().map(|(key, _)| KEY_OVERHEAD + key.len()).sum::<usize>();
@@ -171,9 +171,9 @@ impl Engine {
         }
         while let Some((db, key)) = self.watch.take_ready() {
             // Who begins to wait from now on has seen what there is.
-            let (mut turn, last) = (0, self.watch.last_turn());
-            while let Some((next, client)) = self.watch.next_waiting(db, &key, turn, last) {
-                turn = next;
+            let (mut ticket, last) = (0, self.watch.last_ticket());
+            while let Some((next, client)) = self.watch.next_waiting(db, &key, ticket, last) {
+                ticket = next;
                 let kind = self.live_kind(db, &key);
                 if kind.is_none() && !self.watch.has_waiting_for_loss(db, &key) {
                     break;
@@ -250,8 +250,8 @@ impl Engine {
     }
 
     fn forget_wait(&mut self, client: ClientId, wait: &KeyWait) {
-        for (key, turn) in &wait.keys {
-            self.watch.end_wait(wait.db, key, *turn, wait.on_loss);
+        for (key, ticket) in &wait.keys {
+            self.watch.end_wait(wait.db, key, *ticket, wait.on_loss);
         }
         debug_assert!(self.clients.get(client).is_none_or(|session| session.wait.is_none()));
     }

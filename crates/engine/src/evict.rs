@@ -25,7 +25,7 @@ const BYTES_PER_STEP: usize = 256 * 1024;
 /// Chunks by which a victim's size is judged. They are many, since other keys would go for what a guess has missed.
 const WEIGHED_CHUNKS: usize = 2048;
 /// For so long no key is evicted while memory of a guessed size is being freed. It has an end, lest a flow of deletions lift the limit.
-const FREEING_PATIENCE_MS: u64 = 100;
+const FREEING_TIMEOUT_MS: u64 = 100;
 /// More samples choose no better key, and would make an eviction slow. Redis 7.4 has this limit too.
 const MOST_SAMPLES: usize = 64;
 /// Candidates that are remembered.
@@ -129,7 +129,7 @@ impl Engine {
             && self.keyspace.freeing().is_guessed()
             && {
                 let now_ms = self.monotonic_ms();
-                now_ms - *self.eviction.waits_since_ms.get_or_insert(now_ms) < FREEING_PATIENCE_MS
+                now_ms - *self.eviction.waits_since_ms.get_or_insert(now_ms) < FREEING_TIMEOUT_MS
             }
     }
 
@@ -417,7 +417,7 @@ mod tests {
         run(&mut e, c, 0, "DEL uneven");
         USED.store(5_000_000, Relaxed);
         let at_once = (run(&mut e, c, 0, "SET new 1"), e.stats.evicted_keys);
-        e.ticks = || FREEING_PATIENCE_MS * 1_000_000;
+        e.ticks = || FREEING_TIMEOUT_MS * 1_000_000;
         let later = e.evict();
         USED.store(0, Relaxed);
         assert_eq!((at_once, later), (("+OK\r\n".into(), 0), Room::Full));

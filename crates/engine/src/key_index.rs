@@ -27,8 +27,8 @@ const CACHED_KEY_OVERHEAD: usize = 200;
 /// The bytes for each client that has cached a key, with the room that its list has to spare.
 const CACHER_BYTES: usize = 12;
 
-/// A place in the order in which clients began to wait. It never comes back.
-pub type Turn = u64;
+/// A number in the order in which clients began to wait. It never comes back.
+pub type Ticket = u64;
 
 /// Clients that have a key cached, in the order of their numbers.
 pub type Cachers = SmallVec<[ClientId; 2]>;
@@ -78,7 +78,7 @@ struct InDb {
     told: ClientSet,
     /// Those who began to watch when the key had expired and was still there: that it is deleted then is no change.
     watching_expired: ClientSet,
-    waiting: BTreeMap<Turn, ClientId>,
+    waiting: BTreeMap<Ticket, ClientId>,
     /// How many of those who wait are told as well when the key is lost.
     waiting_for_loss: usize,
     /// It is in `KeyIndex::ready`.
@@ -151,24 +151,24 @@ impl KeyIndex {
     }
 
     /// `client` waits for `key` from now on, behind all who do already. With `on_loss` it is told as well when the key is gone.
-    pub fn wait(&mut self, db: usize, key: Arc<[u8]>, client: ClientId, on_loss: bool) -> Turn {
+    pub fn wait(&mut self, db: usize, key: Arc<[u8]>, client: ClientId, on_loss: bool) -> Ticket {
         self.last_number += 1;
-        let turn = self.last_number;
+        let ticket = self.last_number;
         let place = self.in_db_mut(db, key);
-        place.waiting.insert(turn, client);
+        place.waiting.insert(ticket, client);
         place.waiting_for_loss += usize::from(on_loss);
         let (is_first, is_first_for_loss) =
             (place.waiting.len() == 1, on_loss && place.waiting_for_loss == 1);
         self.blocking += usize::from(is_first);
         self.blocking_on_loss += usize::from(is_first_for_loss);
-        turn
+        ticket
     }
 
-    /// Whoever has `turn` no longer waits for `key`.
-    pub fn end_wait(&mut self, db: usize, key: &[u8], turn: Turn, on_loss: bool) {
+    /// Whoever has `ticket` no longer waits for `key`.
+    pub fn end_wait(&mut self, db: usize, key: &[u8], ticket: Ticket, on_loss: bool) {
         let (mut was_last, mut was_last_for_loss) = (false, false);
         self.update(db, key, |place| {
-            if place.waiting.remove(&turn).is_some() {
+            if place.waiting.remove(&ticket).is_some() {
                 place.waiting_for_loss -= usize::from(on_loss);
                 (was_last, was_last_for_loss) =
                     (place.waiting.is_empty(), on_loss && place.waiting_for_loss == 0);
@@ -178,10 +178,16 @@ impl KeyIndex {
         self.blocking_on_loss -= usize::from(was_last_for_loss);
     }
 
-    /// The first client that waits for `key` with a turn between `after` and `last`.
-    pub fn next_waiting(&self, db: usize, key: &[u8], after: Turn, last: Turn) -> Option<(Turn, ClientId)> {
+    /// The first client that waits for `key` with a ticket between `after` and `last`.
+    pub fn next_waiting(
+        &self,
+        db: usize,
+        key: &[u8],
+        after: Ticket,
+        last: Ticket,
+    ) -> Option<(Ticket, ClientId)> {
         let place = self.place(db, key).filter(|_| after < last)?;
-        place.waiting.range(after + 1..=last).next().map(|(turn, client)| (*turn, *client))
+        place.waiting.range(after + 1..=last).next().map(|(ticket, client)| (*ticket, *client))
     }
 
     /// Whether somebody who waits for `key` is told of its loss.
@@ -189,8 +195,8 @@ impl KeyIndex {
         self.place(db, key).is_some_and(|place| place.waiting_for_loss > 0)
     }
 
-    /// The last turn that was given.
-    pub fn last_turn(&self) -> Turn {
+    /// The last ticket that was given.
+    pub fn last_ticket(&self) -> Ticket {
         self.last_number
     }
 
@@ -455,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_wait_have_their_turns_and_a_key_is_ready_once() {
+    fn those_who_wait_have_their_tickets_and_a_key_is_ready_once() {
         let mut index = KeyIndex::default();
         let first = index.wait(0, key("k"), 7, false);
         let second = index.wait(0, key("k"), 5, true);
@@ -464,7 +470,7 @@ mod tests {
         dirty(&mut index, 0, b"k");
         assert_eq!(index.take_ready(), Some((0, key("k"))));
         assert!(!index.has_ready());
-        let last = index.last_turn();
+        let last = index.last_ticket();
         assert_eq!(index.next_waiting(0, b"k", 0, last), Some((first, 7)));
         assert_eq!(index.next_waiting(0, b"k", first, last), Some((second, 5)));
         assert_eq!(index.next_waiting(0, b"k", second, last), None);

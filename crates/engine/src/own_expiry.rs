@@ -10,13 +10,13 @@ use super::Engine;
 use super::load::Loading;
 
 /// A key of a database.
-type Place = (usize, Arc<[u8]>);
+type DbKey = (usize, Arc<[u8]>);
 
 /// The keys in the order in which they are looked at, each once.
 #[derive(Debug, Default)]
 pub struct OwnExpiring {
-    queue: VecDeque<Place>,
-    known: HashSet<Place, ahash::RandomState>,
+    queue: VecDeque<DbKey>,
+    known: HashSet<DbKey, ahash::RandomState>,
 }
 
 impl OwnExpiring {
@@ -31,7 +31,7 @@ impl OwnExpiring {
     }
 
     fn add(&mut self, db: usize, key: &[u8]) {
-        let place: Place = (db, Arc::from(key));
+        let place: DbKey = (db, Arc::from(key));
         if self.known.insert(place.clone()) {
             self.queue.push_back(place);
         }

@@ -23,8 +23,8 @@ use tokio::sync::{Notify, watch};
 
 use super::link::{Frame, Link};
 use super::settings::Settings;
-use crate::process::clock;
-use crate::process::fault::Vital;
+use crate::clock;
+use crate::fault::Vital;
 
 /// While so many bytes of other nodes' PUBLISH wait for a busy engine, a connection that brings more is not read.
 const MOST_UNDELIVERED: usize = 64 << 20;

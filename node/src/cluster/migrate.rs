@@ -13,8 +13,8 @@ use redoubt_persist::rdb::dump_payload;
 use redoubt_wire::resp::reply::Reply;
 
 use super::peer::Peer;
+use crate::clock;
 use crate::connection::tasks::blocking;
-use crate::process::clock;
 use crate::shared::Shared;
 
 /// How many connections are kept, and for how long: Redis's numbers.

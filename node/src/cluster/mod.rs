@@ -23,8 +23,8 @@ use redoubt_net::listen;
 use tokio::sync::oneshot;
 
 use super::shared::Shared;
-use crate::process::clock;
-use crate::process::fault::Vital;
+use crate::clock;
+use crate::fault::Vital;
 
 /// How often the keys of lost slots ask whether the pause that keeps them is over.
 const WHILE_PAUSED: Duration = Duration::from_millis(100);

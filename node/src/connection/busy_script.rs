@@ -31,7 +31,7 @@ use redoubt_wire::notice;
 
 use super::outbox::{Close, Verdict};
 use super::worker;
-use crate::process::clock;
+use crate::clock;
 use crate::shared::{Core, Shared};
 
 /// Who waits for the lock looks so often whether the lobby has opened.

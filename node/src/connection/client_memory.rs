@@ -10,7 +10,7 @@ use redoubt_engine::session::{Class, ClientId, Session};
 use redoubt_wire::notice;
 
 use super::outbox::Close;
-use crate::process::clock;
+use crate::clock;
 use crate::shared::Core;
 
 /// The last weights of the clients that hold anything.

@@ -14,8 +14,6 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::workspace::{KEEP_BYTES, READ_BYTES};
 
-/// So many connections own their buffer at most.
-pub const MOST_OWNERS: usize = 8;
 /// An owner keeps a buffer up to this size, while its requests fill a quarter of it.
 const OWNED_BYTES: usize = 2 * 1024 * 1024;
 

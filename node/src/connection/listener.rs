@@ -10,10 +10,12 @@ use redoubt_net::listen::{self, Addresses, ListenError, Listeners};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
 use super::worker::{Workers, in_order};
+use crate::clock;
+use crate::connection::ClientHandle;
 use crate::connection::{Connection, Socket};
-use crate::process::fault::Vital;
-use crate::process::{clock, open_files};
-use crate::shared::{Place, Shared};
+use crate::fault::Vital;
+use crate::process::open_files;
+use crate::shared::Shared;
 
 /// The end of the process waits so long at most for the listeners to close.
 const CLOSING_MS: u64 = 200;
@@ -112,11 +114,11 @@ fn admit<S: Socket>(
     }
     let (id, outbox) = core.connect(&addr, &laddr, fd, clock::unix_ms());
     drop(core);
-    let place = Place { shared: shared.clone(), id };
+    let client = ClientHandle { shared: shared.clone(), id };
     workers.spawn(async move {
         if let Ok(socket) = register() {
             // A task of its own is as small as the connection, since it does not keep what registering took.
-            let mut connection = Connection::new(place, socket, outbox);
+            let mut connection = Connection::new(client, socket, outbox);
             tokio::spawn(async move { in_order(std::pin::pin!(connection.serve())).await });
         }
     });

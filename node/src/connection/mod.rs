@@ -36,7 +36,7 @@ use redoubt_engine::commands::client;
 use redoubt_engine::config::OutputLimit;
 use redoubt_engine::execute::{Executed, Progress};
 use redoubt_engine::request::{Hole, Unblock};
-use redoubt_engine::session::{Buffers, Session};
+use redoubt_engine::session::{Buffers, ClientId, Session};
 use redoubt_values::memory::LOOK_AHEAD;
 use redoubt_wire::quoting::quote_always;
 use redoubt_wire::resp::request::Limits;
@@ -46,11 +46,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Sleep, sleep};
 
 use super::replication::writer::ReplicaWriter;
-use super::shared::{Place, warn_of_output};
+use super::shared::{Shared, warn_of_output};
+use crate::clock;
 use crate::connection::outbox::{Close, Mail, Outbox, Overrun, Verdict};
 use crate::connection::traffic::Traffic;
 use crate::connection::workspace::{READ_BYTES, Workspace};
-use crate::process::clock;
 
 /// A turn ends after this many commands, so that others get theirs.
 const COMMANDS_PER_TURN: usize = 256;
@@ -64,6 +64,21 @@ const UNAUTHENTICATED_BYTES: usize = 64 * 1024;
 /// A socket of any kind.
 pub trait Socket: AsyncRead + AsyncWrite + AsFd + Unpin + Send + 'static {}
 impl<T: AsyncRead + AsyncWrite + AsFd + Unpin + Send + 'static> Socket for T {}
+
+/// A client's registration with the node. Dropping it frees the client's share of `maxclients`, whatever became of its connection.
+#[derive(Debug)]
+pub struct ClientHandle {
+    /// The node that the client is registered with.
+    pub shared: Arc<Shared>,
+    /// The client's number.
+    pub id: ClientId,
+}
+
+impl Drop for ClientHandle {
+    fn drop(&mut self) {
+        self.shared.disconnect(self.id);
+    }
+}
 
 /// Why the loop woke up.
 enum Event {
@@ -82,7 +97,7 @@ enum Event {
 }
 
 /// How a turn ended.
-enum Turn {
+enum TurnEnd {
     /// All that was complete is executed. The next read needs so much room.
     Idle(usize),
     /// There is more to execute; others go first.
@@ -113,7 +128,7 @@ struct Holes {
 /// A connection between its socket and the engine.
 #[derive(Debug)]
 pub struct Connection<S> {
-    place: Place,
+    client: ClientHandle,
     socket: S,
     outbox: Arc<Outbox>,
     /// Absent while there is nothing to do.
@@ -123,7 +138,7 @@ pub struct Connection<S> {
     limit: OutputLimit,
     overrun: Overrun,
     /// Runs out when too much has waited for too long.
-    patience: Option<Pin<Box<Sleep>>>,
+    output_timeout: Option<Pin<Box<Sleep>>>,
     /// What the outbox was told of bytes that the socket does not take.
     unsent: usize,
     /// Since SYNC or PSYNC: what the client is sent now, instead of replies.
@@ -141,24 +156,24 @@ pub struct Connection<S> {
 impl<S> Drop for Connection<S> {
     fn drop(&mut self) {
         if let Some(work) = &mut self.work {
-            self.place.shared.on_disk.leave(&mut work.disk);
+            self.client.shared.on_disk.leave(&mut work.disk);
         }
-        self.traffic.count(&mut self.place.shared.visit().engine.stats);
+        self.traffic.count(&mut self.client.shared.visit().engine.stats);
     }
 }
 
 impl<S: Socket> Connection<S> {
-    /// A connection of the client with this place, whose outbox is `outbox`.
-    pub fn new(place: Place, socket: S, outbox: Arc<Outbox>) -> Self {
+    /// A connection of `client`, whose outbox is `outbox`.
+    pub fn new(client: ClientHandle, socket: S, outbox: Arc<Outbox>) -> Self {
         Connection {
-            place,
+            client,
             socket,
             outbox,
             work: None,
             traffic: Traffic::default(),
             limit: OutputLimit::default(),
             overrun: Overrun::default(),
-            patience: None,
+            output_timeout: None,
             unsent: 0,
             replica: None,
             input_ended: false,
@@ -208,8 +223,8 @@ impl<S: Socket> Connection<S> {
                 // Others that are ready execute first, so that one write to each replica
                 // serves all; what is acknowledged below is in the replicas' sockets by then.
                 tokio::task::yield_now().await;
-                self.place.shared.flush_replicas();
-                if let (Some(delay), None) = (self.place.shared.write_delay(self.place.id), &self.replica) {
+                self.client.shared.flush_replicas();
+                if let (Some(delay), None) = (self.client.shared.write_delay(self.client.id), &self.replica) {
                     Box::pin(sleep(delay)).await;
                 }
             }
@@ -218,18 +233,18 @@ impl<S: Socket> Connection<S> {
                 return None;
             }
             match turn {
-                Turn::Idle(missing) => {
+                TurnEnd::Idle(missing) => {
                     if !fed && together::answers_later() {
                         worker::queue_again().await;
                     }
                     self.send();
                     return Some(missing.max(READ_BYTES));
                 }
-                Turn::More => {
+                TurnEnd::More => {
                     self.send();
                     tokio::task::yield_now().await;
                 }
-                Turn::Holes(holes) => {
+                TurnEnd::Holes(holes) => {
                     if !Box::pin(self.fill(*holes)).await {
                         return None;
                     }
@@ -237,13 +252,13 @@ impl<S: Socket> Connection<S> {
                         return Some(READ_BYTES);
                     }
                 }
-                Turn::Paused => {
+                TurnEnd::Paused => {
                     self.send();
                     if !Box::pin(self.sit_out_pause()).await {
                         return None;
                     }
                 }
-                Turn::Waits(deadline_ms) => {
+                TurnEnd::Waits(deadline_ms) => {
                     self.send();
                     if !Box::pin(self.wait_for_answer(deadline_ms)).await {
                         return None;
@@ -252,11 +267,11 @@ impl<S: Socket> Connection<S> {
                         return Some(READ_BYTES);
                     }
                 }
-                Turn::Close => {
+                TurnEnd::Close => {
                     self.closing = true;
                     return Some(READ_BYTES);
                 }
-                Turn::Kill => return None,
+                TurnEnd::Kill => return None,
             }
         }
     }
@@ -284,21 +299,21 @@ impl<S: Socket> Connection<S> {
         };
         match mail {
             Poll::Ready(Mail::Bytes) => {
-                self.outbox.bar(&mut work.replies, end, 0, self.place.shared.on_disk.reached());
+                self.outbox.bar(&mut work.replies, end, 0, self.client.shared.on_disk.reached());
                 if self.replica.is_some() {
                     self.replica_was_answered();
                     return Poll::Ready(Event::Close(Close::Now));
                 }
                 self.send();
                 if self.traffic.is_overdue() {
-                    self.traffic.count(&mut self.place.shared.visit().engine.stats);
+                    self.traffic.count(&mut self.client.shared.visit().engine.stats);
                 }
                 return Poll::Ready(Event::Progress);
             }
             Poll::Ready(Mail::Answer) => {
-                self.outbox.bar(&mut work.replies, end, 1, self.place.shared.on_disk.reached());
+                self.outbox.bar(&mut work.replies, end, 1, self.client.shared.on_disk.reached());
                 // As any other reply, it leaves when the replicas have been sent what it tells of.
-                self.place.shared.flush_replicas();
+                self.client.shared.flush_replicas();
                 return Poll::Ready(Event::Answer);
             }
             Poll::Ready(Mail::Unblock(how)) => return Poll::Ready(Event::Unblock(how)),
@@ -326,8 +341,8 @@ impl<S: Socket> Connection<S> {
             if self.poll_write(cx).is_ready() {
                 return Poll::Ready(Event::Progress);
             }
-            if self.poll_patience(cx).is_ready() {
-                if let Some(session) = self.place.shared.visit().engine.clients.get(self.place.id) {
+            if self.poll_output_timeout(cx).is_ready() {
+                if let Some(session) = self.client.shared.visit().engine.clients.get(self.client.id) {
                     warn_of_output(&client::line(session, clock::unix_ms()));
                 }
                 return Poll::Ready(Event::Close(Close::Now));
@@ -360,9 +375,9 @@ impl<S: Socket> Connection<S> {
     }
 
     /// Executes what is complete, under one lock. Returns whether the stream of the replicas has become longer, too.
-    fn turn(&mut self) -> (Turn, bool) {
+    fn turn(&mut self) -> (TurnEnd, bool) {
         let Workspace { input, pipeline, replies, .. } = &mut **self.work.get_or_insert_with(Workspace::take);
-        let mut core = self.place.shared.visit();
+        let mut core = self.client.shared.visit();
         // Only now: the wait for the lock may have been long.
         let now_us = clock::unix_us();
         let now_ms = now_us / 1000;
@@ -376,16 +391,16 @@ impl<S: Socket> Connection<S> {
         self.is_slow &= input.pending().len() < READ_BYTES;
         // Where memory is limited, none is spent on speed.
         let may_own = !self.is_slow && config.maxmemory == 0 && config.clients_limit().is_none();
-        let owners = &self.place.shared.owners;
+        let owners = &self.client.shared.owners;
         if may_own != input.is_owned() && (!may_own || owners.available_permits() > 0) {
             input.set_ownership(may_own.then(|| owners.clone().try_acquire_owned().ok()).flatten());
         }
-        let Some(mut batch) = core.engine.begin_at_us(self.place.id, now_us) else {
-            return (Turn::Kill, false);
+        let Some(mut batch) = core.engine.begin_at_us(self.client.id, now_us) else {
+            return (TurnEnd::Kill, false);
         };
         if input.pending().len() as u64 > most_input {
             warn_of_input(batch.session(), input.pending());
-            return (Turn::Kill, false);
+            return (TurnEnd::Kill, false);
         }
         let mut limits = Limits { max_bulk_len, authenticated: true, ..Limits::default() };
         batch.session().buffers = Buffers {
@@ -395,7 +410,7 @@ impl<S: Socket> Connection<S> {
         };
         batch.session().blocked = false;
         self.limit = *batch.output_limit();
-        let mut turn = Turn::More;
+        let mut turn = TurnEnd::More;
         let first = replies.position();
         let mut answered = 0;
         let mut done = 0;
@@ -409,12 +424,12 @@ impl<S: Socket> Connection<S> {
                     Err(error) => {
                         replies.writer().error(&format!("ERR {error}"));
                         batch.engine.stats.count_error("ERR");
-                        turn = Turn::Close;
+                        turn = TurnEnd::Close;
                         break;
                     }
                 };
                 if pipeline.is_empty() {
-                    turn = Turn::Idle(missing);
+                    turn = TurnEnd::Idle(missing);
                     break;
                 }
                 batch.look_ahead(pipeline, input.pending());
@@ -430,8 +445,8 @@ impl<S: Socket> Connection<S> {
             answered += before_last;
             if last != Executed::Done {
                 turn = match &batch.session().wait {
-                    Some(wait) => Turn::Waits(wait.deadline_ms),
-                    None => Turn::Paused,
+                    Some(wait) => TurnEnd::Waits(wait.deadline_ms),
+                    None => TurnEnd::Paused,
                 };
                 break;
             }
@@ -440,7 +455,7 @@ impl<S: Socket> Connection<S> {
             if batch.engine.has_holes() {
                 let list = batch.engine.take_holes();
                 let in_reply = list.first().is_some_and(|hole| hole.at > start);
-                turn = Turn::Holes(Box::new(Holes {
+                turn = TurnEnd::Holes(Box::new(Holes {
                     list,
                     in_reply,
                     silent: batch.silent,
@@ -452,11 +467,11 @@ impl<S: Socket> Connection<S> {
             let is_stranger = !limits.authenticated && waiting > UNAUTHENTICATED_BYTES;
             if is_stranger || self.overrun.judge(waiting, &self.limit, now_ms) == Verdict::TooMuch {
                 warn_of_output(&client::line(batch.session(), now_ms));
-                turn = Turn::Kill;
+                turn = TurnEnd::Kill;
                 break;
             }
             if batch.session().close_asap {
-                turn = Turn::Close;
+                turn = TurnEnd::Close;
                 break;
             }
             if waiting > most_output {
@@ -470,24 +485,24 @@ impl<S: Socket> Connection<S> {
             // The workspace goes to others unless there is more to do.
             _ if buffers.input == 0 && !input.is_owned() => 0,
             // The next read takes its room at once.
-            Turn::Idle(missing) => input.free().max(missing).max(READ_BYTES),
+            TurnEnd::Idle(missing) => input.free().max(missing).max(READ_BYTES),
             _ => input.free(),
         };
         let replica = batch.session().replica;
         drop(batch);
-        let delivered = self.place.shared.deliver(&mut core);
+        let delivered = self.client.shared.deliver(&mut core);
         if answered > 0 {
             replies.hold_until_kept(first, delivered.hold, answered);
         }
         if let Some(place) = delivered.on_disk_at {
             replies.hold_until(first, place);
         }
-        core.weigh_client(self.place.id);
+        core.weigh_client(self.client.id);
         if let (Some(replica), None) = (replica, &self.replica) {
             self.replica = core.feeding.writer(replica);
             drop(core);
             if self.join_replicas().is_err() {
-                return (Turn::Kill, false);
+                return (TurnEnd::Kill, false);
             }
         }
         (turn, delivered.fed)
@@ -496,7 +511,7 @@ impl<S: Socket> Connection<S> {
     /// What the feed puts out for this connection goes to its socket from now on.
     fn join_replicas(&self) -> io::Result<()> {
         let Some(writer) = &self.replica else { return Err(io::ErrorKind::NotConnected.into()) };
-        let shared = &self.place.shared;
+        let shared = &self.client.shared;
         if shared.visit().engine.config.repl_disable_tcp_nodelay {
             // It fails on a socket that is not TCP, where there is nothing to gather.
             let _ = SockRef::from(&self.socket.as_fd()).set_tcp_nodelay(false);
@@ -508,8 +523,8 @@ impl<S: Socket> Connection<S> {
 
     /// A replica is sent the stream and nothing else: a reply in it would be taken for a command.
     fn replica_was_answered(&self) {
-        let core = self.place.shared.visit();
-        let Some(session) = core.engine.clients.get(self.place.id) else { return };
+        let core = self.client.shared.visit();
+        let Some(session) = core.engine.clients.get(self.client.id) else { return };
         let command = session.last_command.map_or("<unknown>", |command| &command.full_name);
         let reply = self.work.as_ref().map_or(&[][..], |work| work.replies.sendable());
         if reply.first() == Some(&b'-') {

@@ -8,9 +8,9 @@ use redoubt_engine::session::Buffers;
 use tokio::time::{sleep, timeout};
 
 use super::{Connection, Event, Socket};
+use crate::clock;
 use crate::connection::outbox::{Close, Overrun, Verdict};
 use crate::connection::workspace::READ_BYTES;
-use crate::process::clock;
 
 /// A client that is to be closed may take so long for the next bytes of its last replies.
 const LAST_REPLIES: Duration = Duration::from_secs(10);
@@ -19,7 +19,7 @@ impl<S: Socket> Connection<S> {
     /// Lets go the replies whose writes are safe, and asks to be woken for the next.
     pub(super) fn poll_barriers(&mut self, cx: &mut Context<'_>) {
         let Some(work) = &mut self.work else { return };
-        let on_disk = &self.place.shared.on_disk;
+        let on_disk = &self.client.shared.on_disk;
         loop {
             let is_over = match work.replies.barrier() {
                 Some(place) => on_disk.poll(place, &mut work.disk, cx).is_ready(),
@@ -77,7 +77,7 @@ impl<S: Socket> Connection<S> {
         let Some(work) = &mut self.work else { return Poll::Ready(()) };
         let replies = &mut work.replies;
         if replies.is_barred() {
-            replies.lift(self.place.shared.on_disk.reached());
+            replies.lift(self.client.shared.on_disk.reached());
         }
         let mut result = Poll::Ready(());
         while !replies.sendable().is_empty() {
@@ -100,33 +100,33 @@ impl<S: Socket> Connection<S> {
         let unsent = if result.is_pending() { replies.charged() } else { 0 };
         if unsent == 0 {
             self.overrun = Overrun::default();
-            self.patience = None;
+            self.output_timeout = None;
         }
         if unsent != self.unsent {
             self.unsent = unsent;
             self.outbox.set_unsent(unsent);
             // CLIENT LIST and INFO would show the old figure until the client's next command.
-            let mut core = self.place.shared.visit();
-            if let Some(session) = core.engine.clients.get_mut(self.place.id) {
+            let mut core = self.client.shared.visit();
+            if let Some(session) = core.engine.clients.get_mut(self.client.id) {
                 let Buffers { input, input_free, .. } = session.buffers;
                 session.buffers = Buffers { input, input_free, ..replies.buffers(unsent) };
             }
-            core.weigh_client(self.place.id);
+            core.weigh_client(self.client.id);
         }
         result
     }
 
     /// Ready when more has waited, or for longer, than `client-output-buffer-limit` allows.
-    pub(super) fn poll_patience(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(super) fn poll_output_timeout(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let now_ms = clock::unix_ms();
         if self.overrun.judge(self.unsent, &self.limit, now_ms) == Verdict::TooMuch {
             return Poll::Ready(());
         }
         let Some(left_ms) = self.overrun.left_ms(&self.limit, now_ms) else {
-            self.patience = None;
+            self.output_timeout = None;
             return Poll::Pending;
         };
         let left = Duration::from_millis(left_ms as u64 + 1);
-        self.patience.get_or_insert_with(|| Box::pin(sleep(left))).as_mut().poll(cx)
+        self.output_timeout.get_or_insert_with(|| Box::pin(sleep(left))).as_mut().poll(cx)
     }
 }

@@ -9,8 +9,9 @@ use redoubt_engine::session::ClientId;
 use redoubt_wire::resp::reply::{Protocol, Reply};
 use redoubt_wire::warning;
 
+use crate::clock;
 use crate::persistence::save::SaveError;
-use crate::process::{acl, clock};
+use crate::process::acl;
 use crate::shared::Shared;
 
 impl Shared {

@@ -12,7 +12,7 @@ use tokio::task::{JoinHandle, yield_now};
 use tokio::time::timeout;
 
 use super::*;
-use crate::connection::input::MOST_OWNERS;
+use crate::shared::MOST_OWNERS;
 use crate::testing::Stage;
 
 /// No test waits for longer.

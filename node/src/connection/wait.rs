@@ -6,7 +6,7 @@ use redoubt_engine::commands::replication::NO_FILE;
 use redoubt_engine::wait::Wait;
 use redoubt_wire::resp::reply::Reply;
 
-use crate::process::clock;
+use crate::clock;
 use crate::shared::Shared;
 
 impl Shared {

@@ -14,9 +14,9 @@ use socket2::SockRef;
 use tokio::time::sleep;
 
 use super::{AHEAD_BYTES, Connection, Event, Holes, Socket, warn_of_input};
+use crate::clock;
 use crate::connection::outbox::Close;
 use crate::connection::workspace::READ_BYTES;
-use crate::process::clock;
 
 /// What ended the wait for something else than the client.
 enum Interrupt {
@@ -52,19 +52,19 @@ impl<S: Socket> Connection<S> {
             work.replies.release_until(hole.at);
             let protocol = work.replies.protocol();
             self.send();
-            let shared = self.place.shared.clone();
+            let shared = self.client.shared.clone();
             let ends_early = match &hole.task {
                 Task::Wait(wait) => Some(*wait),
                 _ => None,
             };
             let sees_keys = is_held && matches!(hole.task, Task::Work(_) | Task::Migrate(..));
-            let mut done = Box::pin(shared.perform(self.place.id, hole.task, protocol));
+            let mut done = Box::pin(shared.perform(self.client.id, hole.task, protocol));
             let bytes = match (self.while_waiting(done.as_mut(), AHEAD_BYTES).await, ends_early) {
                 (Ok(bytes), _) => bytes,
                 (Err(Interrupt::Unblock(Unblock::Timeout)), Some(wait)) => {
                     // Its time is over in the next moment.
                     let task = Task::Wait(Wait { timeout_ms: 1, ..wait });
-                    shared.perform(self.place.id, task, protocol).await
+                    shared.perform(self.client.id, task, protocol).await
                 }
                 (Err(Interrupt::Unblock(Unblock::Error)), Some(_)) => {
                     let mut reply = Reply::new(protocol);
@@ -97,8 +97,8 @@ impl<S: Socket> Connection<S> {
 
     /// Waits until what holds the client's next command back may let it go. Returns whether the client is still there.
     pub(super) async fn sit_out_pause(&mut self) -> bool {
-        let shared = self.place.shared.clone();
-        let client = self.place.id;
+        let shared = self.client.shared.clone();
+        let client = self.client.id;
         let mut over = Box::pin(async {
             // A slow script has the lock, and the command may be answered BUSY soon.
             if shared.busy_script.is_open() { pass(Some(20)).await } else { shared.pause_over(client).await }
@@ -121,11 +121,11 @@ impl<S: Socket> Connection<S> {
             // The client's end comes behind all that it has sent. Unless that is noticed, an element goes to nobody.
             match self.while_waiting(over.as_mut(), usize::MAX).await {
                 // The script may still push to the key.
-                Ok(()) if self.place.shared.busy_script.is_open() => over.set(pass(Some(100))),
+                Ok(()) if self.client.shared.busy_script.is_open() => over.set(pass(Some(100))),
                 Ok(()) => {
-                    let mut core = self.place.shared.lock();
-                    core.engine.end_wait(self.place.id, Unblock::Timeout);
-                    let _ = self.place.shared.deliver(&mut core);
+                    let mut core = self.client.shared.lock();
+                    core.engine.end_wait(self.client.id, Unblock::Timeout);
+                    let _ = self.client.shared.deliver(&mut core);
                     // Its answer is on the way now, whoever was first.
                     over.set(pass(None));
                 }
@@ -139,7 +139,7 @@ impl<S: Socket> Connection<S> {
     /// Waits until the first barrier may be lifted. Returns whether the connection goes on.
     pub(super) async fn wait_for_barrier(&mut self) -> bool {
         let Some(work) = &mut self.work else { return true };
-        let shared = self.place.shared.clone();
+        let shared = self.client.shared.clone();
         let mut on_disk = shared.on_disk.wait_for(work.replies.barrier().unwrap_or(0));
         let mut hold = work.replies.hold().cloned();
         let mut over = std::pin::pin!(poll_fn(|cx| match &mut hold {
@@ -190,9 +190,9 @@ impl<S: Socket> Connection<S> {
         if input.len() <= AHEAD_BYTES {
             return false;
         }
-        let engine = &self.place.shared.visit().engine;
+        let engine = &self.client.shared.visit().engine;
         let is_over = input.len() as u64 > engine.config.client_query_buffer_limit;
-        if is_over && let Some(session) = engine.clients.get(self.place.id) {
+        if is_over && let Some(session) = engine.clients.get(self.client.id) {
             warn_of_input(session, input);
         }
         is_over
@@ -200,8 +200,8 @@ impl<S: Socket> Connection<S> {
 
     /// The client waits no longer, and is not idle since it did. Returns whether it still has its place.
     fn wait_is_over(&mut self) -> bool {
-        let mut core = self.place.shared.visit();
-        let Some(session) = core.engine.clients.get_mut(self.place.id) else { return false };
+        let mut core = self.client.shared.visit();
+        let Some(session) = core.engine.clients.get_mut(self.client.id) else { return false };
         session.active_ms = clock::unix_ms();
         session.blocked = false;
         self.closing |= session.close_asap;

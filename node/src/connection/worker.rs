@@ -14,7 +14,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use redoubt_engine::scripts::STACK_BYTES;
 use tokio::runtime::{Builder, Handle, RuntimeFlavor};
 
-use crate::process::fault;
+use crate::fault;
 
 /// The threads that serve connections. They live as long as the process.
 #[derive(Debug)]

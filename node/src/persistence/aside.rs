@@ -28,8 +28,8 @@ use redoubt_persist::rdb::{FileOptions, RdbError, RdbFileWriter, WriteOptions};
 use redoubt_wire::warning;
 
 use super::save::{preamble, write_options};
-use crate::process::clock;
-use crate::process::fault::Vital;
+use crate::clock;
+use crate::fault::Vital;
 use crate::shared::{Core, Shared};
 
 /// How often the node looks whether the file that INFO shows is still there.

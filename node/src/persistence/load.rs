@@ -23,7 +23,7 @@ use redoubt_wire::{notice, warning};
 
 use super::pace::{Cancel, Delay};
 use super::save::rdb_file;
-use crate::process::clock;
+use crate::clock;
 use crate::shared::{Core, Shared};
 
 /// A file's word on how many keys it has counts as far as it has so many bytes for each.

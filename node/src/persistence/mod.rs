@@ -12,3 +12,12 @@ pub mod restore;
 pub mod save;
 pub mod snapshot_point;
 pub mod watermark;
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+/// Syncs the folder that has `path`.
+pub(crate) fn sync_beside(path: &Path) -> io::Result<()> {
+    File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
+}

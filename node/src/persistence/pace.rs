@@ -69,13 +69,6 @@ impl Courtesy {
     }
 }
 
-/// Sleeps for at least `ns`. Returns how many it took.
-pub fn nap(ns: u64) -> u64 {
-    let began = std::time::Instant::now();
-    std::thread::sleep(Duration::from_nanos(ns));
-    began.elapsed().as_nanos() as u64
-}
-
 /// The delay a key of `key-load-delay` or `rdb-key-save-delay`.
 #[derive(Debug, Default)]
 pub struct Delay {

@@ -6,7 +6,7 @@
 use redoubt_engine::load::Loading;
 use redoubt_engine::pause::{Pause, Reason};
 
-use crate::process::clock;
+use crate::clock;
 use crate::shared::Shared;
 
 impl Shared {

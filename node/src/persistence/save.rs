@@ -18,9 +18,9 @@ use redoubt_persist::rdb::{
 };
 use redoubt_wire::{notice, warning};
 
-use super::pace::{Cancel, Courtesy, Delay, nap};
-use crate::process::clock;
-use crate::process::fault::Vital;
+use super::pace::{Cancel, Courtesy, Delay};
+use crate::clock;
+use crate::fault::Vital;
 use crate::shared::{Core, Shared};
 
 /// After a failed save, save points wait this long.
@@ -194,7 +194,7 @@ impl Shared {
                     return Err(error);
                 }
             };
-            courtesy.after(clock::monotonic_ns().saturating_sub(began_ns), commands, nap);
+            courtesy.after(clock::monotonic_ns().saturating_sub(began_ns), commands, clock::nap);
             match u64::try_from(delay_us) {
                 Ok(us) if us > 0 => self.delay_save(keys * us, cancel),
                 _ => delay.after(keys, delay_us, cancel),
@@ -242,7 +242,7 @@ impl Shared {
 /// Cuts a snapshot of this instant; `None` while there is another.
 pub(crate) fn begin(core: &mut Core, now_ms: i64) -> Option<Snapshot> {
     let options = write_options(core);
-    let place = core.replication_place();
+    let place = core.stream_position();
     let preamble = preamble(place.as_ref(), now_ms);
     Snapshot::begin(&mut core.engine, &options, &preamble)
 }
@@ -253,7 +253,7 @@ pub(crate) fn begin_base(core: &mut Core, format: BaseFormat, now_ms: i64) -> Op
         return Snapshot::begin_commands(&mut core.engine);
     }
     let options = write_options(core);
-    let place = core.replication_place();
+    let place = core.stream_position();
     let preamble = Preamble { aof_base: true, ..preamble(place.as_ref(), now_ms) };
     Snapshot::begin(&mut core.engine, &options, &preamble)
 }
@@ -261,7 +261,7 @@ pub(crate) fn begin_base(core: &mut Core, format: BaseFormat, now_ms: i64) -> Op
 /// An RDB of this instant that leaves all keys out.
 pub(crate) fn empty_rdb(core: &Core, now_ms: i64, with_functions: bool) -> Vec<u8> {
     let mut writer = RdbWriter::new(&write_options(core));
-    writer.preamble(&preamble(core.replication_place().as_ref(), now_ms));
+    writer.preamble(&preamble(core.stream_position().as_ref(), now_ms));
     if with_functions {
         core.engine.scripts.library_sources().for_each(|source| writer.function(source));
     }
@@ -269,7 +269,7 @@ pub(crate) fn empty_rdb(core: &Core, now_ms: i64, with_functions: bool) -> Vec<u
 }
 
 /// The notes at the start of an RDB of this instant.
-pub(crate) fn preamble(place: Option<&Place>, now_ms: i64) -> Preamble<'_> {
+pub(crate) fn preamble(place: Option<&StreamPosition>, now_ms: i64) -> Preamble<'_> {
     let replication = place.map(|p| Replication { stream_db: p.stream_db, id: &p.id, offset: p.offset });
     Preamble {
         redis_version: redoubt_wire::REDIS_VERSION,
@@ -314,7 +314,7 @@ impl Core {
     }
 
     /// Where in the history of writes the dataset stands, for the notes of an RDB.
-    pub fn replication_place(&self) -> Option<Place> {
+    pub fn stream_position(&self) -> Option<StreamPosition> {
         let replication = &self.engine.replication;
         let lineage = replication.feed.lineage();
         let stream_db = match replication.link() {
@@ -330,13 +330,17 @@ impl Core {
                 }
             }
         };
-        Some(Place { stream_db, id: lineage.known_replid().to_string(), offset: lineage.offset() as i64 })
+        Some(StreamPosition {
+            stream_db,
+            id: lineage.known_replid().to_string(),
+            offset: lineage.offset() as i64,
+        })
     }
 }
 
-/// A place in the history of writes.
+/// A position in the history of writes.
 #[derive(Debug, Clone)]
-pub struct Place {
+pub struct StreamPosition {
     /// The database selected in the stream, -1 if none.
     pub stream_db: i64,
     /// The replication id.

@@ -10,9 +10,9 @@ use std::time::Duration;
 use redoubt_engine::evict::Room;
 use redoubt_engine::session::Class;
 
-use super::clock;
 use super::facts::EngineRates;
-use super::fault::Vital;
+use crate::clock;
+use crate::fault::Vital;
 use crate::shared::{Core, Shared};
 
 /// The longest turn under the lock, in ns.

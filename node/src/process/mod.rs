@@ -1,13 +1,10 @@
-//! The life of the process: its start and shutdown, timers, clocks, limits, and what systemd hears of it.
+//! The life of the process: its start and shutdown, timers, limits, and what systemd hears of it.
 
 pub mod acl;
-pub mod clock;
 pub mod config;
 pub(crate) mod crash;
 pub mod cron;
 pub mod facts;
-pub mod fault;
-pub(crate) mod lock_priority;
 pub mod open_files;
 pub mod shutdown;
 pub mod start;

@@ -25,8 +25,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 
-use super::clock;
-use super::fault::Vital;
+use crate::clock;
+use crate::fault::Vital;
 use crate::persistence::save::SaveError;
 use crate::shared::{Control, Core, Shared};
 

@@ -22,7 +22,8 @@ use redoubt_wire::service::{LOADING, PidFile, Service, daemonize};
 use redoubt_wire::{log, notice, warning};
 
 use super::config::log_level;
-use super::{acl, clock, cron, facts, shutdown};
+use super::{acl, cron, facts, shutdown};
+use crate::clock;
 use crate::connection::busy_script::ScriptHost;
 use crate::connection::listener;
 use crate::connection::worker::Workers;

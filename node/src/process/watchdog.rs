@@ -3,7 +3,7 @@
 //! A node is alive if the control thread comes round and the engine can be had: the sign of life is
 //! given on that thread, after a look at the engine under its lock. So it stays away where either
 //! hangs, for as long as it hangs, and no other thread can speak for them. While a dataset is loaded, or a
-//! shutdown goes on, systemd is asked for patience in the same breath: what takes its time is not
+//! shutdown goes on, systemd is asked for more time in the same breath: what takes its time is not
 //! taken for hung, however long the unit allows a start or an end to take.
 
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use redoubt_engine::load::Loading;
 use redoubt_replication::info::{FailoverState, LinkState};
 use redoubt_wire::service::LOADING;
 
-use super::fault::Vital;
+use crate::fault::Vital;
 use crate::shared::{Core, Shared};
 
 /// How long systemd is to wait after a node that was busy with its start or its end has been heard of last.
-const PATIENCE: Duration = Duration::from_secs(30);
+const EXTENDED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Keeps systemd informed, if it is there.
 pub async fn run(shared: Arc<Shared>) {
@@ -43,7 +43,7 @@ impl Shared {
         };
         self.service.status(&status);
         if busy {
-            self.service.takes_longer(PATIENCE);
+            self.service.takes_longer(EXTENDED_TIMEOUT);
         }
     }
 }

@@ -18,8 +18,8 @@ use redoubt_wire::warning;
 use super::super::shared::{Core, Delivered, Shared};
 use super::snapshot;
 use super::writer::ReplicaWriter;
+use crate::clock;
 use crate::persistence::pace::Cancel;
-use crate::process::clock;
 
 /// The driver's side of feeding. Guarded by the engine's lock.
 #[derive(Debug, Default)]

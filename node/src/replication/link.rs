@@ -32,9 +32,9 @@ use super::repeats::Told;
 use super::replica_file::ReplicaFile;
 use super::side_file::SideFile;
 use super::{lineage_file, snapshot};
+use crate::clock;
 use crate::connection::outbox::{Mail, Outbox};
-use crate::process::clock;
-use crate::process::fault::Vital;
+use crate::fault::Vital;
 
 /// A turn ends after this many commands of the stream, so that clients get theirs.
 const COMMANDS_PER_TURN: usize = 256;

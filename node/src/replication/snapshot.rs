@@ -21,13 +21,13 @@ use redoubt_wire::{notice, warning};
 use super::super::shared::{Core, Shared};
 use super::feeding::Job as AnyJob;
 use super::writer::{Pushed, ReplicaWriter};
+use crate::clock;
 use crate::persistence::pace::Cancel;
 use crate::persistence::save;
 use crate::persistence::save::Cancelled;
-use crate::process::clock;
 
 /// How long a chunk waits for a replica before the feed is told that it stands still.
-const PATIENCE: Duration = Duration::from_secs(1);
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 const CHUNK_BYTES: usize = 64 * 1024;
 
 /// A snapshot that was cut.
@@ -163,12 +163,13 @@ impl Job {
         let head = [b"$EOF:", mark, b"\r\n"].concat();
         let cut = self.take_payload();
         let (takers, cancel) = (&mut self.takers, &self.cancel);
-        let mut send = |chunk: &[u8]| broadcast(shared, takers, cancel, |to| to.push_chunk(chunk, PATIENCE));
+        let mut send =
+            |chunk: &[u8]| broadcast(shared, takers, cancel, |to| to.push_chunk(chunk, STALL_TIMEOUT));
         let begun = send(&head);
         cut.walk(shared, cancel, begun, &mut send)?;
         send(mark)?;
         // Who wants no stream is closed next, and what is still queued then is lost.
-        broadcast(shared, takers, cancel, |to| to.wait_written(PATIENCE))
+        broadcast(shared, takers, cancel, |to| to.wait_written(STALL_TIMEOUT))
     }
 
     fn write_to_file(&mut self, shared: &Shared) -> Result<File, Failed> {
@@ -298,9 +299,9 @@ fn copy(shared: &Shared, taker: Taker, file: &File) -> io::Result<bool> {
         let n = chunk.len().min((length - offset) as usize);
         file.read_exact_at(&mut chunk[..n], offset)?;
         offset += n as u64;
-        if broadcast(shared, takers, cancel, |to| to.push_chunk(&chunk[..n], PATIENCE)).is_err() {
+        if broadcast(shared, takers, cancel, |to| to.push_chunk(&chunk[..n], STALL_TIMEOUT)).is_err() {
             return Ok(false);
         }
     }
-    Ok(broadcast(shared, takers, cancel, |to| to.wait_written(PATIENCE)).is_ok())
+    Ok(broadcast(shared, takers, cancel, |to| to.wait_written(STALL_TIMEOUT)).is_ok())
 }

@@ -176,9 +176,9 @@ impl ReplicaWriter {
         self.settle(state);
     }
 
-    /// Queues a chunk of a payload, once there is room for it; waits at most `patience`. Blocks.
-    pub fn push_chunk(&self, bytes: &[u8], patience: Duration) -> Pushed {
-        let deadline = Instant::now() + patience;
+    /// Queues a chunk of a payload, once there is room for it; waits at most `timeout`. Blocks.
+    pub fn push_chunk(&self, bytes: &[u8], timeout: Duration) -> Pushed {
+        let deadline = Instant::now() + timeout;
         let mut state = self.state.lock();
         while !state.closed && state.queued >= QUEUE_BYTES {
             if self.room.wait_until(&mut state, deadline).timed_out() {
@@ -194,9 +194,9 @@ impl ReplicaWriter {
         Pushed::Taken
     }
 
-    /// Waits until all that was queued is written, at most `patience`. Blocks.
-    pub fn wait_written(&self, patience: Duration) -> Pushed {
-        let deadline = Instant::now() + patience;
+    /// Waits until all that was queued is written, at most `timeout`. Blocks.
+    pub fn wait_written(&self, timeout: Duration) -> Pushed {
+        let deadline = Instant::now() + timeout;
         let mut state = self.state.lock();
         while !state.closed && (!state.queue.is_empty() || state.current.is_some()) {
             if self.room.wait_until(&mut state, deadline).timed_out() {
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn patience_ends_however_often_others_try() {
+    fn the_timeout_ends_however_often_others_try() {
         let (ours, _theirs) = pair();
         ours.set_nonblocking(true).expect("a socket");
         let writer = std::sync::Arc::new(ReplicaWriter::default());

@@ -11,7 +11,8 @@ use redoubt_wire::warning;
 
 use super::link::{Link, Sent};
 use super::{decide, growing_pause};
-use crate::persistence::pace::{Courtesy, nap};
+use crate::clock::nap;
+use crate::persistence::pace::Courtesy;
 use crate::shared::Shared;
 
 /// The most that the target stores in one turn.

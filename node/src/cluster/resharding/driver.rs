@@ -15,7 +15,7 @@ use super::copy::Copier;
 use super::disk::Saver;
 use super::link::{Link, Sent};
 use super::{decide, growing_pause};
-use crate::process::fault::Vital;
+use crate::fault::Vital;
 use crate::shared::Shared;
 
 /// Clients have the lock for so long between two turns that delete keys.

@@ -16,8 +16,8 @@ use redoubt_engine::resharding::import::Piece;
 use redoubt_engine::session::ClientId;
 use redoubt_wire::resp::reply::Reply;
 
+use crate::clock;
 use crate::connection::tasks::blocking;
-use crate::process::clock;
 use crate::shared::Shared;
 
 /// The pause before another look at something that has been awaited since `since`.
@@ -31,7 +31,7 @@ fn decide<R>(engine: &mut Engine, act: impl FnOnce(&mut Migrations, &mut Host<'_
 }
 
 /// How long an answer is put off at most: the other node is to hear the reason before it gives up.
-fn patience(engine: &Engine) -> Duration {
+fn answer_timeout(engine: &Engine) -> Duration {
     Duration::from_secs(engine.config.repl_timeout_secs.into()) / 2
 }
 
@@ -85,7 +85,7 @@ impl Shared {
                     engine.begin_import(name, client);
                 }
                 answer.map_or_else(
-                    |delay| (since.elapsed() > patience(engine)).then(|| Answer::Refused(delay.into())),
+                    |delay| (since.elapsed() > answer_timeout(engine)).then(|| Answer::Refused(delay.into())),
                     Some,
                 )
             });
@@ -104,7 +104,7 @@ impl Shared {
         loop {
             let answer = self.migration_turn(|engine| {
                 let piece =
-                    piece.take_if(|_| !engine.writes_paused() || since.elapsed() > patience(engine))?;
+                    piece.take_if(|_| !engine.writes_paused() || since.elapsed() > answer_timeout(engine))?;
                 Some(engine.import_piece(client, piece))
             });
             if let Some(answer) = answer {

@@ -8,15 +8,15 @@
 //!   told is written outlives the process. The thread syncs once a second. While it does, writes wait, since the disk would have
 //!   them wait all the same, with a client's connection held up; after two seconds they wait no longer.
 //!
-//! The file changes only at *turns*: positions in the stream from which on another increment is written, or none. A rewrite
-//! and a stop set one under the engine's lock; the thread carries it out when all before it is on disk. Writes behind a turn
+//! The file changes only at *switches*: positions in the stream from which on another increment is written, or none. A rewrite
+//! and a stop set one under the engine's lock; the thread carries it out when all before it is on disk. Writes behind a switch
 //! wait for that. So do their replies: with `appendfsync no` at once, with `everysec` after two seconds.
 //!
 //! ```text
 //! position   … 700              900              1200 …
 //! stream       SET a  INCR b  |  SET c            |  SET d
 //! file         appendonly.aof.1.incr.aof          appendonly.aof.2.incr.aof
-//!                             on disk             ^ turn: the cut of a rewrite
+//!                             on disk             ^ switch: the cut of a rewrite
 //! ```
 
 #[cfg(test)]
@@ -45,11 +45,11 @@ use redoubt_replication::lineage::ReplId;
 use redoubt_wire::{notice, warning};
 pub use thread::start as start_thread;
 
-use crate::process::clock;
+use crate::clock;
 use crate::shared::{Core, Shared};
 
 /// Writes wait no longer than this for a sync to end.
-const PATIENCE_MS: u64 = 2_000;
+const SYNC_TIMEOUT_MS: u64 = 2_000;
 /// A file that cannot be written is logged no more often.
 const LOG_EVERY_MS: u64 = 30_000;
 
@@ -64,11 +64,11 @@ pub struct Aof {
     closed: Condvar,
     /// Whether there is a writer, to be known without its lock.
     open: AtomicBool,
-    turns: Mutex<VecDeque<(u64, Turn)>>,
-    /// The position of the first turn; as far as one can count if there is none.
-    next_turn: AtomicU64,
-    /// When the last turn was set, in monotonic ms.
-    turn_ms: AtomicU64,
+    switches: Mutex<VecDeque<(u64, FileSwitch)>>,
+    /// The position of the first switch; as far as one can count if there is none.
+    next_switch: AtomicU64,
+    /// When the last switch was set, in monotonic ms.
+    switch_ms: AtomicU64,
     thread: OnceLock<Thread>,
     /// A rewrite has the cut and is to be begun.
     rewrite: AtomicBool,
@@ -98,7 +98,7 @@ pub struct Aof {
 
 /// What happens at a position in the stream.
 #[derive(Debug)]
-enum Turn {
+enum FileSwitch {
     /// What follows goes into this file.
     Increment(File, Beginning),
     /// What follows is not written.
@@ -113,9 +113,9 @@ impl Aof {
             folder: Mutex::default(),
             closed: Condvar::new(),
             open: AtomicBool::new(false),
-            turns: Mutex::default(),
-            next_turn: AtomicU64::new(u64::MAX),
-            turn_ms: AtomicU64::new(0),
+            switches: Mutex::default(),
+            next_switch: AtomicU64::new(u64::MAX),
+            switch_ms: AtomicU64::new(0),
             thread: OnceLock::new(),
             rewrite: AtomicBool::new(false),
             policy: AtomicU8::new(AppendFsync::EverySec as u8),
@@ -152,10 +152,11 @@ impl Aof {
         self.write_error.load(Ordering::Relaxed) != 0
     }
 
-    /// Whether a turn keeps the stream up to `end` from being written for longer than `appendfsync` allows.
+    /// Whether a switch keeps the stream up to `end` from being written for longer than `appendfsync` allows.
     fn is_held_up(&self, end: u64) -> bool {
-        let waited_ms = || clock::monotonic_ms().saturating_sub(self.turn_ms.load(Ordering::Relaxed));
-        self.next_turn.load(Ordering::Acquire) < end && (!self.may_postpone() || waited_ms() >= PATIENCE_MS)
+        let waited_ms = || clock::monotonic_ms().saturating_sub(self.switch_ms.load(Ordering::Relaxed));
+        self.next_switch.load(Ordering::Acquire) < end
+            && (!self.may_postpone() || waited_ms() >= SYNC_TIMEOUT_MS)
     }
 
     pub(crate) fn wake(&self) {
@@ -179,8 +180,8 @@ impl Aof {
         let mut slot = self.writer.lock();
         if let Some(writer) = slot.as_mut() {
             self.write(writer);
-            let at_turn = writer.written() == self.next_turn.load(Ordering::Acquire);
-            if at_turn || self.has_failed() || !self.unsynced.swap(true, Ordering::AcqRel) {
+            let at_switch = writer.written() == self.next_switch.load(Ordering::Acquire);
+            if at_switch || self.has_failed() || !self.unsynced.swap(true, Ordering::AcqRel) {
                 self.wake();
             }
         }
@@ -191,7 +192,7 @@ impl Aof {
         let now_ms = clock::monotonic_ms().max(1);
         let first = self.postponed_ms.compare_exchange(0, now_ms, Ordering::AcqRel, Ordering::Acquire);
         let Err(since_ms) = first else { return true };
-        if now_ms.saturating_sub(since_ms) < PATIENCE_MS {
+        if now_ms.saturating_sub(since_ms) < SYNC_TIMEOUT_MS {
             return true;
         }
         self.figures.delayed.fetch_add(1, Ordering::Relaxed);
@@ -203,9 +204,9 @@ impl Aof {
 
     /// Writes what the stream has for the present increment.
     fn write(&self, writer: &mut IncrementWriter) {
-        // The end comes first: a turn is set before anything behind it is appended.
+        // The end comes first: a switch is set before anything behind it is appended.
         let end = writer.end();
-        let until = end.min(self.next_turn.load(Ordering::Acquire));
+        let until = end.min(self.next_switch.load(Ordering::Acquire));
         let sleep_us = self.figures.flush_sleep_us.load(Ordering::Relaxed);
         if sleep_us > 0 && writer.written() < until {
             std::thread::sleep(std::time::Duration::from_micros(sleep_us));
@@ -243,13 +244,13 @@ impl Aof {
 
     /// Something happens when the stream is written up to `position`. To be called under the engine's lock, before anything is
     /// appended behind it.
-    fn set_turn(&self, position: u64, turn: Turn) {
-        let mut turns = self.turns.lock();
-        debug_assert!(turns.back().is_none_or(|(last, _)| *last <= position));
-        self.turn_ms.store(clock::monotonic_ms(), Ordering::Relaxed);
-        turns.push_back((position, turn));
-        self.next_turn.store(turns[0].0, Ordering::Release);
-        drop(turns);
+    fn set_switch(&self, position: u64, switch: FileSwitch) {
+        let mut switches = self.switches.lock();
+        debug_assert!(switches.back().is_none_or(|(last, _)| *last <= position));
+        self.switch_ms.store(clock::monotonic_ms(), Ordering::Relaxed);
+        switches.push_back((position, switch));
+        self.next_switch.store(switches[0].0, Ordering::Release);
+        drop(switches);
         self.wake();
     }
 
@@ -273,7 +274,7 @@ impl Aof {
     /// Waits until the file that was written before is closed.
     fn wait_closed(&self) {
         let mut slot = self.writer.lock();
-        while slot.is_some() && !self.turns.lock().is_empty() {
+        while slot.is_some() && !self.switches.lock().is_empty() {
             self.wake();
             self.closed.wait(&mut slot);
         }
@@ -396,7 +397,7 @@ impl Shared {
         let feed = &mut core.engine.replication.feed;
         if feed.is_filed() {
             feed.close_file();
-            self.aof.set_turn(feed.stream().end(), Turn::End);
+            self.aof.set_switch(feed.stream().end(), FileSwitch::End);
             core.engine.settle_stream();
         }
     }
@@ -417,7 +418,7 @@ impl Core {
             false => Some(engine.replication.stream_db()),
         };
         let place = self
-            .replication_place()
+            .stream_position()
             .and_then(|place| Some((ReplId::parse(place.id.as_bytes())?, place.offset.try_into().ok()?)));
         Beginning { db, place }
     }

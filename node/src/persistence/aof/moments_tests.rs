@@ -109,7 +109,7 @@ fn no_reply_waits_for_a_file_that_was_turned_off() {
 }
 
 #[test]
-fn a_base_that_is_ready_before_the_turn_is_not_counted_with_the_old_increment() {
+fn a_base_that_is_ready_before_the_switch_is_not_counted_with_the_old_increment() {
     let mut node = Node::new(AppendFsync::EverySec);
     node.run("SET k v");
     node.rewrite();

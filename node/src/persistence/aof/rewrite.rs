@@ -29,9 +29,9 @@ use redoubt_wire::{notice, warning};
 
 use super::super::pace::Cancel;
 use super::super::save::{self, Cancelled};
-use super::Turn;
-use crate::process::clock;
-use crate::process::fault::Vital;
+use super::FileSwitch;
+use crate::clock;
+use crate::fault::Vital;
 use crate::shared::{Core, Shared};
 
 /// After so many failures in a row a rewrite is not tried again at once.
@@ -158,7 +158,7 @@ fn write_files(
         }
         FileMode::On => {
             if config.appendfsync == AppendFsync::No {
-                // Replies will wait for the sync at the turn: this one leaves it little to do.
+                // Replies will wait for the sync at the switch: this one leaves it little to do.
                 shared.sync_file(false);
             }
             let listed = folder.manifest().with_new_increment();
@@ -208,19 +208,19 @@ struct SnapshotPoint {
     offset: u64,
 }
 
-/// Cuts the dataset. `turn` has the file go on with another increment from there; it is called as well if the rewrite was
+/// Cuts the dataset. `switch` has the file go on with another increment from there; it is called as well if the rewrite was
 /// called off meanwhile, since the increment may be in the manifest.
 fn cut(
     shared: &Shared,
     cancel: &Cancel,
     format: BaseFormat,
-    turn: impl FnOnce(&mut Core),
+    switch: impl FnOnce(&mut Core),
 ) -> Result<SnapshotPoint, Failed> {
     let mut core = shared.lock();
     core.engine.settle_stream();
     let feed = &core.engine.replication.feed;
     let (position, offset) = (feed.stream().end(), feed.lineage().offset());
-    turn(&mut core);
+    switch(&mut core);
     if cancel.is_ordered() {
         return Err(Failed::Cancelled);
     }
@@ -324,7 +324,7 @@ impl Shared {
             let beginning = core.beginning();
             let stream = core.engine.replication.feed.stream();
             stream.end_stretch();
-            self.aof.set_turn(stream.end(), Turn::Increment(file, beginning));
+            self.aof.set_switch(stream.end(), FileSwitch::Increment(file, beginning));
         }
     }
 

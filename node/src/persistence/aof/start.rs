@@ -9,7 +9,7 @@ use redoubt_persist::aof::writer::{Beginning, IncrementWriter};
 use redoubt_wire::{notice, warning};
 
 use super::rewrite;
-use crate::process::clock;
+use crate::clock;
 use crate::shared::Shared;
 
 impl Shared {
@@ -122,7 +122,7 @@ impl Shared {
                 return !failed && self.aof.suspect.load(Ordering::Acquire) == 0;
             }
             // The rest belongs into the increment of a rewrite that has just begun.
-            self.aof.take_turn(written, false);
+            self.aof.take_switch(written, false);
         }
     }
 }

@@ -9,8 +9,8 @@ use redoubt_engine::config::AppendFsync;
 use redoubt_persist::aof::writer::{At, IncrementWriter};
 use redoubt_wire::warning;
 
-use super::{Aof, Turn, rewrite};
-use crate::process::fault::Vital;
+use super::{Aof, FileSwitch, rewrite};
+use crate::fault::Vital;
 use crate::shared::Shared;
 
 /// How often the file is synced with `appendfsync everysec`, and how soon a write that failed is tried again.
@@ -75,7 +75,7 @@ impl State {
                 "Can't recover from AOF write error when the AOF fsync policy is 'always'. Exiting...",
             );
         }
-        let at_turn = aof.is_at_turn(written, failed);
+        let at_switch = aof.is_at_switch(written, failed);
         let spared = aof.spared.load(Ordering::Relaxed);
         let each_second = aof.policy.load(Ordering::Relaxed) == AppendFsync::EverySec as u8;
         let is_new = written > self.synced;
@@ -84,7 +84,7 @@ impl State {
             // All the durability that is asked for. Nobody waits for a full disk: the next writes are refused.
             shared.on_disk.raise(if failed { end } else { written });
         }
-        if (is_new && due) || at_turn {
+        if (is_new && due) || at_switch {
             self.last_sync = Instant::now();
             aof.figures.syncing.store(true, Ordering::Release);
             let result = file.sync_data();
@@ -95,8 +95,8 @@ impl State {
                 Err(error) => sync_failed(shared, written, &error, always),
             }
         }
-        if at_turn {
-            aof.take_turn(written, failed);
+        if at_switch {
+            aof.take_switch(written, failed);
             return Some(Duration::ZERO);
         }
         if aof.postponed_ms.load(Ordering::Acquire) != 0 {
@@ -151,46 +151,46 @@ fn die(shared: &Shared, why: &str) -> ! {
 }
 
 impl Aof {
-    /// Whether all before the next turn is written. A file that ends does not wait for a disk that has `failed`.
-    fn is_at_turn(&self, written: u64, failed: bool) -> bool {
-        let turns = self.turns.lock();
-        let ends = || turns.iter().any(|(_, turn)| matches!(turn, Turn::End));
-        turns.front().is_some_and(|(at, _)| if failed { ends() } else { written == *at })
+    /// Whether all before the next switch is written. A file that ends does not wait for a disk that has `failed`.
+    fn is_at_switch(&self, written: u64, failed: bool) -> bool {
+        let switches = self.switches.lock();
+        let ends = || switches.iter().any(|(_, switch)| matches!(switch, FileSwitch::End));
+        switches.front().is_some_and(|(at, _)| if failed { ends() } else { written == *at })
     }
 
     /// A base in force holds all before `position`, so the increments before it need not be completed.
     pub(super) fn leave_replaced(&self, writer: &mut IncrementWriter, position: u64) {
-        let mut turns = self.turns.lock();
-        while matches!(turns.front(), Some((at, Turn::Increment(..))) if *at <= position) {
-            if let Some((at, Turn::Increment(file, beginning))) = turns.pop_front() {
+        let mut switches = self.switches.lock();
+        while matches!(switches.front(), Some((at, FileSwitch::Increment(..))) if *at <= position) {
+            if let Some((at, FileSwitch::Increment(file, beginning))) = switches.pop_front() {
                 writer.skip_to(at);
                 writer.change_file(file, beginning);
             }
         }
-        self.next_turn.store(turns.front().map_or(u64::MAX, |(at, _)| *at), Ordering::Release);
+        self.next_switch.store(switches.front().map_or(u64::MAX, |(at, _)| *at), Ordering::Release);
         self.wake();
     }
 
-    /// Goes on with another file, or with none, if the file is synced up to a turn at `written`.
-    pub(super) fn take_turn(&self, written: u64, failed: bool) {
+    /// Goes on with another file, or with none, if the file is synced up to a switch at `written`.
+    pub(super) fn take_switch(&self, written: u64, failed: bool) {
         let mut slot = self.writer.lock();
         // Somebody else may have taken it during the sync.
-        if !self.is_at_turn(written, failed) {
+        if !self.is_at_switch(written, failed) {
             return;
         }
-        let mut turns = self.turns.lock();
-        let mut turn = turns.pop_front();
-        while failed && matches!(turn, Some((_, Turn::Increment(..)))) {
+        let mut switches = self.switches.lock();
+        let mut switch = switches.pop_front();
+        while failed && matches!(switch, Some((_, FileSwitch::Increment(..)))) {
             // Nothing was written for it, and nothing will be.
-            turn = turns.pop_front();
+            switch = switches.pop_front();
         }
-        match (turn, slot.as_mut()) {
-            (Some((_, Turn::Increment(file, beginning))), Some(writer)) => {
+        match (switch, slot.as_mut()) {
+            (Some((_, FileSwitch::Increment(file, beginning))), Some(writer)) => {
                 self.other_bytes.fetch_add(writer.size(), Ordering::Relaxed);
                 writer.skip_to(written);
                 writer.change_file(file, beginning);
             }
-            (Some((_, Turn::End)), _) => {
+            (Some((_, FileSwitch::End)), _) => {
                 *slot = None;
                 self.open.store(false, Ordering::Release);
                 self.set_error(&self.write_error, None);
@@ -199,6 +199,6 @@ impl Aof {
             }
             _ => {}
         }
-        self.next_turn.store(turns.front().map_or(u64::MAX, |(at, _)| *at), Ordering::Release);
+        self.next_switch.store(switches.front().map_or(u64::MAX, |(at, _)| *at), Ordering::Release);
     }
 }

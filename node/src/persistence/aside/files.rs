@@ -20,6 +20,7 @@ use redoubt_wire::{notice, warning};
 
 use super::super::save::rdb_file;
 use super::Aside;
+use crate::persistence::sync_beside;
 use crate::shared::Shared;
 
 /// One run keeps at most this many snapshots of others. Two nodes that save to one file would fill the disk otherwise.
@@ -290,11 +291,6 @@ fn link_or_copy(from: PathBuf, to: PathBuf) -> io::Result<()> {
 fn copy(from: PathBuf, to: PathBuf) -> io::Result<()> {
     let copied = fs::copy(from, &to).and_then(|_| File::open(&to)?.sync_all());
     copied.inspect_err(|_| drop(fs::remove_file(&to)))
-}
-
-/// Syncs the folder that has `path`.
-fn sync_beside(path: &Path) -> io::Result<()> {
-    File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
 }
 
 /// The append-only file in `folder` holds all that `snapshot` does.

@@ -19,7 +19,7 @@ use redoubt_wire::{notice, warning};
 
 use super::super::pace::{Cancel, Delay};
 use super::{Keys, Put, Report, read_options};
-use crate::process::clock;
+use crate::clock;
 use crate::shared::Shared;
 
 /// Commands under one lock.

@@ -28,6 +28,7 @@ pub use seal::{creation_time, fingerprint};
 use super::aside;
 use super::load::Dataset;
 use super::save::rdb_file;
+use crate::persistence::sync_beside;
 
 /// The option of the command line.
 pub const OPTION: &str = "--restore";
@@ -72,10 +73,6 @@ fn is_there(marker: &Path) -> Result<bool, String> {
             marker.display()
         )),
     }
-}
-
-fn sync_beside(path: &Path) -> io::Result<()> {
-    File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
 }
 
 fn write_marker(marker: &Path) -> io::Result<()> {

@@ -19,8 +19,8 @@ use redoubt_persist::rdb::{Item, RdbReader, ReadOptions, Step, ValueLimits};
 use redoubt_wire::replace::replace;
 use redoubt_wire::warning;
 
+use crate::clock;
 use crate::persistence::save::rdb_file;
-use crate::process::clock;
 use crate::shared::Core;
 
 /// A snapshot's notes stand within so many bytes of its beginning.

@@ -15,8 +15,8 @@ use redoubt_engine::{Engine, Role};
 use redoubt_wire::{notice, warning};
 
 use super::{Aborted, Attempt, POLL};
+use crate::clock;
 use crate::connection::tasks::blocking;
-use crate::process::clock;
 
 /// In a cluster the next replica is asked after this time.
 const NEXT_REPLICA: Duration = Duration::from_millis(500);

@@ -8,7 +8,6 @@
 //! copy 5f0c9a1e77b2d403 appendonly
 //! ```
 
-use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,6 +20,7 @@ use redoubt_wire::warning;
 
 use crate::persistence::load::Dataset;
 use crate::persistence::restore::fingerprint;
+use crate::persistence::sync_beside;
 
 /// The file that holds a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -244,9 +244,7 @@ impl Writer {
     fn remove(&self) -> io::Result<()> {
         match std::fs::remove_file(&self.path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            removed => {
-                removed.and_then(|()| File::open(self.path.parent().unwrap_or(Path::new(".")))?.sync_all())
-            }
+            removed => removed.and_then(|()| sync_beside(&self.path)),
         }
     }
 }

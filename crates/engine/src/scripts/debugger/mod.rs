@@ -26,7 +26,7 @@ const MOST_ORDERS: usize = 64;
 /// Of more lines between two stops the last ones are kept.
 const MOST_LINES: usize = 10_000;
 /// A script that gets no order for so long runs to its end, in ns.
-const PATIENCE_NS: u64 = 600_000_000_000;
+const IDLE_TIMEOUT_NS: u64 = 600_000_000_000;
 const LOOK_EVERY_US: u64 = 2000;
 
 /// `redis.debug` and `redis.breakpoint`. They do nothing without the debugger.
@@ -152,7 +152,7 @@ impl Engine {
 impl Run<'_> {
     /// Waits for an order. There is none if the client is gone or silent, or the script was killed.
     fn next_order(&mut self, client: ClientId) -> Option<Words> {
-        let end_ns = (self.engine.ticks)() + PATIENCE_NS;
+        let end_ns = (self.engine.ticks)() + IDLE_TIMEOUT_NS;
         while !self.is_killed && self.engine.last_tick < end_ns {
             if let Some(order) = self.engine.clients.get_mut(client)?.debugger.as_mut()?.waiting.pop_front() {
                 return Some(order);

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::persistence::pace::nap;
+use crate::clock::nap;
 
 /// A turn waits for workers with so many naps of so many ns at most.
 const NAPS: usize = 20;

@@ -38,3 +38,10 @@ pub fn boot_ms() -> u64 {
     let time = nix::time::ClockId::CLOCK_BOOTTIME.now().expect("Linux has had this clock since 2.6.39");
     std::time::Duration::from(time).as_millis() as u64
 }
+
+/// Sleeps for at least `ns`. Returns how many it took.
+pub fn nap(ns: u64) -> u64 {
+    let began = std::time::Instant::now();
+    std::thread::sleep(std::time::Duration::from_nanos(ns));
+    began.elapsed().as_nanos() as u64
+}
