@@ -171,7 +171,7 @@ impl Shared {
         trash: UnboundedSender<Vec<Trash>>,
     ) -> Self {
         let core = Core::new(engine);
-        let aof = Aof::new(core.engine.facts.persistence.file.figures.clone());
+        let aof = Aof::new(core.engine.figures.facts.persistence.file.figures.clone());
         Shared {
             core: Mutex::new(core),
             lock_priority: LockPriority::default(),
@@ -270,13 +270,13 @@ impl Shared {
         }
         match output {
             Output::Push { client, bytes } => {
-                let limits = &core.engine.config.client_output_buffer_limit;
+                let limits = &core.engine.settings.config.client_output_buffer_limit;
                 if let (Some(outbox), Some(session)) =
-                    (core.outboxes.get(&client), core.engine.clients.get(client))
-                    && outbox.push(&bytes, session.output_limit(limits), core.engine.now_ms)
+                    (core.outboxes.get(&client), core.engine.clients.sessions.get(client))
+                    && outbox.push(&bytes, session.output_limit(limits), core.engine.running.now_ms)
                         == Verdict::TooMuch
                 {
-                    warn_of_output(&client::line(session, core.engine.now_ms));
+                    warn_of_output(&client::line(session, core.engine.running.now_ms));
                     outbox.close(Close::Now);
                 }
                 core.weigh_client(client);
@@ -308,7 +308,7 @@ impl Shared {
             Output::FlushedAll => {
                 core.call_off_snapshot();
                 // A crash must not bring back what was deleted as a whole.
-                core.snapshot_points.save_waits |= !core.engine.config.save.is_empty();
+                core.snapshot_points.save_waits |= !core.engine.settings.config.save.is_empty();
             }
             Output::SetAside(data) => self.set_aside(core, data),
             Output::AbortShutdown => drop(self.control.send(Control::AbortShutdown)),

@@ -15,6 +15,7 @@ use super::Engine;
 use super::error::{CommandError, Handled, WRONG_TYPE};
 use super::load::Loading;
 use crate::config::KeyspaceEvents;
+use crate::parts::{Running, Settings};
 
 /// How an access counts for the object's access field and the statistics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,59 +45,46 @@ impl Engine {
     /// The live object at `key`, or `None` if there is none or its time is over. A miss or a
     /// hit is counted unless it is a [`Access::Peek`].
     pub fn read(&mut self, db: usize, key: &[u8], access: Access) -> Option<&Object> {
-        let tells_misses = self.events().has(KeyspaceEvents::KEY_MISS);
-        if self.expire_if_past(db, key) || tells_misses && self.keyspace.find(db, key).is_none() {
+        let tells_misses = self.settings.events().has(KeyspaceEvents::KEY_MISS);
+        if self.expire_if_past(db, key) || tells_misses && self.dataset.keyspace.find(db, key).is_none() {
             return self.miss(db, key, access);
         }
         if access == Access::Peek {
-            return self.keyspace.find(db, key);
+            return self.dataset.keyspace.find(db, key);
         }
-        let object = if self.no_touch || access != Access::Read {
-            self.keyspace.find(db, key)
+        let object = if self.running.no_touch || access != Access::Read {
+            self.dataset.keyspace.find(db, key)
         } else {
             let field = self.next_access(db, key);
-            self.keyspace.touch(db, key, field)
+            self.dataset.keyspace.touch(db, key, field)
         };
-        self.stats.keyspace_hits += u64::from(object.is_some());
-        self.stats.keyspace_misses += u64::from(object.is_none());
+        self.figures.stats.keyspace_hits += u64::from(object.is_some());
+        self.figures.stats.keyspace_misses += u64::from(object.is_none());
         object
     }
 
     /// The access field of `key` after one more access.
     #[inline]
     fn next_access(&mut self, db: usize, key: &[u8]) -> u32 {
-        if !self.lfu() {
-            return self.lru_clock();
+        if !self.settings.lfu() {
+            return self.running.lru_clock();
         }
-        self.keyspace.find(db, key).map(Object::lru).map_or(0, |old| self.lfu_access(old))
+        self.dataset.keyspace.find(db, key).map(Object::lru).map_or(0, |old| self.lfu_access(old))
     }
 
     fn miss(&mut self, db: usize, key: &[u8], access: Access) -> Option<&Object> {
         if access != Access::Peek {
-            self.stats.keyspace_misses += 1;
-            if access != Access::Inspect && self.events().has(KeyspaceEvents::KEY_MISS) {
+            self.figures.stats.keyspace_misses += 1;
+            if access != Access::Inspect && self.settings.events().has(KeyspaceEvents::KEY_MISS) {
                 self.notify_event(db, key, KeyspaceEvents::KEY_MISS, "keymiss");
             }
         }
         None
     }
 
-    /// The instant that decides what is expired for the running command.
-    ///
-    /// The stream of a master sees every object: the master decides when keys expire, and its
-    /// DEL will follow.
-    fn instant(&self) -> Instant {
-        Instant((!self.applying).then_some(self.now_ms))
-    }
-
     /// Whether this node decides itself when keys expire.
     pub fn may_expire(&self) -> bool {
-        self.is_master() && self.loading == Loading::No && !self.writes_paused()
-    }
-
-    /// How the stream names the deletion of a key whose time is over.
-    pub(super) fn expiry_verb(&self) -> &'static [u8] {
-        if self.config.lazyfree_lazy_expire { b"UNLINK" } else { b"DEL" }
+        self.is_master() && self.dataset.loading == Loading::No && !self.writes_paused()
     }
 
     /// The effect of an expiry reaches everybody, whatever the script that came upon it has chosen for its own writes.
@@ -108,12 +96,12 @@ impl Engine {
 
     /// Deletes `key`, whose time is over, with event and effect.
     pub fn expire_now(&mut self, db: usize, key: &[u8]) {
-        let Some(object) = self.keyspace.remove(db, key) else { return };
-        self.keyspace.discard(object);
-        self.stats.expired_keys += 1;
+        let Some(object) = self.dataset.keyspace.remove(db, key) else { return };
+        self.dataset.keyspace.discard(object);
+        self.figures.stats.expired_keys += 1;
         self.commit(db, key, KeyspaceEvents::EXPIRED, "expired");
-        self.effect_of_expiry(db, &[self.expiry_verb(), key]);
-        if self.units_apart {
+        self.effect_of_expiry(db, &[self.settings.expiry_verb(), key]);
+        if self.running.units_apart {
             self.effects.end_unit();
         }
     }
@@ -123,7 +111,7 @@ impl Engine {
     pub fn open(&mut self, db: usize, key: &[u8]) -> Option<Opened<'_>> {
         self.expire_before_write(db, key);
         let stamp = self.next_access(db, key);
-        let mut object = self.keyspace.open(db, key)?;
+        let mut object = self.dataset.keyspace.open(db, key)?;
         object.set_lru(stamp);
         Some(object)
     }
@@ -131,12 +119,12 @@ impl Engine {
     /// Whether `key` is there and its time is over. A master deletes it then; a replica waits for its master's DEL.
     #[inline]
     pub fn expire_if_past(&mut self, db: usize, key: &[u8]) -> bool {
-        self.keyspace.table(db).expiring() > 0 && self.check_expiry(db, key)
+        self.dataset.keyspace.table(db).expiring() > 0 && self.check_expiry(db, key)
     }
 
     fn check_expiry(&mut self, db: usize, key: &[u8]) -> bool {
-        let now = self.instant();
-        let past = self.keyspace.find(db, key).is_some_and(|o| now.is_past(o));
+        let now = self.running.instant();
+        let past = self.dataset.keyspace.find(db, key).is_some_and(|o| now.is_past(o));
         if past && self.may_expire() {
             self.expire_now(db, key);
         }
@@ -160,14 +148,14 @@ impl Engine {
         if object.expires() {
             self.expiry_was_set(db, object.key());
         }
-        object.set_lru(self.new_access(self.now_ms));
-        if self.events().has(KeyspaceEvents::NEW) {
+        object.set_lru(self.settings.new_access(self.running.now_ms));
+        if self.settings.events().has(KeyspaceEvents::NEW) {
             let key: Box<[u8]> = Box::from(object.key());
-            if self.keyspace.put(db, object) {
+            if self.dataset.keyspace.put(db, object) {
                 self.notify_event(db, &key, KeyspaceEvents::NEW, "new");
             }
         } else {
-            self.keyspace.put(db, object);
+            self.dataset.keyspace.put(db, object);
         }
     }
 
@@ -188,7 +176,11 @@ impl Engine {
             object.set_string(value);
             return;
         }
-        let kept = if keep_ttl { self.keyspace.find(db, key).and_then(Object::expiry_ms) } else { expiry_ms };
+        let kept = if keep_ttl {
+            self.dataset.keyspace.find(db, key).and_then(Object::expiry_ms)
+        } else {
+            expiry_ms
+        };
         self.put(db, Object::new_string(key, value, kept));
     }
 
@@ -206,21 +198,21 @@ impl Engine {
         if self.expire_before_write(db, key) {
             return None;
         }
-        self.keyspace.remove(db, key)
+        self.dataset.keyspace.remove(db, key)
     }
 
     /// Deletes the live object at `key`; its memory goes back at once or later, as its size
     /// asks. Returns whether there was one.
     pub fn delete(&mut self, db: usize, key: &[u8]) -> bool {
         let Some(object) = self.take(db, key) else { return false };
-        self.keyspace.discard(object);
+        self.dataset.keyspace.discard(object);
         true
     }
 
     /// What the live object at `key` holds. Leaves no trace, and an object past its time where it is.
     pub fn live_kind(&self, db: usize, key: &[u8]) -> Option<Kind> {
-        let object = self.keyspace.find(db, key)?;
-        (!self.instant().is_past(object)).then(|| object.kind())
+        let object = self.dataset.keyspace.find(db, key)?;
+        (!self.running.instant().is_past(object)).then(|| object.kind())
     }
 
     /// Sets or takes away the expiry of the live object at `key`.
@@ -228,14 +220,14 @@ impl Engine {
         if expiry_ms.is_some() {
             self.expiry_was_set(db, key);
         }
-        self.keyspace.set_expiry(db, key, expiry_ms)
+        self.dataset.keyspace.set_expiry(db, key, expiry_ms)
     }
 
     /// `key` has really changed: dirty count, WATCH, keyspace event of `class`.
     #[inline]
     pub fn commit(&mut self, db: usize, key: &[u8], class: KeyspaceEvents, event: &str) {
-        self.commits += 1;
-        self.stats.dirty += 1;
+        self.running.commits += 1;
+        self.figures.stats.dirty += 1;
         self.tell_of(db, key, class, event);
     }
 
@@ -249,22 +241,22 @@ impl Engine {
         event: &str,
         elements: usize,
     ) {
-        self.stats.dirty += elements.saturating_sub(1) as u64;
+        self.figures.stats.dirty += elements.saturating_sub(1) as u64;
         self.commit(db, key, class, event);
     }
 
     /// A second key that has changed with the one that was committed: the two count as one change.
     pub fn commit_with(&mut self, db: usize, key: &[u8], class: KeyspaceEvents, event: &str) {
-        self.commits += 1;
+        self.running.commits += 1;
         self.tell_of(db, key, class, event);
     }
 
     #[inline]
     fn tell_of(&mut self, db: usize, key: &[u8], class: KeyspaceEvents, event: &str) {
-        if !self.watch.is_empty() {
+        if !self.clients.watch.is_empty() {
             self.tell_of_change(db, key, !matches!(event, "expired" | "hexpired" | "evicted"));
         }
-        if !self.events().is_empty() {
+        if !self.settings.events().is_empty() {
             self.notify_event(db, key, class, event);
         }
     }
@@ -273,11 +265,11 @@ impl Engine {
     /// replica keeps its own changes to itself: its stream is its master's.
     #[inline]
     pub fn effect(&mut self, db: usize, args: &[&[u8]]) {
-        self.effects_seen += 1;
-        if !self.applying {
+        self.running.effects_seen += 1;
+        if !self.running.applying {
             self.effects.append(db, args);
             self.export_effect(args);
-            if !self.config.replica_read_only {
+            if !self.settings.config.replica_read_only {
                 self.replication.note_own_change();
             }
         }
@@ -285,15 +277,15 @@ impl Engine {
 
     /// Publishes a keyspace event, if its class is asked for.
     pub fn notify_event(&mut self, db: usize, key: &[u8], class: KeyspaceEvents, event: &str) {
-        if !self.events().has(class) {
+        if !self.settings.events().has(class) {
             return;
         }
-        if self.events().has(KeyspaceEvents::KEYSPACE) {
+        if self.settings.events().has(KeyspaceEvents::KEYSPACE) {
             let mut channel = format!("__keyspace@{db}__:").into_bytes();
             channel.extend_from_slice(key);
             self.publish(&channel, event.as_bytes());
         }
-        if self.events().has(KeyspaceEvents::KEYEVENT) {
+        if self.settings.events().has(KeyspaceEvents::KEYEVENT) {
             let channel = format!("__keyevent@{db}__:{event}");
             self.publish(channel.as_bytes(), key);
         }
@@ -301,15 +293,15 @@ impl Engine {
 
     /// Delivers a message to all who listen to `channel`; returns how many did.
     pub fn publish(&mut self, channel: &[u8], message: &[u8]) -> usize {
-        if self.pubsub.is_empty() {
+        if self.clients.pubsub.is_empty() {
             return 0;
         }
         let mut receivers = 0;
         let mut deliveries = Vec::new();
-        for &client in self.pubsub.subscribers(channel) {
+        for &client in self.clients.pubsub.subscribers(channel) {
             deliveries.push((client, None));
         }
-        for (pattern, clients) in self.pubsub.patterns() {
+        for (pattern, clients) in self.clients.pubsub.patterns() {
             if redoubt_wire::glob::glob_match(pattern, channel, false) {
                 deliveries.extend(clients.iter().map(|&c| (c, Some(pattern.clone()))));
             }
@@ -337,10 +329,27 @@ impl Engine {
 
     /// The protocol that `client` speaks.
     pub(super) fn protocol_of(&self, client: u64) -> Option<Protocol> {
-        match self.current {
+        match self.running.current {
             Some((id, protocol)) if id == client => Some(protocol),
-            _ => self.clients.get(client).map(|s| s.protocol),
+            _ => self.clients.sessions.get(client).map(|s| s.protocol),
         }
+    }
+}
+
+impl Running {
+    /// The instant that decides what is expired for the running command.
+    ///
+    /// The stream of a master sees every object: the master decides when keys expire, and its
+    /// DEL will follow.
+    fn instant(&self) -> Instant {
+        Instant((!self.applying).then_some(self.now_ms))
+    }
+}
+
+impl Settings {
+    /// How the stream names the deletion of a key whose time is over.
+    pub(super) fn expiry_verb(&self) -> &'static [u8] {
+        if self.config.lazyfree_lazy_expire { b"UNLINK" } else { b"DEL" }
     }
 }
 

@@ -19,6 +19,7 @@ use super::commands::spec::Flags;
 use super::commands::{COMMANDS, Command, client, redis};
 use super::session::{ClientId, Session};
 use crate::config::{AclPubsubDefault, Config};
+use crate::parts::Clients;
 
 /// The node's commands, as rules speak of them: a command's number is that of its row. Rules may also
 /// name those of Redis that are not here.
@@ -96,11 +97,6 @@ impl Command {
 }
 
 impl Engine {
-    /// Whether the client may run commands: it has logged in, or the default user needs no password.
-    pub(super) fn may_command(&self, session: &Session) -> bool {
-        session.authenticated || self.acl.users.default_user().is_open()
-    }
-
     /// The gate: whether the rules of the client's user allow a call. What they deny is logged.
     ///
     /// # Errors
@@ -150,15 +146,15 @@ impl Engine {
         object: &[u8],
         user: &[u8],
     ) {
-        let client = client::line(session, self.now_ms).trim_end().to_string();
+        let client = client::line(session, self.running.now_ms).trim_end().to_string();
         let event = Event { reason, context, object: object.to_vec(), user: user.to_vec(), client };
-        self.acl.log.add(event, self.now_ms, self.config.acllog_max_len as usize);
+        self.clients.acl.log.add(event, self.running.now_ms, self.settings.config.acllog_max_len as usize);
     }
 
     /// Logs the client in as `user`; false, and an entry in the log, if the password is wrong. `by` is the
     /// command as it was typed.
     pub(super) fn log_in(&mut self, session: &mut Session, by: &[u8], user: &[u8], password: &[u8]) -> bool {
-        match self.acl.users.log_in(user, password) {
+        match self.clients.acl.users.log_in(user, password) {
             Some(user) => {
                 session.become_user(user);
                 session.authenticated = true;
@@ -171,26 +167,24 @@ impl Engine {
         }
     }
 
-    /// The session is again what it was before its client logged in.
-    pub(super) fn log_out(&self, session: &mut Session) {
-        let default = self.acl.users.default_user().clone();
-        session.authenticated = default.is_open();
-        session.become_user(default);
-    }
-
     /// The users that a node starts with, from its configuration or its ACL file.
     pub fn start_with_users(&mut self, users: Users) {
-        self.acl.users = users;
+        self.clients.acl.users = users;
     }
 
     /// What follows `user` on the lines of a rewritten configuration: nothing with an ACL file, where
     /// the users are then.
     pub fn user_lines(&self) -> Vec<Vec<u8>> {
-        match self.config.aclfile {
+        match self.settings.config.aclfile {
             Some(_) => Vec::new(),
-            None => {
-                self.acl.users.lines(requirepass(&self.config)).into_iter().map(|(_, line)| line).collect()
-            }
+            None => self
+                .clients
+                .acl
+                .users
+                .lines(requirepass(&self.settings.config))
+                .into_iter()
+                .map(|(_, line)| line)
+                .collect(),
         }
     }
 
@@ -200,22 +194,22 @@ impl Engine {
     /// # Errors
     /// All that is wrong with the text; then nothing has changed.
     pub fn load_users(&mut self, client: ClientId, text: &[u8], file: &str) -> Result<(), String> {
-        self.acl.users.load(text, file)?;
-        let now = self.acl.users.default_user().clone();
+        self.clients.acl.users.load(text, file)?;
+        let now = self.clients.acl.users.default_user().clone();
         // Without what it was before: Redis closes no listener here.
         self.user_changed(None, &Change { before: None, now: now.clone() });
-        let Some(mut running) = self.clients.take(client) else { return Ok(()) };
+        let Some(mut running) = self.clients.sessions.take(client) else { return Ok(()) };
         self.close_clients_of(&mut running, |user| user.name() != now.name());
-        self.clients.put(running);
+        self.clients.sessions.put(running);
         Ok(())
     }
 
     /// Follows a change of the configuration from `previous` to the one in force.
     pub(super) fn follow_acl_config(&mut self, previous: &Config, running: Option<&mut Session>) {
-        self.acl.log.trim(self.config.acllog_max_len as usize);
-        self.acl.users.set_all_channels(all_channels(&self.config));
-        if self.config.requirepass != previous.requirepass {
-            let change = self.acl.users.set_default_password(requirepass(&self.config));
+        self.clients.acl.log.trim(self.settings.config.acllog_max_len as usize);
+        self.clients.acl.users.set_all_channels(all_channels(&self.settings.config));
+        if self.settings.config.requirepass != previous.requirepass {
+            let change = self.clients.acl.users.set_default_password(requirepass(&self.settings.config));
             self.user_changed(running, &change);
         }
     }
@@ -237,7 +231,7 @@ impl Engine {
         {
             session.close_asap = true;
         }
-        self.clients.change_all(|session| {
+        self.clients.sessions.change_all(|session| {
             if visit(session) {
                 lost.push(session.id);
             }
@@ -247,14 +241,33 @@ impl Engine {
 
     /// Closes the clients of users that are gone. The running one still gets its reply, as nobody.
     pub(super) fn close_clients_of(&mut self, running: &mut Session, is_gone: impl Fn(&User) -> bool) {
-        let victims: Vec<ClientId> =
-            self.clients.iter().filter(|session| is_gone(session.user())).map(|session| session.id).collect();
+        let victims: Vec<ClientId> = self
+            .clients
+            .sessions
+            .iter()
+            .filter(|session| is_gone(session.user()))
+            .map(|session| session.id)
+            .collect();
         victims.into_iter().for_each(|client| self.kill(client));
         if is_gone(running.user()) {
-            running.become_user(self.acl.users.default_user().clone());
+            running.become_user(self.clients.acl.users.default_user().clone());
             running.authenticated = false;
             running.close_asap = true;
         }
+    }
+}
+
+impl Clients {
+    /// Whether the client may run commands: it has logged in, or the default user needs no password.
+    pub(super) fn may_command(&self, session: &Session) -> bool {
+        session.authenticated || self.acl.users.default_user().is_open()
+    }
+
+    /// The session is again what it was before its client logged in.
+    pub(super) fn log_out(&self, session: &mut Session) {
+        let default = self.acl.users.default_user().clone();
+        session.authenticated = default.is_open();
+        session.become_user(default);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Commands that wait for a key: BLPOP and its kin, and whatever else blocks on keys.
 //!
-//! Such a command tries what its plain form does. If there is nothing to be had it calls [`Cx::wait_for_keys`] and writes no
+//! Such a command tries what its plain form does. If there is nothing to be had it calls `Cx::wait_for_keys` and writes no
 //! reply. Nothing else is needed for it: when one of its keys has changed, the engine runs the whole command again, with the
 //! arguments that it gave, and whatever it then answers is the reply.
 //!
@@ -39,14 +39,15 @@ use redoubt_keyspace::object::Kind;
 use redoubt_wire::resp::reply::Reply;
 
 use super::Engine;
+use super::commands::Command;
 use super::commands::long_double::LongDouble;
-use super::commands::{Command, Cx};
 use super::error::CommandError;
 use super::execute::{Caller, Executed};
 use super::key_index::{KEY_OVERHEAD, KeyFigures, Ticket};
 use super::request::{EndOfWait, Output, Unblock};
 use super::session::{ClientId, Session};
 use super::transaction::Queued;
+use crate::parts::Clients;
 
 /// What a command waits for.
 #[derive(Debug)]
@@ -121,33 +122,34 @@ pub fn deadline_in_ms(arg: &[u8], now_ms: i64) -> Result<Option<i64>, CommandErr
     }
 }
 
-impl Cx<'_> {
-    /// Has the client wait for keys; the command then writes no reply and runs again, with `args`, when one of them has changed.
-    /// Returns false where the caller may not wait: the command answers as if its time were over.
-    #[must_use = "who may not wait has to be answered"]
-    pub fn wait_for_keys(&mut self, wait: &WaitForKeys<'_>, args: &[&[u8]]) -> bool {
-        if self.in_exec {
-            return false;
-        }
-        self.engine.has_key_observers = true;
-        self.engine.has_begun_to_wait = true;
-        if self.engine.is_serving {
+impl Engine {
+    /// Has the client of `session` wait for keys, as [`Cx::wait_for_keys`](super::commands::Cx::wait_for_keys) describes.
+    pub(crate) fn begin_wait(
+        &mut self,
+        session: &mut Session,
+        command: &'static Command,
+        wait: &WaitForKeys<'_>,
+        args: &[&[u8]],
+    ) {
+        self.running.has_key_observers = true;
+        self.running.has_begun_to_wait = true;
+        if self.running.is_serving {
             // It keeps its tickets and its deadline.
-            return true;
+            return;
         }
-        let (db, client) = (self.session.db, self.session.id);
+        let (db, client) = (session.db, session.id);
         let mut keys: Vec<(Arc<[u8]>, Ticket)> = Vec::with_capacity(wait.keys.len());
         let mut sorted = wait.keys.to_vec();
         sorted.sort_unstable();
         sorted.dedup();
         for key in sorted {
             let key: Arc<[u8]> = Arc::from(key);
-            let ticket = self.engine.watch.wait(db, key.clone(), client, wait.on_loss);
+            let ticket = self.clients.watch.wait(db, key.clone(), client, wait.on_loss);
             keys.push((key, ticket));
         }
-        let command = Queued::new(self.command, args);
+        let command = Queued::new(command, args);
         let memory = command.memory() + keys.iter().map(|(key, _)| KEY_OVERHEAD + key.len()).sum::<usize>();
-        self.session.wait = Some(Box::new(KeyWait {
+        session.wait = Some(Box::new(KeyWait {
             command,
             memory,
             db,
@@ -157,28 +159,25 @@ impl Cx<'_> {
             deadline_ms: wait.deadline_ms,
             silent: false,
         }));
-        self.session.blocked = true;
-        true
+        session.blocked = true;
     }
-}
 
-impl Engine {
     /// Serves the clients that wait for keys that have changed. To be called between units, with no session taken out.
     pub(super) fn serve_waiting(&mut self) {
-        if self.pauses.any() && self.pauses.holds(self.now_ms).is_some() {
+        if self.clients.pauses.any() && self.clients.pauses.holds(self.running.now_ms).is_some() {
             // They are looked at again when the pause is over.
             return;
         }
-        while let Some((db, key)) = self.watch.take_ready() {
+        while let Some((db, key)) = self.clients.watch.take_ready() {
             // Who begins to wait from now on has seen what there is.
-            let (mut ticket, last) = (0, self.watch.last_ticket());
-            while let Some((next, client)) = self.watch.next_waiting(db, &key, ticket, last) {
+            let (mut ticket, last) = (0, self.clients.watch.last_ticket());
+            while let Some((next, client)) = self.clients.watch.next_waiting(db, &key, ticket, last) {
                 ticket = next;
                 let kind = self.live_kind(db, &key);
-                if kind.is_none() && !self.watch.has_waiting_for_loss(db, &key) {
+                if kind.is_none() && !self.clients.watch.has_waiting_for_loss(db, &key) {
                     break;
                 }
-                let wait = self.clients.get(client).and_then(|session| session.wait.as_ref());
+                let wait = self.clients.sessions.get(client).and_then(|session| session.wait.as_ref());
                 if wait.is_some_and(|wait| wait.on_loss || kind == Some(wait.kind)) {
                     self.serve(client);
                 }
@@ -188,17 +187,25 @@ impl Engine {
 
     /// Runs the command again that a client waits in, and answers it unless it goes on to wait.
     fn serve(&mut self, client: ClientId) {
-        let Some(mut session) = self.clients.take(client) else { return };
-        let Some(wait) = session.wait.take() else { return self.clients.put(session) };
-        if self.holds.any() && self.holds.hold_back(&session, wait.command.command, &wait.command.args()) {
+        let Some(mut session) = self.clients.sessions.take(client) else { return };
+        let Some(wait) = session.wait.take() else { return self.clients.sessions.put(session) };
+        if self.clients.holds.any()
+            && self.clients.holds.hold_back(&session, wait.command.command, &wait.command.args())
+        {
             session.wait = Some(wait);
-            return self.clients.put(session);
+            return self.clients.sessions.put(session);
         }
-        let before = (self.current, self.applying, self.no_touch, self.has_key_observers);
-        let before_tracker = std::mem::replace(&mut self.tracker, session.tracking.clone());
-        self.current = Some((client, session.protocol));
-        (self.applying, self.no_touch, self.has_key_observers) = (false, session.no_touch, true);
-        self.is_serving = true;
+        let before = (
+            self.running.current,
+            self.running.applying,
+            self.running.no_touch,
+            self.running.has_key_observers,
+        );
+        let before_tracker = std::mem::replace(&mut self.running.tracker, session.tracking.clone());
+        self.running.current = Some((client, session.protocol));
+        (self.running.applying, self.running.no_touch, self.running.has_key_observers) =
+            (false, session.no_touch, true);
+        self.running.is_serving = true;
         let mut reply = Reply::new(session.protocol);
         let (command, args) = (wait.command.command, wait.command.args());
         let executed = match self.gates(&session, command, &args) {
@@ -212,28 +219,33 @@ impl Engine {
                 Executed::Done
             }
         };
-        self.is_serving = false;
+        self.running.is_serving = false;
         drop(args);
-        self.tell_watchers(&mut session);
+        self.clients.tell_watchers(&mut session);
         if executed == Executed::Waits {
             debug_assert!(reply.buf.is_empty(), "who waits has no reply");
             session.wait = Some(wait);
         } else {
-            self.end_caching(&session);
+            self.running.end_caching(&session);
             if wait.silent {
                 reply.buf.clear();
             }
-            self.append_own_pushes(0, &mut reply);
+            self.running.append_own_pushes(0, &mut reply);
             self.answer(&mut session, &wait, reply);
         }
-        session.tracking = std::mem::replace(&mut self.tracker, before_tracker);
-        (self.current, self.applying, self.no_touch, self.has_key_observers) = before;
-        self.clients.put(session);
+        session.tracking = std::mem::replace(&mut self.running.tracker, before_tracker);
+        (
+            self.running.current,
+            self.running.applying,
+            self.running.no_touch,
+            self.running.has_key_observers,
+        ) = before;
+        self.clients.sessions.put(session);
     }
 
     /// Ends a wait with this reply, and the pushes in it.
     fn answer(&mut self, session: &mut Session, wait: &KeyWait, reply: Reply) {
-        self.forget_wait(session.id, wait);
+        self.clients.forget_wait(session.id, wait);
         session.blocked = false;
         self.output(Output::Unblock { client: session.id, how: EndOfWait::Answer(reply.buf) });
     }
@@ -249,58 +261,44 @@ impl Engine {
         self.answer(session, wait, reply);
     }
 
-    fn forget_wait(&mut self, client: ClientId, wait: &KeyWait) {
-        for (key, ticket) in &wait.keys {
-            self.watch.end_wait(wait.db, key, *ticket, wait.on_loss);
-        }
-        debug_assert!(self.clients.get(client).is_none_or(|session| session.wait.is_none()));
-    }
-
     /// Ends the wait of a client for keys otherwise than by serving it. Returns whether it was in one.
     pub fn end_wait(&mut self, client: ClientId, how: Unblock) -> bool {
-        let Some(mut session) = self.clients.take(client) else { return false };
+        let Some(mut session) = self.clients.sessions.take(client) else { return false };
         let wait = session.wait.take();
         if let Some(wait) = &wait {
             let mut reply = Reply::new(session.protocol);
-            let stats = &mut self.stats.by_command[wait.command.command.index];
+            let stats = &mut self.figures.stats.by_command[wait.command.command.index];
             stats.calls += 1;
-            self.stats.commands += 1;
+            self.figures.stats.commands += 1;
             match how {
                 Unblock::Error => {
                     stats.failed += 1;
-                    self.stats.count_error("UNBLOCKED");
+                    self.figures.stats.count_error("UNBLOCKED");
                     reply.error("UNBLOCKED client unblocked via CLIENT UNBLOCK");
                 }
                 Unblock::Timeout => {
                     // That there was nothing is news about keys too.
-                    self.saw_keys |= self.replication.feed.insync.replies_wait();
+                    self.running.saw_keys |= self.replication.feed.insync.replies_wait();
                     reply.null_array();
                 }
             }
             self.end_with(&mut session, wait, reply);
         }
-        self.clients.put(session);
+        self.clients.sessions.put(session);
         wait.is_some()
-    }
-
-    /// The session is gone, and its wait with it.
-    pub(super) fn drop_wait(&mut self, session: &mut Session) {
-        if let Some(wait) = session.wait.take() {
-            self.forget_wait(session.id, &wait);
-        }
     }
 
     /// The node follows another master: nothing will come any more of what clients wait for, and they have to find out where the
     /// master is.
     pub fn end_all_waits(&mut self) {
         if self.has_handed_over() {
-            let waiting = self.clients.iter().filter(|session| session.wait.is_some());
+            let waiting = self.clients.sessions.iter().filter(|session| session.wait.is_some());
             return Vec::from_iter(waiting.map(|session| session.id))
                 .into_iter()
                 .for_each(|id| self.kill(id));
         }
         for client in self.refuse_waits(|_, _, _| Some(CommandError::new(ROLE_CHANGED))) {
-            if let Some(session) = self.clients.get_mut(client) {
+            if let Some(session) = self.clients.sessions.get_mut(client) {
                 session.close_asap = true;
             }
         }
@@ -315,22 +313,39 @@ impl Engine {
             let wait = session.wait.as_ref()?;
             Some((session.id, judge(session, wait.command.command, &wait.keys.first()?.0)?))
         };
-        let refused: std::collections::BTreeMap<_, _> = self.clients.iter().filter_map(verdict).collect();
+        let refused: std::collections::BTreeMap<_, _> =
+            self.clients.sessions.iter().filter_map(verdict).collect();
         for (client, error) in &refused {
-            let Some(mut session) = self.clients.take(*client) else { continue };
+            let Some(mut session) = self.clients.sessions.take(*client) else { continue };
             if let Some(wait) = session.wait.take() {
                 let mut reply = Reply::new(session.protocol);
-                let stats = &mut self.stats.by_command[wait.command.command.index];
+                let stats = &mut self.figures.stats.by_command[wait.command.command.index];
                 stats.calls += 1;
                 stats.failed += 1;
-                self.stats.commands += 1;
-                self.stats.count_error(error.code());
+                self.figures.stats.commands += 1;
+                self.figures.stats.count_error(error.code());
                 reply.error(&error.0);
                 self.end_with(&mut session, &wait, reply);
             }
-            self.clients.put(session);
+            self.clients.sessions.put(session);
         }
         refused.into_keys().collect()
+    }
+}
+
+impl Clients {
+    fn forget_wait(&mut self, client: ClientId, wait: &KeyWait) {
+        for (key, ticket) in &wait.keys {
+            self.watch.end_wait(wait.db, key, *ticket, wait.on_loss);
+        }
+        debug_assert!(self.sessions.get(client).is_none_or(|session| session.wait.is_none()));
+    }
+
+    /// The session is gone, and its wait with it.
+    pub(super) fn drop_wait(&mut self, session: &mut Session) {
+        if let Some(wait) = session.wait.take() {
+            self.forget_wait(session.id, &wait);
+        }
     }
 
     /// What INFO tells of clients that wait for keys or cache them.
@@ -347,7 +362,7 @@ mod tests {
     fn waiting(h: &mut Harness, line: &str) -> ClientId {
         let client = h.connect();
         assert_eq!(h.run_as(client, line), "", "{line}");
-        assert!(h.engine.clients.get(client).is_some_and(|session| session.blocked));
+        assert!(h.engine.clients.sessions.get(client).is_some_and(|session| session.blocked));
         client
     }
 
@@ -386,7 +401,7 @@ mod tests {
         assert_eq!(h.run("EXISTS b"), ":0\r\n");
         h.run("RPUSH b 3");
         assert_eq!(h.answers(), [(third, popped("b", "3"))]);
-        assert!(h.engine.watch.is_empty());
+        assert!(h.engine.clients.watch.is_empty());
     }
 
     #[test]
@@ -465,7 +480,7 @@ mod tests {
         }
         h.engine.take_holes();
         assert!(h.answers().is_empty());
-        assert!(h.engine.clients.get(client).is_some_and(|session| session.wait.is_some()));
+        assert!(h.engine.clients.sessions.get(client).is_some_and(|session| session.wait.is_some()));
     }
 
     #[test]
@@ -475,7 +490,7 @@ mod tests {
             h.run(line);
         }
         assert_eq!(h.run("EXEC"), "*3\r\n*-1\r\n$-1\r\n*-1\r\n");
-        assert!(h.engine.watch.is_empty());
+        assert!(h.engine.clients.watch.is_empty());
     }
 
     #[test]
@@ -491,7 +506,7 @@ mod tests {
         assert_eq!(h.answers(), [(client, "*-1\r\n".into())]);
         let stats = h.run("INFO commandstats");
         assert!(stats.contains("cmdstat_blpop:calls=2,"), "{stats}");
-        assert!(!h.engine.clients.get(client).expect("it stays").blocked);
+        assert!(!h.engine.clients.sessions.get(client).expect("it stays").blocked);
     }
 
     #[test]
@@ -499,11 +514,11 @@ mod tests {
         let mut h = Harness::new();
         waiting(&mut h, "BLPOP a b 0");
         waiting(&mut h, "BLPOP b 10");
-        let figures = h.engine.key_figures();
+        let figures = h.engine.clients.key_figures();
         assert_eq!((figures.blocking, figures.blocking_on_loss), (2, 0));
-        assert_eq!(h.engine.clients.census(h.session()).waits_with_deadline, 1);
+        assert_eq!(h.engine.clients.sessions.census(h.session()).waits_with_deadline, 1);
         h.run("RPUSH b 1 2");
-        assert_eq!(h.engine.key_figures().blocking, 0);
+        assert_eq!(h.engine.clients.key_figures().blocking, 0);
     }
 
     #[test]

@@ -20,14 +20,14 @@ const PEAK_PERIOD_MS: u64 = 4000;
 
 /// All sessions but the one whose batch runs.
 #[derive(Debug, Default)]
-pub struct Clients {
+pub struct Sessions {
     sessions: HashMap<ClientId, Box<Session>, ahash::RandomState>,
     next_id: ClientId,
     /// Our address on the newest connection, which most others share.
     laddr: Arc<str>,
     /// The sums over all sessions but `lent`.
     census: Census,
-    /// The session that [`Clients::get_mut`] gave out last, and that may have changed since.
+    /// The session that [`Sessions::get_mut`] gave out last, and that may have changed since.
     lent: Option<ClientId>,
     /// The largest input and output of the period before this one.
     earlier_peaks: (usize, usize),
@@ -84,7 +84,7 @@ impl Census {
     }
 }
 
-impl Clients {
+impl Sessions {
     /// The number of the next client.
     pub fn next_id(&mut self) -> ClientId {
         self.next_id += 1;
@@ -193,11 +193,13 @@ impl Engine {
     /// `maxmemory`, where their memory would cost keys or refuse writes.
     #[inline]
     pub fn clients_limit(&self) -> Option<usize> {
-        let is_near =
-            |limit: &usize| (self.memory_used)().saturating_add(*limit) as u64 > self.config.maxmemory;
-        self.config
+        let is_near = |limit: &usize| {
+            (self.driver.memory_used)().saturating_add(*limit) as u64 > self.settings.config.maxmemory
+        };
+        self.settings
+            .config
             .clients_limit()
-            .filter(|limit| self.config.maxmemory_clients != Share::Auto || is_near(limit))
+            .filter(|limit| self.settings.config.maxmemory_clients != Share::Auto || is_near(limit))
     }
 }
 
@@ -283,21 +285,21 @@ mod tests {
         let (mut h, clients) = crowd(5, "SUBSCRIBE a {}");
         h.run_as(clients[0], "RESET");
         h.run_as(clients[0], "BLPOP k 10");
-        h.engine.clients.change_all(|session| session.buffers.input += 7);
-        h.engine.clients.get_mut(clients[1]).expect("it is connected").blocked = true;
+        h.engine.clients.sessions.change_all(|session| session.buffers.input += 7);
+        h.engine.clients.sessions.get_mut(clients[1]).expect("it is connected").blocked = true;
         h.engine.disconnect(clients[1]);
-        h.engine.clients.get_mut(clients[2]).expect("it is connected").class = Class::Replica;
-        let running = h.engine.clients.take(h.client).expect("it is connected");
-        h.engine.clients.get_mut(clients[3]).expect("it is connected").buffers.output = 900;
+        h.engine.clients.sessions.get_mut(clients[2]).expect("it is connected").class = Class::Replica;
+        let running = h.engine.clients.sessions.take(h.client).expect("it is connected");
+        h.engine.clients.sessions.get_mut(clients[3]).expect("it is connected").buffers.output = 900;
         let mut counted = Census::default();
-        h.engine.clients.iter().chain([&*running]).for_each(|session| counted.add(session));
-        assert_eq!(h.engine.clients.census(&running), counted);
+        h.engine.clients.sessions.iter().chain([&*running]).for_each(|session| counted.add(session));
+        assert_eq!(h.engine.clients.sessions.census(&running), counted);
         assert_eq!((counted.connected, counted.blocked, counted.waits_with_deadline), (4, 1, 1));
-        h.engine.clients.get_mut(clients[3]).expect("it is connected").buffers.output = 900;
+        h.engine.clients.sessions.get_mut(clients[3]).expect("it is connected").buffers.output = 900;
         h.engine.disconnect(clients[3]);
         let peaks = [1, 2].map(|periods| {
-            h.engine.clients.age_peaks(periods * PEAK_PERIOD_MS);
-            h.engine.clients.census(&running).peak_output
+            h.engine.clients.sessions.age_peaks(periods * PEAK_PERIOD_MS);
+            h.engine.clients.sessions.census(&running).peak_output
         });
         assert_eq!(peaks, [900, 0]);
     }

@@ -10,20 +10,20 @@ impl Engine {
     /// Rehashes some buckets of each table that is being resized; whether any still is.
     pub fn rehash_step(&mut self, buckets: usize) -> bool {
         // The room that was made for a load is not too much.
-        self.loading == Loading::No && self.keyspace.rehash_step(buckets)
+        self.dataset.loading == Loading::No && self.dataset.keyspace.rehash_step(buckets)
     }
 
     /// One step of the active expiry cycle on database `db`: looks at the keys with an
     /// expiry in some buckets that have any, and deletes those past it, and some expired fields. Returns how many it looked at and
     /// how many it deleted. On a replica it looks at those alone that it expires itself.
     pub fn expire_step(&mut self, db: usize, buckets: usize) -> (usize, usize) {
-        if !self.own_expiring.is_empty() && !self.writes_paused() {
+        if !self.dataset.own_expiring.is_empty() && !self.writes_paused() {
             return self.expire_own(buckets);
         }
         if !self.may_expire() {
             return (0, 0);
         }
-        let sample = self.keyspace.sample_expiring(db, buckets, self.now_ms);
+        let sample = self.dataset.keyspace.sample_expiring(db, buckets, self.running.now_ms);
         for key in &sample.expired {
             self.expire_now(db, key);
             // One unit a key: a replica need not apply a whole cycle at once.
@@ -31,7 +31,8 @@ impl Engine {
         }
         if sample.sampled > 0 {
             let now = sample.expired.len() as f64 / sample.sampled as f64;
-            self.stats.expired_stale_percent = now * 5.0 + self.stats.expired_stale_percent * 0.95;
+            self.figures.stats.expired_stale_percent =
+                now * 5.0 + self.figures.stats.expired_stale_percent * 0.95;
         }
         let fields = self.expire_fields_step(db);
         (sample.sampled + fields, sample.expired.len() + fields)
@@ -56,10 +57,10 @@ mod tests {
     /// 100 keys that expire in a second, among others that stay.
     fn few_among(others: usize, layout: Layout) -> Harness {
         let mut h = Harness::new();
-        h.engine.keyspace = Keyspace::with_layout(layout, 1, [1, 2, 3, 4]);
+        h.engine.dataset.keyspace = Keyspace::with_layout(layout, 1, [1, 2, 3, 4]);
         for n in 0..100 + others {
             let expiry_ms = (n < 100).then_some(h.now_ms + 1000);
-            h.engine.keyspace.put(0, Object::new_int(format!("key:{n}").as_bytes(), 1, expiry_ms));
+            h.engine.dataset.keyspace.put(0, Object::new_int(format!("key:{n}").as_bytes(), 1, expiry_ms));
         }
         h
     }
@@ -68,9 +69,9 @@ mod tests {
     fn few_keys_that_expire_are_found_in_few_steps_however_many_others_there_are() {
         for layout in [Layout::Together, Layout::BySlot] {
             let mut h = few_among(30_000, layout);
-            h.engine.now_ms = h.now_ms + 2000;
+            h.engine.running.now_ms = h.now_ms + 2000;
             let steps = steps_of(|| while h.engine.expire_step(0, 64).1 > 0 {});
-            assert_eq!(h.engine.keyspace.len(), 30_000, "{layout:?}");
+            assert_eq!(h.engine.dataset.keyspace.len(), 30_000, "{layout:?}");
             assert!(steps < 1000, "{layout:?}: {steps}");
         }
     }
@@ -80,11 +81,11 @@ mod tests {
         for layout in [Layout::Together, Layout::BySlot] {
             let [small, large] = [3000, 30_000].map(|others| {
                 let mut h = few_among(others, layout);
-                (h.engine.config.maxmemory, h.engine.config.maxmemory_policy) =
+                (h.engine.settings.config.maxmemory, h.engine.settings.config.maxmemory_policy) =
                     (1, MaxmemoryPolicy::VolatileLru);
-                h.engine.memory_used = || 1 << 30;
+                h.engine.driver.memory_used = || 1 << 30;
                 let steps = steps_of(|| _ = h.engine.evict());
-                assert_eq!(h.engine.keyspace.len(), others);
+                assert_eq!(h.engine.dataset.keyspace.len(), others);
                 steps
             });
             assert!(large < 2 * small, "{layout:?}: {small} and {large} steps");

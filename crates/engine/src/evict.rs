@@ -71,41 +71,42 @@ impl Engine {
     /// Evicts until memory is within `maxmemory`, for one turn at most.
     pub fn evict(&mut self) -> Room {
         let room = self.evict_excess();
-        if room == Room::Enough && self.stats.over_limit_since_ns.is_some() {
-            self.stats.over_limit_ns += self.over_limit_for_ns();
-            self.stats.over_limit_since_ns = None;
+        if room == Room::Enough && self.figures.stats.over_limit_since_ns.is_some() {
+            self.figures.stats.over_limit_ns += self.over_limit_for_ns();
+            self.figures.stats.over_limit_since_ns = None;
         }
         room
     }
 
     /// For how long memory has been above `maxmemory` without a break, in ns.
     pub fn over_limit_for_ns(&self) -> u64 {
-        self.stats.over_limit_since_ns.map_or(0, |since| (self.ticks)().saturating_sub(since))
+        self.figures.stats.over_limit_since_ns.map_or(0, |since| (self.driver.ticks)().saturating_sub(since))
     }
 
     fn evict_excess(&mut self) -> Room {
-        let limit = self.config.maxmemory as usize;
-        let stands_still = self.applying || self.loading != Loading::No || self.writes_paused();
-        if limit == 0 || stands_still || !self.is_master() && self.config.replica_ignore_maxmemory {
+        let limit = self.settings.config.maxmemory as usize;
+        let stands_still =
+            self.running.applying || self.dataset.loading != Loading::No || self.writes_paused();
+        if limit == 0 || stands_still || !self.is_master() && self.settings.config.replica_ignore_maxmemory {
             return Room::Enough;
         }
         // First the pending bytes: they leave that count only after they have left the other.
-        let leaving = self.keyspace.freeing().pending_bytes();
-        let mut excess = (self.memory_used)().saturating_sub(leaving).saturating_sub(limit);
+        let leaving = self.dataset.keyspace.freeing().pending_bytes();
+        let mut excess = (self.driver.memory_used)().saturating_sub(leaving).saturating_sub(limit);
         if excess == 0 {
-            self.eviction.waits_since_ms = None;
+            self.dataset.eviction.waits_since_ms = None;
             return Room::Enough;
         }
         // It is measured once: the events and effects of evictions take memory too, but only until they are sent.
         excess = excess.saturating_sub(self.not_counted_for_evict());
-        let start = (self.ticks)();
+        let start = (self.driver.ticks)();
         if excess > 0 {
-            self.stats.over_limit_since_ns.get_or_insert(start);
+            self.figures.stats.over_limit_since_ns.get_or_insert(start);
         }
         loop {
             for _ in 0..EVICTIONS_PER_STEP {
                 if excess == 0 {
-                    self.eviction.waits_since_ms = None;
+                    self.dataset.eviction.waits_since_ms = None;
                     return Room::Enough;
                 }
                 if self.waits_for_freeing() {
@@ -117,7 +118,9 @@ impl Engine {
                     break;
                 }
             }
-            if (self.ticks)().saturating_sub(start) >= turn_ns(self.config.maxmemory_eviction_tenacity) {
+            if (self.driver.ticks)().saturating_sub(start)
+                >= turn_ns(self.settings.config.maxmemory_eviction_tenacity)
+            {
                 return Room::Unfinished;
             }
         }
@@ -125,11 +128,11 @@ impl Engine {
 
     /// While it waits, no key is evicted and no write is refused. `noeviction` does not wait, as in Redis.
     fn waits_for_freeing(&mut self) -> bool {
-        self.config.maxmemory_policy != MaxmemoryPolicy::NoEviction
-            && self.keyspace.freeing().is_guessed()
+        self.settings.config.maxmemory_policy != MaxmemoryPolicy::NoEviction
+            && self.dataset.keyspace.freeing().is_guessed()
             && {
                 let now_ms = self.monotonic_ms();
-                now_ms - *self.eviction.waits_since_ms.get_or_insert(now_ms) < FREEING_TIMEOUT_MS
+                now_ms - *self.dataset.eviction.waits_since_ms.get_or_insert(now_ms) < FREEING_TIMEOUT_MS
             }
     }
 
@@ -138,23 +141,23 @@ impl Engine {
     /// Nor does it bound what clients hold beyond `maxmemory-clients`, which is about to be freed, or buffers that no client uses.
     pub fn not_counted_for_evict(&self) -> usize {
         self.replication.feed.stream().surplus_bytes()
-            + self.clients.leaving_bytes
-            + self.clients.spare_bytes
+            + self.clients.sessions.leaving_bytes
+            + self.clients.sessions.spare_bytes
             + self.clients_limit().map_or(0, |limit| self.cached_bytes(limit).1)
-            + self.keyspace.held_by_cut()
+            + self.dataset.keyspace.held_by_cut()
             + self.replication.ahead_bytes as usize
     }
 
     /// Evicts one key and tells its bytes; `None` if the policy finds no key.
     fn evict_one(&mut self) -> Option<usize> {
         let (db, key) = self.choose_victim()?;
-        let object = self.keyspace.remove(db, &key)?;
+        let object = self.dataset.keyspace.remove(db, &key)?;
         let bytes = object.memory_usage(WEIGHED_CHUNKS);
-        self.keyspace.discard_weighed(object, bytes);
-        self.stats.evicted_keys += 1;
+        self.dataset.keyspace.discard_weighed(object, bytes);
+        self.figures.stats.evicted_keys += 1;
         self.replication.note_own_change();
         self.commit(db, &key, KeyspaceEvents::EVICTED, "evicted");
-        let verb: &[u8] = if self.config.lazyfree_lazy_eviction { b"UNLINK" } else { b"DEL" };
+        let verb: &[u8] = if self.settings.config.lazyfree_lazy_eviction { b"UNLINK" } else { b"DEL" };
         self.effect(db, &[verb, &key]);
         self.effects.end_unit();
         Some(bytes)
@@ -162,30 +165,33 @@ impl Engine {
 
     /// The fittest key of a new sample and of the candidates, with its database.
     fn choose_victim(&mut self) -> Option<(usize, Vec<u8>)> {
-        let policy = self.config.maxmemory_policy;
+        let policy = self.settings.config.maxmemory_policy;
         if policy == MaxmemoryPolicy::NoEviction {
             return None;
         }
         let mut sampled = Vec::new();
-        for db in 0..self.keyspace.databases() {
-            if !self.keyspace.table(db).is_empty() {
+        for db in 0..self.dataset.keyspace.databases() {
+            if !self.dataset.keyspace.table(db).is_empty() {
                 sampled.extend(self.sample(db, policy).into_iter().map(|(fitness, key)| (fitness, db, key)));
             }
         }
         if matches!(policy, MaxmemoryPolicy::AllkeysRandom | MaxmemoryPolicy::VolatileRandom) {
             return sampled.into_iter().choose(&mut self.rng).map(|(_, db, key)| (db, key));
         }
-        self.eviction.candidates.extend(sampled);
+        self.dataset.eviction.candidates.extend(sampled);
         loop {
-            let (fitness, db, key) = self.eviction.candidates.pop_last()?;
+            let (fitness, db, key) = self.dataset.eviction.candidates.pop_last()?;
             // Since its sample a candidate may have been used, been deleted, or lost its expiry.
-            let object =
-                self.keyspace.find(db, &key).filter(|object| takes_any_key(policy) || object.expires());
-            if !self.keyspace.table(db).hides(&key)
+            let object = self
+                .dataset
+                .keyspace
+                .find(db, &key)
+                .filter(|object| takes_any_key(policy) || object.expires());
+            if !self.dataset.keyspace.table(db).hides(&key)
                 && object.is_some_and(|object| self.fitness(object, policy) >= fitness)
             {
-                while self.eviction.candidates.len() > CANDIDATES {
-                    self.eviction.candidates.pop_first();
+                while self.dataset.eviction.candidates.len() > CANDIDATES {
+                    self.dataset.eviction.candidates.pop_first();
                 }
                 return Some((db, key));
             }
@@ -194,9 +200,9 @@ impl Engine {
 
     /// Some keys of `db` with how fit they are to be evicted; more is fitter.
     fn sample(&mut self, db: usize, policy: MaxmemoryPolicy) -> Vec<(u64, Vec<u8>)> {
-        let wanted = (self.config.maxmemory_samples as usize).min(MOST_SAMPLES);
+        let wanted = (self.settings.config.maxmemory_samples as usize).min(MOST_SAMPLES);
         let mut rng = self.rng.clone();
-        let table = self.keyspace.table(db);
+        let table = self.dataset.keyspace.table(db);
         let mut found = Vec::with_capacity(wanted);
         if takes_any_key(policy) {
             for _ in 0..wanted {
@@ -223,9 +229,13 @@ impl Engine {
     fn fitness(&self, object: &Object, policy: MaxmemoryPolicy) -> u64 {
         use MaxmemoryPolicy::{AllkeysLfu, AllkeysLru, VolatileLfu, VolatileLru, VolatileTtl};
         match policy {
-            AllkeysLru | VolatileLru => self.idle_ms(object.lru()),
+            AllkeysLru | VolatileLru => self.running.idle_ms(object.lru()),
             AllkeysLfu | VolatileLfu => {
-                255 - u64::from(lfu_decayed(object.lru(), self.now_ms, self.config.lfu_decay_time_mins))
+                255 - u64::from(lfu_decayed(
+                    object.lru(),
+                    self.running.now_ms,
+                    self.settings.config.lfu_decay_time_mins,
+                ))
             }
             VolatileTtl => u64::MAX - object.expiry_ms().unwrap_or(i64::MAX).max(0) as u64,
             // A random policy prefers none.
@@ -258,7 +268,7 @@ mod tests {
     fn engine(policy: MaxmemoryPolicy) -> (Engine, u64) {
         let config = Config { maxmemory: 1000, maxmemory_policy: policy, ..Config::default() };
         let mut engine = Engine::new(config, 1, || 0);
-        engine.memory_used = || USED.load(Relaxed);
+        engine.driver.memory_used = || USED.load(Relaxed);
         let client = engine.connect("c", "s", -1, 0);
         (engine, client)
     }
@@ -299,10 +309,10 @@ mod tests {
         assert!(e.not_counted_for_evict() >= 2 * size);
         USED.store(2 * size, Relaxed);
         assert_eq!(run(&mut e, c, 0, "SET other 1"), "+OK\r\n");
-        assert_eq!(e.stats.evicted_keys, 0);
+        assert_eq!(e.figures.stats.evicted_keys, 0);
         USED.store(10 * size, Relaxed);
         run(&mut e, c, 0, "SET third 1");
-        assert!(e.stats.evicted_keys > 0);
+        assert!(e.figures.stats.evicted_keys > 0);
         USED.store(0, Relaxed);
     }
 
@@ -311,19 +321,22 @@ mod tests {
         let _turn = TURN.lock().unwrap();
         USED.store(0, Relaxed);
         let (mut e, c) = engine(MaxmemoryPolicy::AllkeysLru);
-        e.config.maxmemory_samples = 64;
-        e.config.maxmemory = 3_000_000;
+        e.settings.config.maxmemory_samples = 64;
+        e.settings.config.maxmemory = 3_000_000;
         run(&mut e, c, 1_000, &format!("SET large {}", "x".repeat(2_000_000)));
         run(&mut e, c, 900_000, "SET young 1");
-        e.keyspace.take_trash();
+        e.dataset.keyspace.take_trash();
         USED.store(4_000_000, Relaxed);
         assert_eq!(run(&mut e, c, 900_000, "SET new 1"), "+OK\r\n");
-        let trash = e.keyspace.take_trash();
+        let trash = e.dataset.keyspace.take_trash();
         assert_eq!(run(&mut e, c, 900_000, "SET new 2"), "+OK\r\n");
         USED.store(0, Relaxed);
-        assert_eq!((e.stats.evicted_keys, e.keyspace.freeing().pending_objects()), (1, 1));
+        assert_eq!((e.figures.stats.evicted_keys, e.dataset.keyspace.freeing().pending_objects()), (1, 1));
         drop(trash);
-        assert_eq!((e.keyspace.freeing().pending_bytes(), e.keyspace.freeing().freed_objects()), (0, 1));
+        assert_eq!(
+            (e.dataset.keyspace.freeing().pending_bytes(), e.dataset.keyspace.freeing().freed_objects()),
+            (0, 1)
+        );
         assert_eq!(run(&mut e, c, 900_000, "EXISTS large young new"), ":2\r\n");
     }
 
@@ -332,7 +345,7 @@ mod tests {
         let _turn = TURN.lock().unwrap();
         USED.store(0, Relaxed);
         let (mut e, c) = engine(MaxmemoryPolicy::AllkeysLru);
-        e.config.maxmemory_samples = 64;
+        e.settings.config.maxmemory_samples = 64;
         run(&mut e, c, 1_000, "SET old 1");
         run(&mut e, c, 900_000, "SET young 1");
         USED.store(2000, Relaxed);
@@ -349,7 +362,7 @@ mod tests {
             [AllkeysLru, AllkeysLfu, AllkeysRandom, VolatileLru, VolatileLfu, VolatileRandom, VolatileTtl]
         {
             let (mut e, c) = engine(policy);
-            e.memory_used = || 0;
+            e.driver.memory_used = || 0;
             for n in 0..400 {
                 run(&mut e, c, 0, &format!("SELECT {}", n % 2));
                 run(&mut e, c, 0, &format!("SET cold{n} 1 EX {}", 1000 + n));
@@ -357,9 +370,10 @@ mod tests {
                 run(&mut e, c, 50_000, &format!("GET hot{n}"));
             }
             (0..300).for_each(|_| assert!(e.evict_one().is_some()));
-            assert!((0..2).all(|db| e.keyspace.table(db).len() < 350), "{policy:?}");
-            let hot =
-                (0..400).filter(|n| e.keyspace.find(n % 2, format!("hot{n}").as_bytes()).is_some()).count();
+            assert!((0..2).all(|db| e.dataset.keyspace.table(db).len() < 350), "{policy:?}");
+            let hot = (0..400)
+                .filter(|n| e.dataset.keyspace.find(n % 2, format!("hot{n}").as_bytes()).is_some())
+                .count();
             let expected = if matches!(policy, AllkeysRandom | VolatileRandom) { 200..300 } else { 390..401 };
             assert!(expected.contains(&hot), "{policy:?} left {hot} keys that are in use");
         }
@@ -368,13 +382,14 @@ mod tests {
     #[test]
     fn a_replica_evicts_when_it_is_told_to_and_a_turn_has_an_end() {
         let (mut e, c) = engine(MaxmemoryPolicy::AllkeysLru);
-        e.memory_used = || 0;
+        e.driver.memory_used = || 0;
         (0..20).for_each(|n| drop(run(&mut e, c, 0, &format!("SET {n} 1"))));
         run(&mut e, c, 0, "REPLICAOF localhost 7000");
-        e.memory_used = || 1 << 20;
+        e.driver.memory_used = || 1 << 20;
         assert_eq!(e.evict(), Room::Enough);
-        (e.config.replica_ignore_maxmemory, e.config.maxmemory_eviction_tenacity) = (false, 0);
-        assert_eq!((e.evict(), e.evict(), e.keyspace.len()), (Room::Unfinished, Room::Full, 0));
+        (e.settings.config.replica_ignore_maxmemory, e.settings.config.maxmemory_eviction_tenacity) =
+            (false, 0);
+        assert_eq!((e.evict(), e.evict(), e.dataset.keyspace.len()), (Room::Unfinished, Room::Full, 0));
     }
 
     #[test]
@@ -387,7 +402,7 @@ mod tests {
         USED.store(2000, Relaxed);
         assert!(run(&mut e, c, 0, "SET b 1").starts_with("-OOM"));
         assert_eq!(run(&mut e, c, 0, "EXISTS stays soon"), ":1\r\n");
-        assert_eq!(e.stats.evicted_keys, 1);
+        assert_eq!(e.figures.stats.evicted_keys, 1);
     }
 
     #[test]
@@ -395,14 +410,14 @@ mod tests {
         let _turn = TURN.lock().unwrap();
         USED.store(0, Relaxed);
         let (mut e, c) = engine(MaxmemoryPolicy::AllkeysLru);
-        (e.config.maxmemory_samples, e.config.maxmemory) = (64, 3_000_000);
+        (e.settings.config.maxmemory_samples, e.settings.config.maxmemory) = (64, 3_000_000);
         (0..2000).for_each(|_| drop(run(&mut e, c, 1_000, "XADD uneven * f v")));
         run(&mut e, c, 1_000, &format!("XADD uneven * f {}", "x".repeat(2_000_000)));
         run(&mut e, c, 900_000, "SET young 1");
         USED.store(4_000_000, Relaxed);
         let replies = ["SET new 1", "SET new 2"].map(|line| run(&mut e, c, 900_000, line));
         USED.store(0, Relaxed);
-        assert_eq!((replies.concat().as_str(), e.stats.evicted_keys), ("+OK\r\n+OK\r\n", 1));
+        assert_eq!((replies.concat().as_str(), e.figures.stats.evicted_keys), ("+OK\r\n+OK\r\n", 1));
     }
 
     #[test]
@@ -410,14 +425,14 @@ mod tests {
         let _turn = TURN.lock().unwrap();
         USED.store(0, Relaxed);
         let (mut e, c) = engine(MaxmemoryPolicy::AllkeysLru);
-        e.config.maxmemory = 3_000_000;
+        e.settings.config.maxmemory = 3_000_000;
         (0..20_000).for_each(|_| drop(run(&mut e, c, 0, "XADD uneven * f some-small-value")));
         run(&mut e, c, 0, &format!("XADD uneven * f {}", "x".repeat(3_000_000)));
         run(&mut e, c, 0, "SET bystander 1");
         run(&mut e, c, 0, "DEL uneven");
         USED.store(5_000_000, Relaxed);
-        let at_once = (run(&mut e, c, 0, "SET new 1"), e.stats.evicted_keys);
-        e.ticks = || FREEING_TIMEOUT_MS * 1_000_000;
+        let at_once = (run(&mut e, c, 0, "SET new 1"), e.figures.stats.evicted_keys);
+        e.driver.ticks = || FREEING_TIMEOUT_MS * 1_000_000;
         let later = e.evict();
         USED.store(0, Relaxed);
         assert_eq!((at_once, later), (("+OK\r\n".into(), 0), Room::Full));
@@ -428,9 +443,9 @@ mod tests {
         let mut h = crate::testing::Harness::new();
         h.run("SET k v");
         h.run("FLUSHDB");
-        h.engine.memory_used = || 2_000_000;
+        h.engine.driver.memory_used = || 2_000_000;
         h.run("CONFIG SET maxmemory 1000000");
-        assert!(h.engine.keyspace.freeing().is_guessed());
+        assert!(h.engine.dataset.keyspace.freeing().is_guessed());
         assert!(h.run("SET k v").starts_with("-OOM"));
     }
 
@@ -443,13 +458,13 @@ mod tests {
             );
             assert!(h.run("INFO stats").contains(&lines), "{lines}");
         };
-        (h.engine.config.maxmemory, h.engine.memory_used) = (1000, || 2000);
+        (h.engine.settings.config.maxmemory, h.engine.driver.memory_used) = (1000, || 2000);
         assert_eq!(h.engine.evict(), Room::Full);
-        h.engine.ticks = || 5_000_000;
+        h.engine.driver.ticks = || 5_000_000;
         times(&mut h, 5, 5);
-        h.engine.memory_used = || 0;
+        h.engine.driver.memory_used = || 0;
         assert_eq!(h.engine.evict(), Room::Enough);
-        h.engine.ticks = || 9_000_000;
+        h.engine.driver.ticks = || 9_000_000;
         times(&mut h, 5, 0);
     }
 }

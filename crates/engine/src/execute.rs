@@ -22,6 +22,7 @@ use super::Engine;
 use super::request::Task;
 use super::session::{Class, ClientId, ReplyMode, Session};
 use crate::config::OutputLimit;
+use crate::parts::{Clients, Running};
 
 /// The arguments of a request lie on the stack up to this number.
 const STACK_ARGS: usize = 24;
@@ -102,30 +103,32 @@ impl Engine {
 
     /// [`Engine::begin`] at a Unix time in µs, which MONITOR and TIME show.
     pub fn begin_at_us(&mut self, client: ClientId, now_us: i64) -> Option<Batch<'_>> {
-        self.set_time(now_us);
-        self.last_tick = (self.ticks)();
+        self.running.set_time(now_us);
+        self.running.last_tick = (self.driver.ticks)();
         if !self.scripts.is_busy() {
             self.take_orders_before(client);
         }
-        let mut session = self.clients.take(client)?;
-        session.active_ms = self.now_ms;
-        self.current = Some((client, session.protocol));
-        self.applying = session.class == Class::Master;
-        self.no_touch = session.no_touch;
-        self.tracker = session.tracking.clone();
-        self.has_key_observers = self.watch.trackers > 0 || !self.watch.is_empty();
+        let mut session = self.clients.sessions.take(client)?;
+        session.active_ms = self.running.now_ms;
+        self.running.current = Some((client, session.protocol));
+        self.running.applying = session.class == Class::Master;
+        self.running.no_touch = session.no_touch;
+        self.running.tracker = session.tracking.clone();
+        self.running.has_key_observers = self.clients.watch.trackers > 0 || !self.clients.watch.is_empty();
         Some(Batch {
             began: Beginning {
-                tick: self.last_tick,
-                commands: self.stats.commands,
-                origin_us: now_us - (self.last_tick / 1000) as i64,
+                tick: self.running.last_tick,
+                commands: self.figures.stats.commands,
+                origin_us: now_us - (self.running.last_tick / 1000) as i64,
             },
             engine: self,
             session: Some(session),
             silent: false,
         })
     }
+}
 
+impl Running {
     /// The commands before may have been slow, and a lock that is set now must not be expired already.
     #[inline(always)]
     fn keep_time(&mut self, began: &Beginning) {
@@ -142,19 +145,19 @@ impl Engine {
 
 impl Drop for Batch<'_> {
     fn drop(&mut self) {
-        let stats = &mut self.engine.stats;
+        let stats = &mut self.engine.figures.stats;
         stats.cycles.record(
-            self.engine.last_tick.saturating_sub(self.began.tick),
+            self.engine.running.last_tick.saturating_sub(self.began.tick),
             stats.commands.saturating_sub(self.began.commands),
         );
-        self.engine.current = None;
-        self.engine.applying = false;
-        self.engine.no_touch = false;
-        self.engine.has_key_observers = false;
-        self.engine.tracker = None;
-        self.engine.keyspace.forget_ahead();
+        self.engine.running.current = None;
+        self.engine.running.applying = false;
+        self.engine.running.no_touch = false;
+        self.engine.running.has_key_observers = false;
+        self.engine.running.tracker = None;
+        self.engine.dataset.keyspace.forget_ahead();
         if let Some(session) = self.session.take() {
-            self.engine.clients.put(session);
+            self.engine.clients.sessions.put(session);
         }
     }
 }
@@ -168,13 +171,13 @@ impl Batch<'_> {
     /// The limit for what waits to be sent to the client.
     pub fn output_limit(&self) -> &OutputLimit {
         let session = self.session.as_ref().expect("a batch holds its session until it is dropped");
-        session.output_limit(&self.engine.config.client_output_buffer_limit)
+        session.output_limit(&self.engine.settings.config.client_output_buffer_limit)
     }
 
     /// Whether the client may run commands.
     pub fn may_command(&mut self) -> bool {
         let session = self.session.as_ref().expect("a batch holds its session until it is dropped");
-        self.engine.may_command(session)
+        self.engine.clients.may_command(session)
     }
 
     /// Executes one command and appends its reply, if CLIENT REPLY lets it have one.
@@ -213,7 +216,7 @@ impl Batch<'_> {
                 }
                 0 => {
                     engine.keep_alive(session);
-                    engine.keyspace.set_running(None);
+                    engine.dataset.keyspace.set_running(None);
                     return Progress { before_last: tried - 1, last, last_reply };
                 }
                 _ => {
@@ -239,8 +242,8 @@ impl Batch<'_> {
     /// Ends a run of commands, given what became of the last one and where its reply begins.
     #[inline(always)]
     fn finish(&mut self, last: Executed, start: usize, reply: &mut Reply) {
-        self.engine.keyspace.set_running(None);
-        if self.engine.has_key_observers && last != Executed::Paused {
+        self.engine.dataset.keyspace.set_running(None);
+        if self.engine.running.has_key_observers && last != Executed::Paused {
             self.tell_of_keys(start, reply);
         }
     }
@@ -252,23 +255,25 @@ impl Batch<'_> {
         let engine = &mut *self.engine;
         match &mut session.wait {
             Some(wait) => wait.silent = silent,
-            None => engine.end_caching(session),
+            None => engine.running.end_caching(session),
         }
         engine.limit_cached_keys();
-        engine.append_own_pushes(start, reply);
-        session.tracking = engine.tracker.clone();
-        if engine.watch.has_ready() && !engine.scripts.is_busy() {
+        engine.running.append_own_pushes(start, reply);
+        session.tracking = engine.running.tracker.clone();
+        if engine.clients.watch.has_ready() && !engine.scripts.is_busy() {
             // Its session may be needed as well: what it watches may change.
             let id = session.id;
-            engine.clients.put(self.session.take().expect("it was there"));
+            engine.clients.sessions.put(self.session.take().expect("it was there"));
             // Where DEBUG SLEEP is to hold up everything, they are served when that is over.
-            let frozen_ms = engine.holes.iter().map(|hole| hole.task.freezes_us() / 1000).sum::<u64>() as i64;
-            engine.now_ms += frozen_ms;
+            let frozen_ms =
+                engine.running.holes.iter().map(|hole| hole.task.freezes_us() / 1000).sum::<u64>() as i64;
+            engine.running.now_ms += frozen_ms;
             engine.serve_waiting();
-            engine.now_ms -= frozen_ms;
-            self.session = engine.clients.take(id);
+            engine.running.now_ms -= frozen_ms;
+            self.session = engine.clients.sessions.take(id);
         }
-        engine.has_key_observers = engine.watch.trackers > 0 || !engine.watch.is_empty();
+        engine.running.has_key_observers =
+            engine.clients.watch.trackers > 0 || !engine.clients.watch.is_empty();
     }
 }
 
@@ -285,9 +290,9 @@ impl Engine {
         reply: &mut Reply,
         silent: &mut bool,
     ) -> Executed {
-        let (start, began_ns) = (reply.buf.len(), self.last_tick);
-        self.keep_time(began);
-        self.keyspace.set_running(args.get(1).copied());
+        let (start, began_ns) = (reply.buf.len(), self.running.last_tick);
+        self.running.keep_time(began);
+        self.dataset.keyspace.set_running(args.get(1).copied());
         let admitted = match cache.lookup(session, args) {
             Some(command) => match self.gates_again(session, command, args) {
                 Ok(()) => Ok(command),
@@ -302,7 +307,7 @@ impl Engine {
         };
         let executed = match admitted {
             Ok(command) => {
-                let caller = if self.applying { Caller::Master } else { Caller::Client };
+                let caller = if self.running.applying { Caller::Master } else { Caller::Client };
                 let executed = self.call(session, command, args, reply, caller);
                 self.end_unit(session);
                 executed
@@ -319,7 +324,7 @@ impl Engine {
         if !cache.is_valid() {
             *silent = self.follow_session(session, start, reply);
         }
-        self.append_own_pushes(start, reply);
+        self.running.append_own_pushes(start, reply);
         executed
     }
 
@@ -337,16 +342,16 @@ impl Engine {
             ReplyMode::Skip => ReplyMode::On,
             other => other,
         };
-        for hole in &mut self.holes {
+        for hole in &mut self.running.holes {
             hole.at = hole.at.min(reply.buf.len());
             session.in_wait |= matches!(hole.task, Task::Wait(_));
         }
-        if !self.dirty_watchers.is_empty() {
-            self.tell_watchers(session);
+        if !self.clients.dirty_watchers.is_empty() {
+            self.clients.tell_watchers(session);
         }
-        self.units_apart = false;
-        self.no_touch = session.no_touch;
-        self.current = Some((session.id, session.protocol));
+        self.running.units_apart = false;
+        self.running.no_touch = session.no_touch;
+        self.running.current = Some((session.id, session.protocol));
         silent
     }
 
@@ -359,6 +364,16 @@ impl Engine {
         }
     }
 
+    /// Ends the unit of effects of a command that ran by itself, or of a whole EXEC.
+    #[inline]
+    pub(super) fn end_unit(&mut self, session: &mut Session) {
+        if self.effects.end_unit() > 0 {
+            session.write_offset = self.effects.offset();
+        }
+    }
+}
+
+impl Running {
     /// What a command pushed to its own client follows its reply, which begins at `start`, whatever became of that. Only what tells
     /// of keys that were evicted to make room for it comes before.
     #[inline(always)]
@@ -374,21 +389,15 @@ impl Engine {
             self.holes.iter_mut().for_each(|hole| hole.at += early);
         }
     }
+}
 
-    /// Ends the unit of effects of a command that ran by itself, or of a whole EXEC.
-    #[inline]
-    pub(super) fn end_unit(&mut self, session: &mut Session) {
-        if self.effects.end_unit() > 0 {
-            session.write_offset = self.effects.offset();
-        }
-    }
-
+impl Clients {
     /// Marks the transactions of those whose watched keys changed.
     pub(super) fn tell_watchers(&mut self, own: &mut Session) {
         for id in std::mem::take(&mut self.dirty_watchers) {
             if id == own.id {
                 own.tx.dirty = true;
-            } else if let Some(session) = self.clients.get_mut(id) {
+            } else if let Some(session) = self.sessions.get_mut(id) {
                 session.tx.dirty = true;
             }
         }

@@ -6,20 +6,16 @@
 use super::Engine;
 use super::typed::{as_hash, as_hash_mut};
 use crate::config::KeyspaceEvents;
+use crate::parts::Running;
 
 /// Fields that one step deletes at most.
 const FIELDS_PER_STEP: usize = 128;
 
 impl Engine {
-    /// The running command takes a field for expired if its time lies before this one.
-    pub(super) fn field_clock_ms(&self) -> i64 {
-        if self.applying { i64::MIN } else { self.now_ms }
-    }
-
     /// Deletes the expired ones among `fields` of the hash at `key`, and the key with its last field.
     pub(super) fn expire_fields(&mut self, db: usize, key: &[u8], fields: &[impl AsRef<[u8]>]) {
-        let now_ms = self.field_clock_ms();
-        let Some(mut object) = self.keyspace.open(db, key) else { return };
+        let now_ms = self.running.field_clock_ms();
+        let Some(mut object) = self.dataset.keyspace.open(db, key) else { return };
         let Ok(hash) = as_hash_mut(&mut object) else { return };
         let fields = fields.iter().map(AsRef::as_ref);
         let deleted: Vec<&[u8]> =
@@ -29,25 +25,25 @@ impl Engine {
         if deleted.is_empty() {
             return;
         }
-        self.keyspace.reschedule(db, key);
-        self.stats.expired_fields += deleted.len() as u64;
+        self.dataset.keyspace.reschedule(db, key);
+        self.figures.stats.expired_fields += deleted.len() as u64;
         self.commit(db, key, KeyspaceEvents::HASH, "hexpired");
         for field in deleted {
             self.effect_of_expiry(db, &[b"HDEL", key, field]);
-            if self.units_apart {
+            if self.running.units_apart {
                 self.effects.end_unit();
             }
         }
         if emptied {
-            self.keyspace.remove(db, key);
+            self.dataset.keyspace.remove(db, key);
             self.notify_event(db, key, KeyspaceEvents::GENERIC, "del");
         }
     }
 
     /// Deletes one step's worth of the expired fields of the hash at `key`, and returns how many.
     pub(super) fn expire_earliest_fields(&mut self, db: usize, key: &[u8]) -> usize {
-        let Some(Ok(hash)) = self.keyspace.find(db, key).map(as_hash) else { return 0 };
-        let expired = hash.expired(self.field_clock_ms()).take(FIELDS_PER_STEP);
+        let Some(Ok(hash)) = self.dataset.keyspace.find(db, key).map(as_hash) else { return 0 };
+        let expired = hash.expired(self.running.field_clock_ms()).take(FIELDS_PER_STEP);
         let fields: Vec<Vec<u8>> = expired.map(|field| field.to_bytes().into_owned()).collect();
         if !fields.is_empty() {
             self.expire_fields(db, key, &fields);
@@ -57,22 +53,36 @@ impl Engine {
 
     /// One step of the timer on the hashes of `db`. Returns how many fields it dealt with.
     pub(super) fn expire_fields_step(&mut self, db: usize) -> usize {
-        let units_apart = std::mem::replace(&mut self.units_apart, true);
+        let units_apart = std::mem::replace(&mut self.running.units_apart, true);
         let mut done = 0;
         while done < FIELDS_PER_STEP {
-            let due = self.keyspace.expiring_hashes(db).iter().take_while(|(_, at_ms)| *at_ms < self.now_ms);
+            let due = self
+                .dataset
+                .keyspace
+                .expiring_hashes(db)
+                .iter()
+                .take_while(|(_, at_ms)| *at_ms < self.running.now_ms);
             let keys = due.map(|(key, _)| key.to_bytes().into_owned());
-            let Some(key) = keys.take(FIELDS_PER_STEP).find(|key| !self.keyspace.table(db).hides(key)) else {
+            let Some(key) =
+                keys.take(FIELDS_PER_STEP).find(|key| !self.dataset.keyspace.table(db).hides(key))
+            else {
                 break;
             };
             let deleted = self.expire_earliest_fields(db, &key);
             if deleted == 0 {
                 // The hash has left together with its whole slot.
-                self.keyspace.reschedule(db, &key);
+                self.dataset.keyspace.reschedule(db, &key);
             }
             done += deleted.max(1);
         }
-        self.units_apart = units_apart;
+        self.running.units_apart = units_apart;
         done
+    }
+}
+
+impl Running {
+    /// The running command takes a field for expired if its time lies before this one.
+    pub(super) fn field_clock_ms(&self) -> i64 {
+        if self.applying { i64::MIN } else { self.now_ms }
     }
 }

@@ -50,7 +50,7 @@ impl Engine {
         args: &[&[u8]],
     ) -> Result<(), CommandError> {
         let flags = self.effective(session, command, args);
-        if !flags.has(Flags::NO_AUTH) && !self.may_command(session) {
+        if !flags.has(Flags::NO_AUTH) && !self.clients.may_command(session) {
             return Err(error::NO_AUTH);
         }
         if session.class == Class::Master {
@@ -82,7 +82,7 @@ impl Engine {
         if self.refuses_stale_data() && !flags.has(Flags::STALE) {
             return Err(error::MASTER_DOWN);
         }
-        let unanswered = match self.loading {
+        let unanswered = match self.dataset.loading {
             Loading::No => false,
             // A Sentinel that makes this node a master, or shows it another one, need not wait until the node has loaded its own
             // files: redis-sentinel asks once, and then for minutes not again.
@@ -129,10 +129,10 @@ impl Engine {
             if !command.has(Flags::ALLOW_BUSY) {
                 return Err(busy.error());
             }
-        } else if self.config.maxmemory > 0 {
+        } else if self.settings.config.maxmemory > 0 {
             let has_room = self.make_room();
             self.scripts.out_of_memory = !has_room;
-            self.early_pushes = self.own_pushes.len();
+            self.running.early_pushes = self.running.own_pushes.len();
             if !has_room && flags.has(Flags::DENYOOM) {
                 return Err(error::OUT_OF_MEMORY);
             }
@@ -151,7 +151,7 @@ impl Engine {
     ) -> Result<(), CommandError> {
         self.gates_of_call(session, command, args, command.spec.flags)?;
         match command.has(Flags::WRITE) {
-            true => self.replication.feed.insync.may_write(self.boot_ms).map_err(refused),
+            true => self.replication.feed.insync.may_write(self.driver.boot_ms).map_err(refused),
             false => Ok(()),
         }
     }
@@ -163,22 +163,25 @@ impl Engine {
         if !self.replication.feed.enough_good_replicas() {
             return Err(error::NO_REPLICAS);
         }
-        if !self.is_master() && self.config.replica_read_only {
+        if !self.is_master() && self.settings.config.replica_read_only {
             return Err(error::READ_ONLY);
         }
         if self.replication.feed.is_guarded() {
             let has_forgotten = self.replication.feed.has_forgotten();
             return Err(if has_forgotten { error::FORGETFUL_MASTER } else { error::FORMER_MASTER });
         }
-        self.replication.feed.insync.may_write(self.boot_ms).map_err(refused)
+        self.replication.feed.insync.may_write(self.driver.boot_ms).map_err(refused)
     }
 
     #[inline(always)]
     fn disk_is_sound(&self) -> Result<(), CommandError> {
-        if self.save_failed && self.config.stop_writes_on_bgsave_error && !self.config.save.is_empty() {
+        if self.dataset.save_failed
+            && self.settings.config.stop_writes_on_bgsave_error
+            && !self.settings.config.save.is_empty()
+        {
             return Err(error::MISCONF);
         }
-        match self.facts.persistence.file.refusal() {
+        match self.figures.facts.persistence.file.refusal() {
             Some(text) => Err(CommandError::new(text)),
             None => Ok(()),
         }
@@ -186,12 +189,13 @@ impl Engine {
 
     /// Whether this is a replica that has lost its master, and serves no data then.
     pub(super) fn refuses_stale_data(&self) -> bool {
-        matches!(self.role, Role::Replica { link_up: false, .. }) && !self.config.replica_serve_stale_data
+        matches!(self.role, Role::Replica { link_up: false, .. })
+            && !self.settings.config.replica_serve_stale_data
     }
 
     /// Whether a pause postpones the command: a client's, or one of our master's stream.
     pub(super) fn held_back(&self, session: &Session, command: &Command, args: &[&[u8]]) -> bool {
-        let Some(all) = self.pauses.holds(self.now_ms) else { return false };
+        let Some(all) = self.clients.pauses.holds(self.running.now_ms) else { return false };
         if session.class == Class::Replica || (command.spec.name == "publish" && self.passes_hello(args[1])) {
             return false;
         }

@@ -17,6 +17,7 @@ use super::commands::Command;
 use super::commands::spec::{Flags, Group};
 use super::request::Output;
 use super::session::{Class, ClientId, Session};
+use crate::parts::Clients;
 
 /// What is held, and who waits for it.
 #[derive(Debug, Default)]
@@ -78,34 +79,39 @@ impl Holds {
 }
 
 impl Engine {
-    /// Holds writes to `keys` back until [`Engine::release_keys`] is called for `client`.
-    pub(super) fn hold_keys<'k>(&mut self, client: ClientId, keys: impl Iterator<Item = &'k [u8]>) {
-        self.holds.keys.insert(client, keys.map(Box::from).collect());
-    }
-
     /// Ends the hold that `client` has on keys, if it has one.
     pub(super) fn release_keys(&mut self, client: ClientId) {
-        if self.holds.keys.remove(&client).is_some() {
+        if self.clients.holds.keys.remove(&client).is_some() {
             self.wake_held();
         }
     }
 
     /// Holds all commands for these slots back, and lets go those for other slots.
     pub(super) fn hold_slots(&mut self, slots: Option<SlotSet>) {
-        if self.holds.slots.as_deref() != slots.as_ref() {
-            self.holds.slots = slots.map(Box::new);
+        if self.clients.holds.slots.as_deref() != slots.as_ref() {
+            self.clients.holds.slots = slots.map(Box::new);
             self.wake_held();
         }
     }
 
     /// Has all commands that were held back tried again.
     fn wake_held(&mut self) {
-        let waiting = std::mem::take(&mut self.holds.waiting);
-        if waiting.iter().any(|id| self.clients.get(*id).is_some_and(|session| session.wait.is_some())) {
-            self.watch.make_all_ready();
+        let waiting = std::mem::take(&mut self.clients.holds.waiting);
+        if waiting
+            .iter()
+            .any(|id| self.clients.sessions.get(*id).is_some_and(|session| session.wait.is_some()))
+        {
+            self.clients.watch.make_all_ready();
         }
         if !waiting.is_empty() {
             self.output(Output::Unpaused);
         }
+    }
+}
+
+impl Clients {
+    /// Holds writes to `keys` back until [`Engine::release_keys`] is called for `client`.
+    pub(super) fn hold_keys<'k>(&mut self, client: ClientId, keys: impl Iterator<Item = &'k [u8]>) {
+        self.holds.keys.insert(client, keys.map(Box::from).collect());
     }
 }

@@ -42,8 +42,13 @@ impl Engine {
     /// The node starts with its directives and the `terms` that it has stored. To be called before clients come.
     pub fn start_insync(&mut self, terms: Terms) {
         let copy = self.replication.feed.insync.copy();
-        self.replication.feed.insync =
-            Member::new((self.boot_ms)(), copy, self.is_master(), self.config.insync(), terms);
+        self.replication.feed.insync = Member::new(
+            (self.driver.boot_ms)(),
+            copy,
+            self.is_master(),
+            self.settings.config.insync(),
+            terms,
+        );
     }
 
     /// The last gate, on a master that has a set or waits for one.
@@ -52,7 +57,7 @@ impl Engine {
         if is_about_keys(session, command) {
             let insync = &self.replication.feed.insync;
             insync.may_serve().map_err(refused)?;
-            self.saw_keys |= insync.replies_wait();
+            self.running.saw_keys |= insync.replies_wait();
         }
         Ok(())
     }
@@ -73,7 +78,7 @@ impl Engine {
 
     /// Looks whether this replica's data can have come to differ from its master's.
     pub fn note_difference(&mut self) {
-        let config = &self.config;
+        let config = &self.settings.config;
         let evicts = !config.replica_ignore_maxmemory && config.maxmemory > 0;
         let now_ms = self.monotonic_ms();
         self.replication.note_difference(now_ms, evicts || !config.replica_read_only);
@@ -95,7 +100,7 @@ impl Engine {
         if self.replication.is_starting() {
             return Err(error::LOADING);
         }
-        if self.facts.process.shutdown == Some(ShutdownPhase::Saves) {
+        if self.figures.facts.process.shutdown == Some(ShutdownPhase::Saves) {
             return Err(CommandError::new("ERR In-sync order refused: this node is shutting down"));
         }
         self.settle_unit();
@@ -109,7 +114,7 @@ impl Engine {
         let order = std::str::from_utf8(text).ok().and_then(Order::parse).ok_or_else(|| {
             CommandError::new("ERR REPLICAOF INSYNC takes FORGET, or an order of redoubt-sentinel")
         })?;
-        let obeyed = feed.insync.obey((self.boot_ms)(), self.effects.offset(), &order);
+        let obeyed = feed.insync.obey((self.driver.boot_ms)(), self.effects.offset(), &order);
         obeyed.map_err(|why| CommandError::new(format!("ERR In-sync order refused: {why}")))?;
         if let Step::Tell { .. } = order.step {
             feed.confirm("it was told its in-sync set");
@@ -125,7 +130,7 @@ impl Engine {
     pub fn lacks_successor(&self) -> Option<&'static str> {
         if self.replication.feed.count_acks(0) == 0 {
             Some("no replica is online")
-        } else if self.cluster.is_none() && self.pubsub.subscribers(HELLO_CHANNEL).is_empty() {
+        } else if self.cluster.is_none() && self.clients.pubsub.subscribers(HELLO_CHANNEL).is_empty() {
             Some("no Sentinel watches this node")
         } else {
             None
@@ -141,7 +146,7 @@ impl Engine {
 
     /// Asks the Sentinels for a coordinated failover, for so many ms or no longer.
     pub fn ask_for_successor(&mut self, for_ms: Option<u64>) {
-        let until = for_ms.map(|for_ms| (self.boot_ms)().saturating_add(for_ms));
+        let until = for_ms.map(|for_ms| (self.driver.boot_ms)().saturating_add(for_ms));
         self.replication.feed.insync.hand_over(until);
     }
 }

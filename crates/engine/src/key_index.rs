@@ -85,7 +85,7 @@ struct InDb {
     is_ready: bool,
 }
 
-/// Figures of the index, for INFO: [`Engine::key_figures`](super::Engine::key_figures).
+/// Figures of the index, for INFO: [`Clients::key_figures`](crate::parts::Clients::key_figures).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyFigures {
     /// Clients that have CLIENT TRACKING on (`tracking_clients`).

@@ -2,9 +2,9 @@
 
 use redoubt_values::{HashLimits, SortedSetLimits};
 
-use super::Engine;
+use crate::parts::Settings;
 
-impl Engine {
+impl Settings {
     /// The directives that shape hashes, with the seed of their hash.
     pub fn hash_limits(&self) -> HashLimits {
         HashLimits {

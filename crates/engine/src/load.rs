@@ -17,6 +17,7 @@ use super::error::CommandError;
 use super::request::Output;
 use super::session::Session;
 use super::transaction::Queued;
+use crate::parts::Settings;
 
 /// Whether a dataset is being read, and what that means for clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,28 +43,18 @@ pub enum Loaded {
 }
 
 impl Engine {
-    /// The forms that lists and sets are built in.
-    pub fn value_limits(&self) -> ValueLimits {
-        ValueLimits {
-            list: self.list_limits(),
-            set: self.set_limits(),
-            hash: self.hash_limits(),
-            sorted_set: self.sorted_set_limits(),
-        }
-    }
-
     /// From now on keys are loaded beside the dataset, whose place they will take.
     pub fn begin_incoming(&mut self) {
         self.discard_incoming();
-        self.incoming = Some(self.keyspace.empty_like());
+        self.dataset.incoming = Some(self.dataset.keyspace.empty_like());
         self.scripts.incoming = Some(Default::default());
     }
 
     /// What was loaded beside the dataset takes its place; those who watch a key are told.
     pub fn adopt_incoming(&mut self) {
-        if let Some(incoming) = self.incoming.take() {
+        if let Some(incoming) = self.dataset.incoming.take() {
             self.flush_all();
-            self.keyspace.adopt(incoming);
+            self.dataset.keyspace.adopt(incoming);
             let records = std::mem::take(&mut self.resharding.incoming);
             self.resharding.set_records(records);
             self.scripts.libraries = self.scripts.incoming.take().unwrap_or_default();
@@ -73,20 +64,20 @@ impl Engine {
     /// What was loaded beside the dataset is not wanted.
     pub fn discard_incoming(&mut self) {
         self.scripts.incoming = None;
-        if let Some(incoming) = self.incoming.take() {
-            self.keyspace.discard_all(incoming);
+        if let Some(incoming) = self.dataset.incoming.take() {
+            self.dataset.keyspace.discard_all(incoming);
             self.resharding.incoming.clear();
         }
     }
 
     /// So many keys will come for `db`. A table that grew while they came would read each of them again.
     pub fn expect_keys(&mut self, db: usize, keys: usize) {
-        self.incoming.as_mut().unwrap_or(&mut self.keyspace).reserve(db, keys);
+        self.dataset.incoming.as_mut().unwrap_or(&mut self.dataset.keyspace).reserve(db, keys);
     }
 
     /// These items come next: the buckets of the first few are fetched from memory together.
     pub fn expect_items(&self, items: &[Item]) {
-        let keyspace = self.incoming.as_ref().unwrap_or(&self.keyspace);
+        let keyspace = self.dataset.incoming.as_ref().unwrap_or(&self.dataset.keyspace);
         let keys = items.iter().take(LOOK_AHEAD).filter_map(|item| match item {
             Item::Key(key) => Some(key),
             _ => None,
@@ -114,25 +105,25 @@ impl Engine {
 
     fn load(&mut self, key: RdbKey, now_ms: i64, expires: bool) -> Loaded {
         let db = key.db as usize;
-        if db >= self.keyspace.databases() {
+        if db >= self.dataset.keyspace.databases() {
             self.replication.note_key_left_out();
             return Loaded::Refused;
         }
         if expires && key.expiry_ms.is_some_and(|at| at < now_ms) {
             if self.effects.wanted() {
-                self.effects.append(db, &[self.expiry_verb(), &key.key]);
+                self.effects.append(db, &[self.settings.expiry_verb(), &key.key]);
                 self.effects.end_unit();
             }
             return Loaded::Expired;
         }
-        let keyspace: &Keyspace = self.incoming.as_ref().unwrap_or(&self.keyspace);
+        let keyspace: &Keyspace = self.dataset.incoming.as_ref().unwrap_or(&self.dataset.keyspace);
         if keyspace.find(db, &key.key).is_some() {
             return Loaded::Refused;
         }
         let mut object = Object::new(&key.key, key.value, key.expiry_ms);
-        let noted = self.noted_access(now_ms, key.idle_s, key.freq);
-        object.set_lru(noted.unwrap_or_else(|| self.new_access(now_ms)));
-        self.incoming.as_mut().unwrap_or(&mut self.keyspace).put(db, object);
+        let noted = self.settings.noted_access(now_ms, key.idle_s, key.freq);
+        object.set_lru(noted.unwrap_or_else(|| self.settings.new_access(now_ms)));
+        self.dataset.incoming.as_mut().unwrap_or(&mut self.dataset.keyspace).put(db, object);
         Loaded::Kept
     }
 
@@ -140,8 +131,20 @@ impl Engine {
     pub fn flush_all(&mut self) {
         self.resharding.set_records(Vec::new());
         self.scripts.libraries = Default::default();
-        for db in 0..self.keyspace.databases() {
+        for db in 0..self.dataset.keyspace.databases() {
             self.flush_db(db);
+        }
+    }
+}
+
+impl Settings {
+    /// The forms that lists and sets are built in.
+    pub fn value_limits(&self) -> ValueLimits {
+        ValueLimits {
+            list: self.list_limits(),
+            set: self.set_limits(),
+            hash: self.hash_limits(),
+            sorted_set: self.sorted_set_limits(),
         }
     }
 }
@@ -169,8 +172,8 @@ pub enum ReplayError {
 impl Engine {
     /// Begins to replay a file, in database 0.
     pub fn replayer(&self) -> Replayer {
-        let user = self.acl.users().default_user().clone();
-        let mut session = Session::new(u64::MAX, "", Default::default(), -1, user, self.now_ms);
+        let user = self.clients.acl.users().default_user().clone();
+        let mut session = Session::new(u64::MAX, "", Default::default(), -1, user, self.running.now_ms);
         session.become_master();
         Replayer { session, reply: Reply::new(Protocol::Resp2), queue: None }
     }
@@ -186,12 +189,12 @@ impl Engine {
         args: &[&[u8]],
         now_ms: i64,
     ) -> Result<(), ReplayError> {
-        debug_assert_ne!(self.loading, Loading::No, "keys would expire on the way");
+        debug_assert_ne!(self.dataset.loading, Loading::No, "keys would expire on the way");
         let command = COMMANDS.resolve_of_master(args).map_err(ReplayError::Unknown)?;
         if !command.spec.accepts(args.len()) {
             return Err(ReplayError::Unknown(super::error::wrong_arity(&command.full_name)));
         }
-        self.now_ms = now_ms;
+        self.running.now_ms = now_ms;
         match (command.spec.name, &mut replayer.queue) {
             ("multi", queue) => *queue = Some(Vec::new()),
             ("exec", queue) => {
@@ -224,12 +227,12 @@ impl Engine {
             return Ok(());
         }
         let Replayer { session, reply, .. } = replayer;
-        self.applying = true;
+        self.running.applying = true;
         // Nothing may wait.
-        let mut cx = Cx { engine: self, session, command, in_exec: true };
+        let mut cx = Cx::new(self, session, command, true);
         let result = (command.handler)(&mut cx, args, reply);
-        self.applying = false;
-        self.holes.clear();
+        self.running.applying = false;
+        self.running.holes.clear();
         self.scripts.error_is_counted = false;
         // What was saved before the file was read is an earlier state of the same data.
         self.outputs.retain(|output| !matches!(output, Output::FlushedAll));
@@ -261,13 +264,13 @@ mod tests {
     use crate::testing::Harness;
 
     fn replay(h: &mut Harness, lines: &[&str]) -> Result<(), ReplayError> {
-        h.engine.loading = Loading::Exclusive;
+        h.engine.dataset.loading = Loading::Exclusive;
         let mut replayer = h.engine.replayer();
         let result = lines.iter().try_for_each(|line| {
             let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
             h.engine.replay(&mut replayer, &args, h.now_ms)
         });
-        h.engine.loading = Loading::No;
+        h.engine.dataset.loading = Loading::No;
         result
     }
 

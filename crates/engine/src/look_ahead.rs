@@ -8,7 +8,6 @@ use redoubt_values::memory::Ahead;
 use redoubt_wire::acl::Categories;
 use redoubt_wire::resp::pipeline::Pipeline;
 
-use super::commands::Cx;
 use super::commands::args::float;
 use super::execute::{Batch, called};
 
@@ -18,11 +17,11 @@ const SAMPLED_KEYS: usize = 4;
 impl Batch<'_> {
     /// Starts loading what the commands of `pipeline` look up: their keys or, where all have one key, its members.
     pub fn look_ahead(&mut self, pipeline: &Pipeline, pending: &[u8]) {
-        self.engine.keyspace.forget_ahead();
+        self.engine.dataset.keyspace.forget_ahead();
         let Some(first) = pipeline.requests(pending).next().filter(|_| pipeline.len() > 1) else { return };
         let session = self.session.as_ref().expect("a batch holds its session until it is dropped");
         let Some(command) = first.arg(0).and_then(|name| called(session, name)) else { return };
-        let (name, db, keyspace) = (command.spec.name, session.db, &mut self.engine.keyspace);
+        let (name, db, keyspace) = (command.spec.name, session.db, &mut self.engine.dataset.keyspace);
         let each_arg = |index| {
             let mut args = Ahead::new();
             args.extend(pipeline.requests(pending).filter_map(|request| request.arg(index)));
@@ -51,12 +50,5 @@ impl Batch<'_> {
             },
             _ => {}
         }
-    }
-}
-
-impl Cx<'_> {
-    /// Starts loading the objects at `keys`, which this command will look up next.
-    pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
-        self.engine.keyspace.prefetch(self.session.db, keys);
     }
 }

@@ -8,6 +8,7 @@ use redoubt_persist::rdb::KeyMeta;
 
 use super::Engine;
 use crate::config::MaxmemoryPolicy;
+use crate::parts::{Running, Settings};
 
 /// The field is this wide.
 pub const LRU_MAX: u32 = (1 << 24) - 1;
@@ -82,24 +83,48 @@ impl AccessNotes {
 }
 
 impl Engine {
+    /// What a snapshot of this instant tells of accesses.
+    pub fn access_notes(&self) -> AccessNotes {
+        use MaxmemoryPolicy::{AllkeysLfu, AllkeysLru, VolatileLfu, VolatileLru};
+        match self.settings.config.maxmemory_policy {
+            AllkeysLru | VolatileLru => AccessNotes::Idle { clock: self.running.lru_clock() },
+            AllkeysLfu | VolatileLfu => AccessNotes::Frequency {
+                now_ms: self.running.now_ms,
+                decay_minutes: self.settings.config.lfu_decay_time_mins,
+            },
+            _ => AccessNotes::None,
+        }
+    }
+
+    /// The LFU field after one more access.
+    pub(super) fn lfu_access(&mut self, field: u32) -> u32 {
+        let counter = lfu_decayed(field, self.running.now_ms, self.settings.config.lfu_decay_time_mins);
+        let raised = if counter == 255 {
+            255
+        } else {
+            let base = counter.saturating_sub(LFU_INITIAL) as f64;
+            let chance = 1.0 / (base * self.settings.config.lfu_log_factor as f64 + 1.0);
+            let draw = self.rng.next_u32() as f64 / u32::MAX as f64;
+            counter + u32::from(draw < chance)
+        };
+        minute(self.running.now_ms) << 8 | raised
+    }
+}
+
+impl Running {
     /// The second that LRU fields hold, as of this batch.
     #[inline]
     pub fn lru_clock(&self) -> u32 {
         second(self.now_ms)
     }
 
-    /// What a snapshot of this instant tells of accesses.
-    pub fn access_notes(&self) -> AccessNotes {
-        use MaxmemoryPolicy::{AllkeysLfu, AllkeysLru, VolatileLfu, VolatileLru};
-        match self.config.maxmemory_policy {
-            AllkeysLru | VolatileLru => AccessNotes::Idle { clock: self.lru_clock() },
-            AllkeysLfu | VolatileLfu => {
-                AccessNotes::Frequency { now_ms: self.now_ms, decay_minutes: self.config.lfu_decay_time_mins }
-            }
-            _ => AccessNotes::None,
-        }
+    /// Milliseconds since the access that an LRU field holds.
+    pub fn idle_ms(&self, field: u32) -> u64 {
+        (self.lru_clock().wrapping_sub(field) & LRU_MAX) as u64 * 1000
     }
+}
 
+impl Settings {
     /// The access field of a key that appears at `now_ms`.
     pub fn new_access(&self, now_ms: i64) -> u32 {
         if self.lfu() { lfu_initial(now_ms) } else { second(now_ms) }
@@ -117,25 +142,6 @@ impl Engine {
     /// Whether access fields are LFU counters.
     pub fn lfu(&self) -> bool {
         matches!(self.config.maxmemory_policy, MaxmemoryPolicy::AllkeysLfu | MaxmemoryPolicy::VolatileLfu)
-    }
-
-    /// Milliseconds since the access that an LRU field holds.
-    pub fn idle_ms(&self, field: u32) -> u64 {
-        (self.lru_clock().wrapping_sub(field) & LRU_MAX) as u64 * 1000
-    }
-
-    /// The LFU field after one more access.
-    pub(super) fn lfu_access(&mut self, field: u32) -> u32 {
-        let counter = lfu_decayed(field, self.now_ms, self.config.lfu_decay_time_mins);
-        let raised = if counter == 255 {
-            255
-        } else {
-            let base = counter.saturating_sub(LFU_INITIAL) as f64;
-            let chance = 1.0 / (base * self.config.lfu_log_factor as f64 + 1.0);
-            let draw = self.rng.next_u32() as f64 / u32::MAX as f64;
-            counter + u32::from(draw < chance)
-        };
-        minute(self.now_ms) << 8 | raised
     }
 }
 

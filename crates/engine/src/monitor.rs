@@ -8,19 +8,9 @@ use super::commands::Command;
 use super::commands::spec::Flags;
 use super::session::Session;
 use super::{Engine, redact};
+use crate::parts::Clients;
 
 impl Engine {
-    /// Whether `session` is shown all commands from now on.
-    pub(super) fn set_monitor(&mut self, session: &mut Session, on: bool) {
-        if session.monitor != on {
-            session.monitor = on;
-            self.monitors.retain(|id| *id != session.id);
-            if on {
-                self.monitors.push(session.id);
-            }
-        }
-    }
-
     /// Shows a command that has run. Administrative commands are not shown.
     pub(super) fn feed_monitors(&mut self, session: &Session, command: &Command, args: &[&[u8]]) {
         if !command.has(Flags::SKIP_MONITOR) && !command.has(Flags::ADMIN) {
@@ -30,11 +20,11 @@ impl Engine {
 
     /// Shows a command now. A script is shown before the commands that it calls.
     pub(super) fn show_to_monitors(&mut self, session: &Session, command: &Command, args: &[&[u8]]) {
-        if self.monitors.is_empty() {
+        if self.clients.monitors.is_empty() {
             return;
         }
         let mut line = String::new();
-        let (seconds, us) = (self.now_us() / 1_000_000, self.now_us() % 1_000_000);
+        let (seconds, us) = (self.running.now_us() / 1_000_000, self.running.now_us() % 1_000_000);
         let caller = if self.scripts.is_calling { "lua" } else { &session.addr };
         // Writing to a String cannot fail, so that the result carries nothing.
         let _ = write!(line, "{seconds}.{us:06} [{} {caller}]", session.db);
@@ -42,8 +32,21 @@ impl Engine {
             line.push(' ');
             line.push_str(&quote_always(arg));
         }
-        for client in self.monitors.clone() {
+        for client in self.clients.monitors.clone() {
             self.push_to(client, |reply| reply.simple(&line));
+        }
+    }
+}
+
+impl Clients {
+    /// Whether `session` is shown all commands from now on.
+    pub(super) fn set_monitor(&mut self, session: &mut Session, on: bool) {
+        if session.monitor != on {
+            session.monitor = on;
+            self.monitors.retain(|id| *id != session.id);
+            if on {
+                self.monitors.push(session.id);
+            }
         }
     }
 }
@@ -59,7 +62,7 @@ mod tests {
     fn commands_are_shown_quoted_and_in_the_order_in_which_they_ran() {
         let mut h = Harness::new();
         let watcher = h.connect();
-        h.engine.clients.get_mut(watcher).unwrap().db = 3;
+        h.engine.clients.sessions.get_mut(watcher).unwrap().db = 3;
         assert_eq!(h.run_as(watcher, "MONITOR"), "+OK\r\n");
         h.run_args(h.client, &[b"SET", b"k", b"a\"\n\x01"]);
         h.run("CONFIG GET port");

@@ -41,13 +41,13 @@ impl OwnExpiring {
 impl Engine {
     /// Whether the running command is a client's, on a replica that lets clients write.
     pub(super) fn writes_on_replica(&self) -> bool {
-        !self.is_master() && !self.applying && self.loading != Loading::Exclusive
+        !self.is_master() && !self.running.applying && self.dataset.loading != Loading::Exclusive
     }
 
     /// A client has given `key` an expiry.
     pub(super) fn expiry_was_set(&mut self, db: usize, key: &[u8]) {
         if self.writes_on_replica() {
-            self.own_expiring.add(db, key);
+            self.dataset.own_expiring.add(db, key);
         }
     }
 
@@ -56,22 +56,22 @@ impl Engine {
     pub(super) fn expire_own(&mut self, most: usize) -> (usize, usize) {
         if self.is_master() {
             // What was its own is the business of the active cycle now.
-            self.own_expiring = OwnExpiring::default();
+            self.dataset.own_expiring = OwnExpiring::default();
         }
-        let looked = most.min(self.own_expiring.queue.len());
+        let looked = most.min(self.dataset.own_expiring.queue.len());
         let mut deleted = 0;
         for _ in 0..looked {
-            let Some(place) = self.own_expiring.queue.pop_front() else { break };
+            let Some(place) = self.dataset.own_expiring.queue.pop_front() else { break };
             let (db, key) = (place.0, place.1.clone());
-            match self.keyspace.find(db, &key).and_then(|object| object.expiry_ms()) {
-                Some(at) if at >= self.now_ms => self.own_expiring.queue.push_back(place),
+            match self.dataset.keyspace.find(db, &key).and_then(|object| object.expiry_ms()) {
+                Some(at) if at >= self.running.now_ms => self.dataset.own_expiring.queue.push_back(place),
                 Some(_) => {
                     self.expire_now(db, &key);
                     self.effects.end_unit();
-                    self.own_expiring.known.remove(&place);
+                    self.dataset.own_expiring.known.remove(&place);
                     deleted += 1;
                 }
-                None => drop(self.own_expiring.known.remove(&place)),
+                None => drop(self.dataset.own_expiring.known.remove(&place)),
             }
         }
         (looked, deleted)
@@ -100,11 +100,11 @@ mod tests {
         h.run("SET c 1 PX 10");
         h.run("PERSIST c");
         assert!(h.run("INFO stats").contains("slave_expires_tracked_keys:3\r\n"));
-        h.engine.now_ms = h.now_ms + 15;
+        h.engine.running.now_ms = h.now_ms + 15;
         assert_eq!(h.engine.expire_own(10), (3, 1));
-        h.engine.now_ms = h.now_ms + 25;
+        h.engine.running.now_ms = h.now_ms + 25;
         assert_eq!(h.engine.expire_own(10), (1, 1));
-        assert!(h.engine.own_expiring.is_empty());
+        assert!(h.engine.dataset.own_expiring.is_empty());
         assert_eq!(h.run("DBSIZE"), ":2\r\n", "its master's key stays until the master deletes it");
         assert!(h.engine.effects.is_empty());
     }
@@ -123,7 +123,7 @@ mod tests {
     fn the_timer_leaves_no_unit_open_for_the_append_only_file() {
         let mut h = writable_replica();
         h.run("SET a 1 PX 10");
-        h.engine.now_ms += 20;
+        h.engine.running.now_ms += 20;
         assert_eq!(h.engine.expire_own(10), (1, 1));
         assert_eq!(h.engine.effects.end_unit(), 0);
     }

@@ -89,9 +89,9 @@ impl Pauses {
 impl Engine {
     /// Begins a pause, or makes one longer and stricter that is in force for the same reason.
     pub fn pause(&mut self, reason: Reason, pause: Pause) {
-        self.pauses.forget_ended(self.now_ms);
-        let old = self.pauses.get(reason);
-        self.pauses.by_reason[reason as usize] = Some(Pause {
+        self.clients.pauses.forget_ended(self.running.now_ms);
+        let old = self.clients.pauses.get(reason);
+        self.clients.pauses.by_reason[reason as usize] = Some(Pause {
             until_ms: old.map_or(pause.until_ms, |old| old.until_ms.max(pause.until_ms)),
             all: pause.all || old.is_some_and(|old| old.all),
         });
@@ -111,14 +111,14 @@ impl Engine {
     }
 
     fn keep_paused_if_leaving(&mut self) {
-        if self.hands_over && self.is_master() && self.pauses.is_for_handover(self.now_ms) {
-            self.pauses.by_reason[Reason::Leaving as usize] = Some(Pause::WRITES);
+        if self.hands_over && self.is_master() && self.clients.pauses.is_for_handover(self.running.now_ms) {
+            self.clients.pauses.by_reason[Reason::Leaving as usize] = Some(Pause::WRITES);
         }
     }
 
     /// Ends the pause for `reason`, and has those looked at again that it held back.
     pub fn unpause(&mut self, reason: Reason) {
-        if self.pauses.by_reason[reason as usize].take().is_some() {
+        if self.clients.pauses.by_reason[reason as usize].take().is_some() {
             self.output(Output::Unpaused);
         }
         // A Sentinel also unpauses when it has lost sight of the replica that it promoted. Only an in-sync set makes that safe.
@@ -129,7 +129,7 @@ impl Engine {
 
     /// Forgets the pauses that are over, so that commands pass without a look at them.
     pub(super) fn settle_pauses(&mut self) {
-        self.pauses.forget_ended(self.now_ms);
+        self.clients.pauses.forget_ended(self.running.now_ms);
         if self.hands_over && !self.is_master() {
             self.unpause(Reason::Leaving);
         }
@@ -139,7 +139,9 @@ impl Engine {
     /// with them everything that would change the dataset by itself.
     pub fn writes_paused(&self) -> bool {
         let feed = &self.replication.feed;
-        self.pauses.holds(self.now_ms).is_some() || feed.is_guarded() || feed.insync.is_waiting()
+        self.clients.pauses.holds(self.running.now_ms).is_some()
+            || feed.is_guarded()
+            || feed.insync.is_waiting()
     }
 }
 
@@ -151,18 +153,18 @@ mod tests {
     #[test]
     fn the_strictest_pause_holds_and_each_ends_by_itself() {
         let mut h = Harness::new();
-        h.engine.now_ms = 1_000;
+        h.engine.running.now_ms = 1_000;
         h.engine.pause(Reason::Command, Pause { until_ms: 1_200, all: true });
         h.engine.pause(Reason::Failover, Pause::WRITES);
-        assert_eq!(h.engine.pauses.holds(1_100), Some(true));
-        assert_eq!(h.engine.pauses.next_end_ms(1_100), Some(1_200));
-        assert_eq!(h.engine.pauses.holds(1_200), Some(false));
-        assert_eq!(h.engine.pauses.next_end_ms(1_200), Some(i64::MAX));
+        assert_eq!(h.engine.clients.pauses.holds(1_100), Some(true));
+        assert_eq!(h.engine.clients.pauses.next_end_ms(1_100), Some(1_200));
+        assert_eq!(h.engine.clients.pauses.holds(1_200), Some(false));
+        assert_eq!(h.engine.clients.pauses.next_end_ms(1_200), Some(i64::MAX));
         h.engine.unpause(Reason::Shutdown);
         assert!(!h.engine.has_outputs(), "nobody waits for the end of what never was");
         h.engine.unpause(Reason::Failover);
         assert!(matches!(h.engine.take_outputs()[..], [Output::Unpaused]));
-        assert_eq!(h.engine.pauses.holds(1_200), None);
+        assert_eq!(h.engine.clients.pauses.holds(1_200), None);
     }
 
     #[test]
@@ -173,7 +175,7 @@ mod tests {
             .flat_map(|reason| [(reason, false), (reason, true)])
         {
             let mut h = Harness::new();
-            h.engine.now_ms = h.now_ms;
+            h.engine.running.now_ms = h.now_ms;
             if !is_paused_first {
                 h.engine.begin_leaving();
                 assert_eq!(h.run("SET k v"), "+OK\r\n");
@@ -184,27 +186,27 @@ mod tests {
             }
             h.now_ms += 60_000;
             h.engine.unpause(reason);
-            assert_eq!(h.engine.pauses.holds(h.now_ms), Some(false), "writes wait, reads do not");
-            assert!(!h.engine.pauses.is_for_handover(h.now_ms));
+            assert_eq!(h.engine.clients.pauses.holds(h.now_ms), Some(false), "writes wait, reads do not");
+            assert!(!h.engine.clients.pauses.is_for_handover(h.now_ms));
             match is_paused_first {
                 true => h.engine.end_leaving(),
                 false => h.engine.follow("10.0.0.1".into(), 6379),
             }
-            assert_eq!(h.engine.pauses.holds(h.now_ms), None);
+            assert_eq!(h.engine.clients.pauses.holds(h.now_ms), None);
         }
     }
 
     #[test]
     fn a_pause_is_never_shortened_or_weakened() {
         let mut h = Harness::new();
-        h.engine.now_ms = 1_000;
+        h.engine.running.now_ms = 1_000;
         h.engine.pause(Reason::Command, Pause { until_ms: 2_000, all: true });
         h.engine.pause(Reason::Command, Pause { until_ms: 1_100, all: false });
-        assert_eq!(h.engine.pauses.get(Reason::Command), Some(Pause { until_ms: 2_000, all: true }));
-        h.engine.now_ms = 2_000;
+        assert_eq!(h.engine.clients.pauses.get(Reason::Command), Some(Pause { until_ms: 2_000, all: true }));
+        h.engine.running.now_ms = 2_000;
         h.engine.pause(Reason::Command, Pause { until_ms: 2_100, all: false });
         let fresh = Some(Pause { until_ms: 2_100, all: false });
-        assert_eq!(h.engine.pauses.get(Reason::Command), fresh, "one that is over counts no more");
+        assert_eq!(h.engine.clients.pauses.get(Reason::Command), fresh, "one that is over counts no more");
     }
 
     #[test]
@@ -216,13 +218,13 @@ mod tests {
         h.now_ms += 20;
         assert_eq!(h.run("GET k"), "$-1\r\n", "it is gone for its readers");
         assert_eq!(h.run("DBSIZE"), ":2\r\n");
-        h.engine.now_ms = h.now_ms;
+        h.engine.running.now_ms = h.now_ms;
         assert_eq!(h.engine.expire_step(0, 64).1, 0);
         h.run("CONFIG SET maxmemory 1 maxmemory-policy allkeys-lru");
-        h.engine.memory_used = || 2;
+        h.engine.driver.memory_used = || 2;
         assert_eq!(h.run("GET volatile"), "$1\r\nv\r\n");
-        assert_eq!(h.engine.stats.evicted_keys, 0);
-        h.engine.memory_used = || 0;
+        assert_eq!(h.engine.figures.stats.evicted_keys, 0);
+        h.engine.driver.memory_used = || 0;
         h.run("CLIENT UNPAUSE");
         assert_eq!(h.run("GET k"), "$-1\r\n");
         assert_eq!(h.run("DBSIZE"), ":1\r\n");

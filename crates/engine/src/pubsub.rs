@@ -143,7 +143,7 @@ impl PubSub {
 impl Engine {
     /// Delivers a message to all who listen to the shard channel `channel`; returns how many do.
     pub fn publish_in_shard(&mut self, channel: &[u8], message: &[u8]) -> usize {
-        let clients: Vec<ClientId> = self.shard_pubsub.subscribers(channel).iter().copied().collect();
+        let clients: Vec<ClientId> = self.clients.shard_pubsub.subscribers(channel).iter().copied().collect();
         for &client in &clients {
             self.push_to(client, |reply| {
                 reply.push(3);
@@ -155,10 +155,10 @@ impl Engine {
 
     /// Ends the subscriptions to the shard channels of slots that are `gone`, and tells their clients. To be called between batches.
     pub(super) fn end_shard_channels(&mut self, gone: impl Fn(u16) -> bool) {
-        let ended = self.shard_pubsub.channels.extract_if(|channel, _| gone(key_slot(channel)));
+        let ended = self.clients.shard_pubsub.channels.extract_if(|channel, _| gone(key_slot(channel)));
         for (channel, clients) in ended.collect::<BTreeMap<_, _>>() {
             for &client in &clients {
-                let Some(session) = self.clients.get_mut(client) else { continue };
+                let Some(session) = self.clients.sessions.get_mut(client) else { continue };
                 session.shard_channels.remove(&channel);
                 let left = session.shard_channels.len();
                 self.push_to(client, |reply| {
@@ -201,7 +201,7 @@ mod tests {
             steps_of(|| {
                 (0..count).for_each(|n| drop(h.run(&format!("PSUBSCRIBE {n}:*"))));
                 h.engine.disconnect(h.client);
-                assert!(h.engine.pubsub.is_empty());
+                assert!(h.engine.clients.pubsub.is_empty());
             })
         });
     }

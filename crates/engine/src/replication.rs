@@ -35,7 +35,7 @@ pub struct Restored {
 impl Engine {
     /// Monotonic time in ms: what replication counts in.
     pub fn monotonic_ms(&self) -> u64 {
-        (self.ticks)() / 1_000_000
+        (self.driver.ticks)() / 1_000_000
     }
 
     /// The stream takes what was written since the last call, and the effects learn what they
@@ -80,7 +80,7 @@ impl Engine {
         let now_ms = self.monotonic_ms();
         let config = self.link_config(&host, port);
         self.replication.follow(now_ms, config);
-        self.config.replicaof = Some(MasterAddress { host: host.clone(), port });
+        self.settings.config.replicaof = Some(MasterAddress { host: host.clone(), port });
         self.role = Role::Replica { host, port, link_up: false };
         self.settle_stream();
     }
@@ -114,7 +114,7 @@ impl Engine {
     /// The replication state machine has made this node a master.
     pub(super) fn promoted(&mut self) {
         self.role = Role::Master;
-        self.config.replicaof = None;
+        self.settings.config.replicaof = None;
         self.settle_stream();
     }
 
@@ -166,11 +166,11 @@ impl Engine {
     /// before its keys are put in, the node follows its master, or takes writes.
     pub fn restore_history(&mut self, restored: &Restored) {
         let Restored { replid, offset, db } = *restored;
-        match self.config.replicaof {
+        match self.settings.config.replicaof {
             Some(_) => self.replication.restore_replica(replid, offset, db),
             None => {
                 self.replication.restore_master(replid, offset, db);
-                if self.config.master_rejoin_guard && !self.replication.was_told_at_start() {
+                if self.settings.config.master_rejoin_guard && !self.replication.was_told_at_start() {
                     self.replication.feed.set_guard();
                 }
             }
@@ -184,7 +184,7 @@ impl Engine {
     pub fn confirm_master(&mut self, message: &[u8]) {
         let mut fields = message.splitn(2, |byte| *byte == b',');
         let (Some(run_id), Some(rest)) = (fields.next(), fields.next()) else { return };
-        if self.is_master() && run_id.eq_ignore_ascii_case(self.facts.process.run_id.as_bytes()) {
+        if self.is_master() && run_id.eq_ignore_ascii_case(self.figures.facts.process.run_id.as_bytes()) {
             let who = String::from_utf8_lossy(rest);
             self.replication.feed.confirm(&format!("confirmed by Sentinel ({who})"));
         }
@@ -193,11 +193,11 @@ impl Engine {
     /// Changed directives that concern replication come into force.
     pub fn configure_replication(&mut self) {
         let now_ms = self.monotonic_ms();
-        self.replication.feed.set_config(now_ms, feeding(&self.config));
-        if !self.config.master_rejoin_guard {
+        self.replication.feed.set_config(now_ms, feeding(&self.settings.config));
+        if !self.settings.config.master_rejoin_guard {
             self.replication.feed.lift_guard("the directive is off");
         }
-        if self.config.repl_hold_timeout_secs == 0 {
+        if self.settings.config.repl_hold_timeout_secs == 0 {
             self.replication.end_hold(now_ms, "repl-hold-timeout is 0");
             self.replication.feed.expire_ahead(u64::MAX);
         }
@@ -214,7 +214,7 @@ impl Engine {
 
     /// Whether there are keys or functions.
     pub fn has_data(&self) -> bool {
-        !self.keyspace.is_empty() || self.scripts.libraries.iter().len() > 0
+        !self.dataset.keyspace.is_empty() || self.scripts.libraries.iter().len() > 0
     }
 
     /// Bytes of the master are about to be read: tells the link what it needs to decide whether to keep the data.
@@ -227,7 +227,7 @@ impl Engine {
             Some(member) => member.visit(|cluster, now| {
                 (cluster.can_replace_master(), cluster.master_answered_since(now, since_ms))
             }),
-            None => (self.config.replica_priority > 0, false),
+            None => (self.settings.config.replica_priority > 0, false),
         };
         self.replication.set_standing(Standing {
             has_data: self.has_data(),
@@ -238,9 +238,9 @@ impl Engine {
 
     /// Whether a master's snapshot is parsed as it arrives rather than put into a file first.
     pub fn loads_diskless(&self) -> bool {
-        match self.config.repl_diskless_load {
+        match self.settings.config.repl_diskless_load {
             DisklessLoad::Disabled => false,
-            DisklessLoad::OnEmptyDb => self.keyspace.is_empty(),
+            DisklessLoad::OnEmptyDb => self.dataset.keyspace.is_empty(),
             DisklessLoad::SwapDb => true,
         }
     }
@@ -249,23 +249,23 @@ impl Engine {
     /// is parsed as it arrives, they stay until the new are complete, and are served meanwhile if they
     /// are an earlier state of the `same_history`.
     pub fn begin_loading(&mut self, direct: bool, same_history: bool) {
-        let beside = direct && self.config.repl_diskless_load == DisklessLoad::SwapDb;
+        let beside = direct && self.settings.config.repl_diskless_load == DisklessLoad::SwapDb;
         let now_ms = self.monotonic_ms();
         self.replication.load_starting(now_ms, !beside);
         if beside {
             self.begin_incoming();
         } else {
             self.flush_all();
-            self.facts.persistence.file.stale = true;
+            self.figures.facts.persistence.file.stale = true;
         }
-        self.loading = if beside && same_history { Loading::Async } else { Loading::Exclusive };
+        self.dataset.loading = if beside && same_history { Loading::Async } else { Loading::Exclusive };
     }
 
     /// The snapshot is loaded, or will not be; `db` is what its `repl-stream-db` says. What there is
     /// of it takes the place of the dataset, or goes.
     pub fn end_loading(&mut self, db: Option<u32>) {
         let now_ms = self.monotonic_ms();
-        let beside = self.incoming.is_some();
+        let beside = self.dataset.incoming.is_some();
         let wanted = match db {
             Some(db) => self.replication.load_succeeded(now_ms, db),
             None => {
@@ -278,7 +278,7 @@ impl Engine {
                 let text = "MASTER <-> REPLICA sync: Swapping active DB with loaded DB";
                 self.replication.feed.log(Level::Notice, text.into());
                 self.adopt_incoming();
-                self.facts.persistence.file.stale = true;
+                self.figures.facts.persistence.file.stale = true;
                 let text = "MASTER <-> REPLICA sync: Discarding old DB in background";
                 self.replication.feed.log(Level::Notice, text.into());
             }
@@ -291,18 +291,18 @@ impl Engine {
             (false, false) => {
                 self.flush_all();
                 // What the RDB file holds is more than what is left, so that nothing asks for a save.
-                self.stats.dirty = 0;
+                self.figures.stats.dirty = 0;
             }
         }
         if wanted {
             // No file holds it yet, where none was written on the way.
-            self.stats.dirty += 1;
+            self.figures.stats.dirty += 1;
         }
-        self.loading = Loading::No;
+        self.dataset.loading = Loading::No;
     }
 
     fn link_config(&self, host: &str, port: u16) -> LinkConfig {
-        link(&self.config, host, port, self.loads_diskless())
+        link(&self.settings.config, host, port, self.loads_diskless())
     }
 }
 

@@ -76,7 +76,7 @@ impl Engine {
     /// Notes that a command took `us` µs, if that is slow.
     #[inline(always)]
     pub(super) fn log_if_slow(&mut self, session: &Session, command: &Command, args: &[&[u8]], us: u64) {
-        let threshold = self.config.slowlog_log_slower_than_us;
+        let threshold = self.settings.config.slowlog_log_slower_than_us;
         // A negative threshold becomes one that nothing reaches.
         if us >= threshold as u64 && !command.has(Flags::SKIP_SLOWLOG) {
             self.log_slow(session, command, args, us);
@@ -85,17 +85,17 @@ impl Engine {
 
     #[cold]
     fn log_slow(&mut self, session: &Session, command: &Command, args: &[&[u8]], us: u64) {
-        let log = &mut self.slowlog;
+        let log = &mut self.figures.slowlog;
         log.entries.push_front(Entry {
             id: log.next_id,
-            time_secs: self.now_ms / 1000,
+            time_secs: self.running.now_ms / 1000,
             us,
             args: shortened(&redact::shown(command, args)),
             addr: session.addr.clone(),
             name: session.name.clone(),
         });
         log.next_id += 1;
-        log.trim(self.config.slowlog_max_len as usize);
+        log.trim(self.settings.config.slowlog_max_len as usize);
     }
 }
 

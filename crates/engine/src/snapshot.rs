@@ -125,8 +125,11 @@ pub struct Snapshot {
 impl Snapshot {
     /// Begins a snapshot of this instant; `None` while another one is in progress.
     pub fn begin(engine: &mut Engine, options: &WriteOptions, preamble: &Preamble<'_>) -> Option<Snapshot> {
-        let version =
-            if engine.keyspace.has_expiring_fields() { VERSION_OF_EXPIRING_FIELDS } else { options.version };
+        let version = if engine.dataset.keyspace.has_expiring_fields() {
+            VERSION_OF_EXPIRING_FIELDS
+        } else {
+            options.version
+        };
         let options = &WriteOptions { version, ..options.clone() };
         let encode = EncodeOptions { version: options.version, compression: options.compression };
         let early = Early::Rdb { encoder: Encoder::new(&encode), selected: None };
@@ -137,8 +140,8 @@ impl Snapshot {
             writer.aux(RECORDS, text.as_bytes());
         }
         engine.scripts.libraries.sources().for_each(|source| writer.function(source));
-        for db in 0..engine.keyspace.databases() {
-            let table = engine.keyspace.table(db);
+        for db in 0..engine.dataset.keyspace.databases() {
+            let table = engine.dataset.keyspace.table(db);
             if !table.is_empty() {
                 writer.select_db(db as u32, table.len() as u64, table.expiring() as u64);
             }
@@ -176,7 +179,7 @@ impl Snapshot {
     fn cut(engine: &mut Engine, early: Early) -> Option<(Arc<Mutex<Emitted>>, AccessNotes)> {
         let emitted = Arc::new(Mutex::new(Emitted { early, keys: 0, frozen: Vec::new(), copied: 0 }));
         let notes = engine.access_notes();
-        engine.keyspace.begin_snapshot(Box::new(Sink { emitted: emitted.clone(), notes })).ok()?;
+        engine.dataset.keyspace.begin_snapshot(Box::new(Sink { emitted: emitted.clone(), notes })).ok()?;
         Some((emitted, notes))
     }
 
@@ -190,11 +193,11 @@ impl Snapshot {
     /// down a key (`rdb-key-save-delay`) visits one at a time.
     pub fn turn(&mut self, engine: &mut Engine, ticks: fn() -> u64) -> bool {
         let start = ticks();
-        self.is_slowed = engine.config.rdb_key_save_delay_us != 0;
+        self.is_slowed = engine.settings.config.rdb_key_save_delay_us != 0;
         let (step, most) = if self.is_slowed { (1, 1) } else { (OBJECTS_PER_STEP, u64::MAX) };
         while !self.walked {
-            if !engine.keyspace.snapshot_step(step) {
-                engine.keyspace.end_snapshot();
+            if !engine.dataset.keyspace.snapshot_step(step) {
+                engine.dataset.keyspace.end_snapshot();
                 self.walked = true;
             }
             let emitted = self.emitted.lock();
@@ -266,14 +269,14 @@ impl Snapshot {
 impl Engine {
     /// Gives up the snapshot in progress. [`Engine::wind_down_snapshot`] has to follow.
     pub fn abort_snapshot(&mut self) {
-        self.keyspace.abort_snapshot();
+        self.dataset.keyspace.abort_snapshot();
     }
 
     /// Clears the marks of an aborted snapshot from some objects. Returns whether more are left.
     pub fn wind_down_snapshot(&mut self) -> bool {
-        let has_more = self.keyspace.snapshot_step(256);
+        let has_more = self.dataset.keyspace.snapshot_step(256);
         if !has_more {
-            self.keyspace.end_snapshot();
+            self.dataset.keyspace.end_snapshot();
         }
         has_more
     }
@@ -307,7 +310,7 @@ mod tests {
     }
 
     fn engine_limits() -> ValueLimits {
-        Engine::new(Config::default(), 7, || 0).value_limits()
+        Engine::new(Config::default(), 7, || 0).settings.value_limits()
     }
 
     fn preamble() -> Preamble<'static> {
@@ -340,12 +343,12 @@ mod tests {
             Ok(())
         };
         let mut step = 0;
-        while engine.keyspace.snapshot_step(1) {
+        while engine.dataset.keyspace.snapshot_step(1) {
             snap.drain(&mut write).unwrap();
             between(engine, step);
             step += 1;
         }
-        engine.keyspace.end_snapshot();
+        engine.dataset.keyspace.end_snapshot();
         snap.walked = true;
         snap.drain(&mut write).unwrap();
         out.extend(snap.finish());
@@ -456,7 +459,7 @@ mod tests {
         assert_eq!(busy, quiet);
         // No mark is left behind: the next snapshot sees all there is.
         let after = read(snapshot(&mut engine, |_, _| {}));
-        let keys: usize = (0..16).map(|db| engine.keyspace.table(db).len()).sum();
+        let keys: usize = (0..16).map(|db| engine.dataset.keyspace.table(db).len()).sum();
         assert_eq!(after.len(), keys);
     }
 }

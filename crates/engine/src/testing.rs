@@ -44,7 +44,7 @@ impl Harness {
 
     /// The first client's session.
     pub fn session(&self) -> &Session {
-        self.engine.clients.get(self.client).expect("the first client is connected")
+        self.engine.clients.sessions.get(self.client).expect("the first client is connected")
     }
 
     /// Runs one command line, quoted as redis-cli quotes, and returns its encoded reply.

@@ -24,10 +24,11 @@ use redoubt_wire::resp::reply::{Protocol, Reply};
 use redoubt_wire::session::tracking::{PrefixChange, Tracking};
 
 use super::Engine;
-use super::clients::{ClientSet, Clients};
+use super::clients::{ClientSet, Sessions};
 use super::commands::Command;
 use super::commands::spec::Flags;
 use super::session::{ClientId, Session};
+use crate::parts::{Clients, Running};
 
 /// Where RESP2 clients hear of it, who have to ask another connection to subscribe.
 const CHANNEL: &[u8] = b"__redis__:invalidate";
@@ -111,10 +112,10 @@ impl Engine {
     /// `has_asked` for.
     #[inline(never)]
     pub(super) fn tell_of_change(&mut self, db: usize, key: &[u8], has_asked: bool) {
-        let by = self.current.map(|(client, _)| client).filter(|_| has_asked);
-        self.watch.broadcasts.note(key, by);
-        let exists = || self.keyspace.find(db, key).is_some();
-        for client in self.watch.changed(db, key, exists, &mut self.dirty_watchers) {
+        let by = self.running.current.map(|(client, _)| client).filter(|_| has_asked);
+        self.clients.watch.broadcasts.note(key, by);
+        let exists = || self.dataset.keyspace.find(db, key).is_some();
+        for client in self.clients.watch.changed(db, key, exists, &mut self.clients.dirty_watchers) {
             let skipped = |tracking: &Tracking| {
                 !tracking.is_on() || tracking.broadcasts() || tracking.skips_own() && by == Some(client)
             };
@@ -126,7 +127,7 @@ impl Engine {
 
     /// A command has read keys for the running client, which may keep them.
     pub(super) fn remember_keys(&mut self, session: &Session, command: &Command, args: &[&[u8]]) {
-        if !self.tracker.as_ref().is_some_and(|tracking| tracking.remembers())
+        if !self.running.tracker.as_ref().is_some_and(|tracking| tracking.remembers())
             || !command.has(Flags::READONLY)
             || command.has(Flags::PUBSUB)
             || command.runs_script()
@@ -134,37 +135,26 @@ impl Engine {
             return;
         }
         for key in command.spec.keys_of(args).unwrap_or_default() {
-            self.watch.cache(args[key.position], session.id);
-        }
-    }
-
-    /// The running client's command has run, or its transaction: CLIENT CACHING is meant for no other.
-    pub(super) fn end_caching(&mut self, session: &Session) {
-        let is_setting = session.last_command.is_some_and(|command| command.spec.parent == Some("client"));
-        if let Some(tracking) = &mut self.tracker
-            && tracking.has_caching()
-            && !session.tx.open
-            && !is_setting
-        {
-            Arc::make_mut(tracking).end_caching();
+            self.clients.watch.cache(args[key.position], session.id);
         }
     }
 
     /// The bytes of the table of cached keys that count against the `limit` of all clients, and those that are too many.
     pub fn cached_bytes(&self, limit: usize) -> (usize, usize) {
-        let bytes = self.watch.cached_bytes();
+        let bytes = self.clients.watch.cached_bytes();
         (bytes.min(limit / 2), bytes.saturating_sub(limit / 2))
     }
 
     /// Holds the table of cached keys to its limits: whoever has a key that is forgotten has to drop it.
     pub(super) fn limit_cached_keys(&mut self) {
-        let (most_keys, limit) = (self.config.tracking_table_max_keys as usize, self.clients_limit());
-        for _ in 0..FORGOTTEN_PER_COMMAND + self.watch.take_newly_cached() {
-            let has_too_many = most_keys > 0 && self.watch.cached_keys() > most_keys;
+        let (most_keys, limit) =
+            (self.settings.config.tracking_table_max_keys as usize, self.clients_limit());
+        for _ in 0..FORGOTTEN_PER_COMMAND + self.clients.watch.take_newly_cached() {
+            let has_too_many = most_keys > 0 && self.clients.watch.cached_keys() > most_keys;
             if !has_too_many && limit.is_none_or(|limit| self.cached_bytes(limit).1 == 0) {
                 return;
             }
-            let Some((key, clients)) = self.watch.forget_oldest() else { return };
+            let Some((key, clients)) = self.clients.watch.forget_oldest() else { return };
             for client in clients {
                 if self.tracking_of(client).is_some_and(|t| t.is_on() && !t.broadcasts()) {
                     self.tell_invalid(client, &Invalid::Keys(&[&key]));
@@ -175,12 +165,13 @@ impl Engine {
 
     /// Whole databases were emptied or replaced: every client that caches drops all that it has.
     pub(super) fn invalidate_all(&mut self) {
-        self.watch.forget_all_cached();
-        if self.watch.trackers == 0 {
+        self.clients.watch.forget_all_cached();
+        if self.clients.watch.trackers == 0 {
             return;
         }
-        let running = self.current.filter(|_| self.tracker.is_some()).map(|(client, _)| client);
-        let others = self.clients.sorted().into_iter().filter(|session| session.tracking.is_some());
+        let running =
+            self.running.current.filter(|_| self.running.tracker.is_some()).map(|(client, _)| client);
+        let others = self.clients.sessions.sorted().into_iter().filter(|session| session.tracking.is_some());
         let all: Vec<ClientId> = others.map(|session| session.id).chain(running).collect();
         for client in all {
             self.tell_invalid(client, &Invalid::All);
@@ -190,8 +181,9 @@ impl Engine {
     /// Tells the clients in broadcasting mode what has changed since the last call.
     pub(super) fn broadcast_invalid(&mut self) {
         let mut messages: Vec<(ClientId, Arc<Changed>)> = Vec::new();
-        for (prefix, changed) in std::mem::take(&mut self.watch.broadcasts.pending) {
-            let (clients, changed) = (self.watch.broadcasts.by_prefix.get(&prefix), Arc::new(changed));
+        for (prefix, changed) in std::mem::take(&mut self.clients.watch.broadcasts.pending) {
+            let (clients, changed) =
+                (self.clients.watch.broadcasts.by_prefix.get(&prefix), Arc::new(changed));
             messages.extend(clients.into_iter().flatten().map(|client| (*client, changed.clone())));
         }
         for (client, changed) in messages {
@@ -209,37 +201,37 @@ impl Engine {
     pub(super) fn change_tracking(
         &mut self,
         session: &mut Session,
-        change: impl FnOnce(&mut Tracking, &Clients) -> Result<PrefixChange, String>,
+        change: impl FnOnce(&mut Tracking, &Sessions) -> Result<PrefixChange, String>,
     ) -> Result<(), String> {
-        self.watch.trackers -= usize::from(session.tracking.take().is_some());
-        let mut tracking = self.tracker.take().map(Arc::unwrap_or_clone).unwrap_or_default();
-        let changed = change(&mut tracking, &self.clients);
+        self.clients.watch.trackers -= usize::from(session.tracking.take().is_some());
+        let mut tracking = self.running.tracker.take().map(Arc::unwrap_or_clone).unwrap_or_default();
+        let changed = change(&mut tracking, &self.clients.sessions);
         self.set_tracking(session, Some(tracking));
         let PrefixChange { added, removed } = changed?;
-        removed.iter().for_each(|prefix| self.watch.broadcasts.remove(prefix, session.id));
-        added.iter().for_each(|prefix| self.watch.broadcasts.add(prefix, session.id));
+        removed.iter().for_each(|prefix| self.clients.watch.broadcasts.remove(prefix, session.id));
+        added.iter().for_each(|prefix| self.clients.watch.broadcasts.add(prefix, session.id));
         Ok(())
     }
 
     /// Ends what the session tracks now, and gives it other settings. Their prefixes are the caller's to enter.
     pub(super) fn set_tracking(&mut self, session: &mut Session, wanted: Option<Tracking>) {
         for prefix in session.tracking.iter().flat_map(|tracking| tracking.prefixes()) {
-            self.watch.broadcasts.remove(prefix, session.id);
+            self.clients.watch.broadcasts.remove(prefix, session.id);
         }
-        self.watch.trackers -= usize::from(session.tracking.is_some());
+        self.clients.watch.trackers -= usize::from(session.tracking.is_some());
         session.tracking = wanted.filter(Tracking::is_on).map(Arc::new);
-        self.watch.trackers += usize::from(session.tracking.is_some());
-        if self.current.is_some_and(|(client, _)| client == session.id) {
-            self.tracker = session.tracking.clone();
-            self.has_key_observers |= self.tracker.is_some();
+        self.clients.watch.trackers += usize::from(session.tracking.is_some());
+        if self.running.current.is_some_and(|(client, _)| client == session.id) {
+            self.running.tracker = session.tracking.clone();
+            self.running.has_key_observers |= self.running.tracker.is_some();
         }
     }
 
     /// What a client has asked for, be it the running one.
     fn tracking_of(&self, client: ClientId) -> Option<&Tracking> {
-        match self.current {
-            Some((running, _)) if running == client => self.tracker.as_deref(),
-            _ => self.clients.get(client)?.tracking.as_deref(),
+        match self.running.current {
+            Some((running, _)) if running == client => self.running.tracker.as_deref(),
+            _ => self.clients.sessions.get(client)?.tracking.as_deref(),
         }
     }
 
@@ -256,7 +248,7 @@ impl Engine {
                 what.write(reply);
             }),
             // Without pushes of the protocol only a subscriber can be told, and that is never who reads the keys.
-            Some(Protocol::Resp2) if redirect.is_some() && self.is_subscriber(receiver) => {
+            Some(Protocol::Resp2) if redirect.is_some() && self.clients.is_subscriber(receiver) => {
                 self.push_to(receiver, |reply| {
                     reply.push(3);
                     reply.bulk(b"message");
@@ -270,10 +262,10 @@ impl Engine {
 
     /// The client that was to be told instead is gone.
     fn tell_of_broken_redirection(&mut self, client: ClientId, gone: ClientId) {
-        let is_running = self.current.is_some_and(|(running, _)| running == client);
+        let is_running = self.running.current.is_some_and(|(running, _)| running == client);
         let tracking = match is_running {
-            true => self.tracker.as_mut(),
-            false => self.clients.get_mut(client).and_then(|session| session.tracking.as_mut()),
+            true => self.running.tracker.as_mut(),
+            false => self.clients.sessions.get_mut(client).and_then(|session| session.tracking.as_mut()),
         };
         if let Some(tracking) = tracking.filter(|tracking| !tracking.redirection_is_broken()) {
             Arc::make_mut(tracking).break_redirection();
@@ -286,9 +278,25 @@ impl Engine {
             });
         }
     }
+}
 
+impl Running {
+    /// The running client's command has run, or its transaction: CLIENT CACHING is meant for no other.
+    pub(super) fn end_caching(&mut self, session: &Session) {
+        let is_setting = session.last_command.is_some_and(|command| command.spec.parent == Some("client"));
+        if let Some(tracking) = &mut self.tracker
+            && tracking.has_caching()
+            && !session.tx.open
+            && !is_setting
+        {
+            Arc::make_mut(tracking).end_caching();
+        }
+    }
+}
+
+impl Clients {
     fn is_subscriber(&self, client: ClientId) -> bool {
-        let session = self.clients.get(client);
+        let session = self.sessions.get(client);
         session.map_or_else(|| self.pubsub.subscribers(CHANNEL).contains(client), Session::in_pubsub)
     }
 }
@@ -400,7 +408,7 @@ mod tests {
         h.run_as(some, "CLIENT TRACKING OFF");
         h.run_as(all, "RESET");
         h.run("SET ab 2");
-        assert!(pushes(&mut h).is_empty() && h.engine.watch.is_empty());
+        assert!(pushes(&mut h).is_empty() && h.engine.clients.watch.is_empty());
     }
 
     #[test]
@@ -456,7 +464,7 @@ mod tests {
         h.run_as(reader, "MGET k b c");
         h.run("CONFIG SET tracking-table-max-keys 2");
         assert_eq!(pushes(&mut h), [(reader, K.into())]);
-        assert_eq!(h.engine.watch.figures().cached_keys, 2);
+        assert_eq!(h.engine.clients.watch.figures().cached_keys, 2);
     }
 
     #[test]
@@ -498,7 +506,7 @@ mod tests {
                     assert_eq!(pushes(&mut h).len(), 1);
                 }
                 h.run_as(client, "CLIENT TRACKING OFF");
-                assert!(h.engine.watch.is_empty());
+                assert!(h.engine.clients.watch.is_empty());
             })
         });
     }
@@ -510,11 +518,11 @@ mod tests {
         let keys = |from: usize| (from..from + 10_000).map(|n| format!(" key:{n}")).collect::<String>();
         h.run("CONFIG SET maxmemory 20000000");
         h.run_as(reader, &format!("MGET{}", keys(0)));
-        assert_eq!(h.engine.watch.cached_keys(), 10_000, "far from maxmemory there is room");
-        h.engine.memory_used = || 19_000_000;
+        assert_eq!(h.engine.clients.watch.cached_keys(), 10_000, "far from maxmemory there is room");
+        h.engine.driver.memory_used = || 19_000_000;
         for from in [10_000, 20_000, 30_000, 40_000, 50_000, 60_000] {
             assert!(h.run_as(reader, &format!("MGET{}", keys(from))).contains("invalidate"));
         }
-        assert!((900_000..=1_000_000).contains(&h.engine.watch.cached_bytes()));
+        assert!((900_000..=1_000_000).contains(&h.engine.clients.watch.cached_bytes()));
     }
 }

@@ -71,7 +71,7 @@ impl Wait {
 impl Engine {
     /// Whether the append-only file has all up to a replication offset on disk.
     pub(super) fn has_on_disk(&self, offset: u64) -> bool {
-        let file = &self.facts.persistence.file;
+        let file = &self.figures.facts.persistence.file;
         let feed = &self.replication.feed;
         // On a master the two numbers grow alike. What was written before the stream began is in the file's base.
         let position = feed.stream().end() as i64 + offset as i64 - feed.lineage().offset() as i64;

@@ -41,7 +41,7 @@ pub(super) fn check(terminal: &mut Terminal<'_>, path: &Path) -> Result<u64, Fai
         }
     };
     // In which form values are built makes no difference, but they have to be built to be checked.
-    let limits = Engine::new(Config::default(), 0, || 0).value_limits();
+    let limits = Engine::new(Config::default(), 0, || 0).settings.value_limits();
     let mut reader = RdbReader::new(&ReadOptions::with_limits(limits));
     let mut figures = Figures::default();
     let result = read(terminal, &mut reader, &mut file, &mut figures);

@@ -47,9 +47,9 @@ impl Shared {
         let delivered = loop {
             {
                 let mut core = self.lock();
-                core.engine.now_ms = clock::unix_ms();
+                core.engine.running.now_ms = clock::unix_ms();
                 // A failover counts on the stream standing still.
-                if core.engine.pauses.holds(core.engine.now_ms).is_none() {
+                if core.engine.clients.pauses.holds(core.engine.running.now_ms).is_none() {
                     core.engine.end_migrate(client, &parcel, receipt, reply);
                     // The parcel may be the last to hold a large value.
                     for object in Arc::into_inner(parcel).into_iter().flat_map(|parcel| parcel.objects) {

@@ -106,7 +106,7 @@ async fn bring_orders(shared: Arc<Shared>, bus: Arc<ClusterBus>) {
     loop {
         let (more, paused) = {
             let mut core = shared.lock();
-            core.engine.now_ms = clock::unix_ms();
+            core.engine.running.now_ms = clock::unix_ms();
             core.engine.take_orders();
             let more = core.engine.drop_lost_keys();
             let _ = shared.deliver(&mut core);

@@ -119,7 +119,7 @@ impl Shared {
     fn debug_script(&self, client: ClientId) {
         let mut core = self.lock();
         let Some(outbox) = core.outboxes.get(&client).cloned() else { return };
-        let limit = core.engine.config.client_output_buffer_limit.normal;
+        let limit = core.engine.settings.config.client_output_buffer_limit.normal;
         let send = move |bytes: &[u8]| {
             if outbox.push(bytes, &limit, clock::unix_ms()) == Verdict::TooMuch {
                 outbox.close(Close::Now);
@@ -134,7 +134,7 @@ impl Shared {
     /// The batch of the slow script is over.
     pub(crate) fn end_busy_script(&self, core: &mut Core) {
         let mut room = self.busy_script.room();
-        room.outboxes.retain(|client, _| core.engine.clients.get(*client).is_some());
+        room.outboxes.retain(|client, _| core.engine.clients.sessions.get(*client).is_some());
         core.outboxes.extend(take(&mut room.outboxes));
         for client in take(&mut *self.busy_script.gone.lock()) {
             self.stop_feeding(core, client);

@@ -35,7 +35,7 @@ impl Core {
     #[inline]
     pub(crate) fn weigh_client(&mut self, id: ClientId) {
         let Some(limit) = self.room_for_clients() else { return };
-        let bytes = self.engine.clients.get(id).map_or(0, |session| self.weight(session));
+        let bytes = self.engine.clients.sessions.get(id).map_or(0, |session| self.weight(session));
         self.client_memory.set(id, bytes);
         if self.client_memory.total > limit {
             self.evict_clients();
@@ -53,7 +53,7 @@ impl Core {
         }
         let leaving = &mut self.client_memory.leaving;
         leaving.retain(|(id, _)| self.outboxes.contains_key(id));
-        self.engine.clients.leaving_bytes = leaving.iter().map(|(_, bytes)| bytes).sum();
+        self.engine.clients.sessions.leaving_bytes = leaving.iter().map(|(_, bytes)| bytes).sum();
     }
 
     /// The bytes of the limit that the table of tracked keys leaves to clients, if a limit applies.
@@ -63,7 +63,7 @@ impl Core {
     }
 
     fn close_heaviest(&mut self, limit: usize) {
-        let weights = self.engine.clients.iter().map(|session| (self.weight(session), session.id));
+        let weights = self.engine.clients.sessions.iter().map(|session| (self.weight(session), session.id));
         let mut weights = Vec::from_iter(weights.filter(|(bytes, _)| *bytes > 0));
         weights.sort_unstable();
         let leaving = std::mem::take(&mut self.client_memory.leaving);
@@ -72,7 +72,7 @@ impl Core {
             if kept.total + bytes <= limit {
                 kept.set(id, bytes);
             } else if let (Some(session), Some(outbox)) =
-                (self.engine.clients.get(id), self.outboxes.get(&id))
+                (self.engine.clients.sessions.get(id), self.outboxes.get(&id))
             {
                 notice!("Evicting client: {}", client::line(session, clock::unix_ms()));
                 notice!(
@@ -81,7 +81,7 @@ impl Core {
                 kept.leaving.push((id, bytes - session.held_bytes()));
                 outbox.close(Close::Now);
                 self.engine.disconnect(id);
-                self.engine.stats.evicted_clients += 1;
+                self.engine.figures.stats.evicted_clients += 1;
             }
         }
         self.client_memory = kept;
@@ -121,7 +121,7 @@ mod tests {
     }
 
     async fn evicts(stage: &Stage, count: u64) {
-        let evicted = || stage.shared.lock().engine.stats.evicted_clients;
+        let evicted = || stage.shared.lock().engine.figures.stats.evicted_clients;
         let reached = async {
             while evicted() < count {
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -179,9 +179,9 @@ mod tests {
         let _slow = client(&stage, &format!("MGET{}\r\n", " k".repeat(100))).await;
         let closed_at = |used: fn() -> usize| {
             let mut core = stage.shared.lock();
-            core.engine.memory_used = used;
+            core.engine.driver.memory_used = used;
             core.evict_clients();
-            core.engine.stats.evicted_clients
+            core.engine.figures.stats.evicted_clients
         };
         assert_eq!(closed_at(|| 10_000_000), 0);
         stage.run("CONFIG SET maxmemory-clients 0");

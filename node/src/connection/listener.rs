@@ -36,10 +36,10 @@ pub fn bind(config: &Config) -> Result<Listeners, ListenError> {
 /// Accepts until the process ends.
 pub async fn accept(listeners: Listeners, shared: Arc<Shared>, workers: Arc<Workers>) {
     let _vital = Vital::new("what accepts connections");
-    let maxclients = shared.visit().engine.config.maxclients;
+    let maxclients = shared.visit().engine.settings.config.maxclients;
     let possible = open_files::make_room(maxclients);
     if possible < maxclients {
-        shared.visit().engine.config.maxclients = possible;
+        shared.visit().engine.settings.config.maxclients = possible;
     }
     let mut tasks = tokio::task::JoinSet::new();
     for listener in listeners.tcp {
@@ -70,7 +70,7 @@ async fn accept_tcp(listener: TcpListener, shared: Arc<Shared>, workers: Arc<Wor
     loop {
         let (stream, peer) = listen::next(|| listener.accept()).await;
         let laddr = stream.local_addr().map_or(String::new(), |a| a.to_string());
-        let keepalive_s = shared.visit().engine.config.tcp_keepalive_secs as u64;
+        let keepalive_s = shared.visit().engine.settings.config.tcp_keepalive_secs as u64;
         listen::tune(&stream, keepalive_s);
         let fd = stream.as_raw_fd();
         let local = peer.ip().to_canonical().is_loopback();
@@ -102,7 +102,7 @@ fn admit<S: Socket>(
 ) {
     let mut core = shared.visit();
     if let Err(text) = may_connect(&core.engine, fd, local) {
-        core.engine.stats.connections_rejected += 1;
+        core.engine.figures.stats.connections_rejected += 1;
         drop(core);
         workers.spawn(async move {
             use tokio::io::AsyncWriteExt;
@@ -125,10 +125,15 @@ fn admit<S: Socket>(
 }
 
 fn may_connect(engine: &Engine, fd: i32, local: bool) -> Result<(), &'static str> {
-    if engine.clients.len() >= engine.config.maxclients as usize || open_files::is_kept_for_node(fd) {
+    if engine.clients.sessions.len() >= engine.settings.config.maxclients as usize
+        || open_files::is_kept_for_node(fd)
+    {
         return Err("-ERR max number of clients reached\r\n");
     }
-    if engine.config.protected_mode && engine.acl.users().default_user().needs_no_password() && !local {
+    if engine.settings.config.protected_mode
+        && engine.clients.acl.users().default_user().needs_no_password()
+        && !local
+    {
         return Err(PROTECTED);
     }
     Ok(())

@@ -158,7 +158,7 @@ impl<S> Drop for Connection<S> {
         if let Some(work) = &mut self.work {
             self.client.shared.on_disk.leave(&mut work.disk);
         }
-        self.traffic.count(&mut self.client.shared.visit().engine.stats);
+        self.traffic.count(&mut self.client.shared.visit().engine.figures.stats);
     }
 }
 
@@ -306,7 +306,7 @@ impl<S: Socket> Connection<S> {
                 }
                 self.send();
                 if self.traffic.is_overdue() {
-                    self.traffic.count(&mut self.client.shared.visit().engine.stats);
+                    self.traffic.count(&mut self.client.shared.visit().engine.figures.stats);
                 }
                 return Poll::Ready(Event::Progress);
             }
@@ -342,7 +342,8 @@ impl<S: Socket> Connection<S> {
                 return Poll::Ready(Event::Progress);
             }
             if self.poll_output_timeout(cx).is_ready() {
-                if let Some(session) = self.client.shared.visit().engine.clients.get(self.client.id) {
+                if let Some(session) = self.client.shared.visit().engine.clients.sessions.get(self.client.id)
+                {
                     warn_of_output(&client::line(session, clock::unix_ms()));
                 }
                 return Poll::Ready(Event::Close(Close::Now));
@@ -381,9 +382,9 @@ impl<S: Socket> Connection<S> {
         // Only now: the wait for the lock may have been long.
         let now_us = clock::unix_us();
         let now_ms = now_us / 1000;
-        self.traffic.count(&mut core.engine.stats);
-        core.engine.clients.spare_bytes = workspace::spare_bytes();
-        let config = &core.engine.config;
+        self.traffic.count(&mut core.engine.figures.stats);
+        core.engine.clients.sessions.spare_bytes = workspace::spare_bytes();
+        let config = &core.engine.settings.config;
         let max_bulk_len = config.proto_max_bulk_len as usize;
         let most_input = config.client_query_buffer_limit;
         // One turn must not take what all clients may.
@@ -423,7 +424,7 @@ impl<S: Socket> Connection<S> {
                     Ok(wanted) => wanted,
                     Err(error) => {
                         replies.writer().error(&format!("ERR {error}"));
-                        batch.engine.stats.count_error("ERR");
+                        batch.engine.figures.stats.count_error("ERR");
                         turn = TurnEnd::Close;
                         break;
                     }
@@ -459,7 +460,7 @@ impl<S: Socket> Connection<S> {
                     list,
                     in_reply,
                     silent: batch.silent,
-                    is_held: batch.engine.saw_keys,
+                    is_held: batch.engine.running.saw_keys,
                 }));
                 break;
             }
@@ -512,7 +513,7 @@ impl<S: Socket> Connection<S> {
     fn join_replicas(&self) -> io::Result<()> {
         let Some(writer) = &self.replica else { return Err(io::ErrorKind::NotConnected.into()) };
         let shared = &self.client.shared;
-        if shared.visit().engine.config.repl_disable_tcp_nodelay {
+        if shared.visit().engine.settings.config.repl_disable_tcp_nodelay {
             // It fails on a socket that is not TCP, where there is nothing to gather.
             let _ = SockRef::from(&self.socket.as_fd()).set_tcp_nodelay(false);
         }
@@ -524,7 +525,7 @@ impl<S: Socket> Connection<S> {
     /// A replica is sent the stream and nothing else: a reply in it would be taken for a command.
     fn replica_was_answered(&self) {
         let core = self.client.shared.visit();
-        let Some(session) = core.engine.clients.get(self.client.id) else { return };
+        let Some(session) = core.engine.clients.sessions.get(self.client.id) else { return };
         let command = session.last_command.map_or("<unknown>", |command| &command.full_name);
         let reply = self.work.as_ref().map_or(&[][..], |work| work.replies.sendable());
         if reply.first() == Some(&b'-') {

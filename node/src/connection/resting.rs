@@ -22,7 +22,9 @@ impl<S: Socket> Connection<S> {
             work.rest = None;
             if work.input.rest() {
                 self.is_slow = true;
-                if let Some(session) = self.client.shared.visit().engine.clients.get_mut(self.client.id) {
+                if let Some(session) =
+                    self.client.shared.visit().engine.clients.sessions.get_mut(self.client.id)
+                {
                     session.buffers.input_free = if work.is_idle() { 0 } else { work.input.free() };
                 }
             }

@@ -107,7 +107,7 @@ impl<S: Socket> Connection<S> {
             self.outbox.set_unsent(unsent);
             // CLIENT LIST and INFO would show the old figure until the client's next command.
             let mut core = self.client.shared.visit();
-            if let Some(session) = core.engine.clients.get_mut(self.client.id) {
+            if let Some(session) = core.engine.clients.sessions.get_mut(self.client.id) {
                 let Buffers { input, input_free, .. } = session.buffers;
                 session.buffers = Buffers { input, input_free, ..replies.buffers(unsent) };
             }

@@ -138,7 +138,11 @@ impl Shared {
         let now_ms = clock::unix_ms();
         let end_ms = {
             let engine = &self.lock().engine;
-            engine.pauses.next_end_ms(now_ms).or(engine.holds.keeps(client).then_some(i64::MAX))
+            engine.clients.pauses.next_end_ms(now_ms).or(engine
+                .clients
+                .holds
+                .keeps(client)
+                .then_some(i64::MAX))
         };
         let Some(end_ms) = end_ms else { return };
         let left = Duration::from_millis((end_ms - now_ms) as u64);

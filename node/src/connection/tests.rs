@@ -78,7 +78,7 @@ async fn what_was_sent_is_carried_out_although_the_client_has_gone() {
     let_go_on(&slow.file).await;
     ends(served).await;
     assert_eq!(slow.stage.run("EXISTS a b"), ":2\r\n");
-    assert!(slow.stage.shared.lock().engine.clients.get(id).is_none());
+    assert!(slow.stage.shared.lock().engine.clients.sessions.get(id).is_none());
 }
 
 #[tokio::test]
@@ -165,7 +165,7 @@ async fn a_hole_behind_client_reply_off_costs_neither_the_connection_nor_its_pla
     reads(&mut client, "+PONG\r\n+OK\r\n+PONG\r\n").await;
     drop(client);
     ends(served).await;
-    assert!(stage.shared.lock().engine.clients.is_empty());
+    assert!(stage.shared.lock().engine.clients.sessions.is_empty());
 }
 
 #[tokio::test]
@@ -177,7 +177,7 @@ async fn a_place_is_given_back_whatever_becomes_of_the_connection() {
         panic!("a fault of this program");
     });
     assert!(failed.await.is_err());
-    assert!(stage.shared.lock().engine.clients.is_empty());
+    assert!(stage.shared.lock().engine.clients.sessions.is_empty());
 }
 
 #[tokio::test]
@@ -253,7 +253,7 @@ async fn client_unblock_ends_wait_either_way() {
         reads(&mut client, "+OK\r\n").await;
         assert_eq!(stage.run(&format!("CLIENT UNBLOCK {id} {how}")), ":1\r\n");
         reads(&mut client, answer).await;
-        until(|| !stage.shared.lock().engine.clients.get(id).unwrap().blocked).await;
+        until(|| !stage.shared.lock().engine.clients.sessions.get(id).unwrap().blocked).await;
         assert_eq!(stage.run(&format!("CLIENT UNBLOCK {id}")), ":0\r\n");
     }
     drop(client);
@@ -271,7 +271,7 @@ async fn reads_and_writes_are_counted() {
     }
     drop(client);
     ends(served).await;
-    let stats = &stage.shared.lock().engine.stats;
+    let stats = &stage.shared.lock().engine.figures.stats;
     assert_eq!((stats.net_input_bytes, stats.net_output_bytes), (12, 14));
     assert_eq!((stats.reads_processed, stats.writes_processed), (2, 2));
 }
@@ -400,7 +400,7 @@ async fn a_wait_for_a_key_ends_with_its_time_its_client_or_by_order() {
     until(|| stage.run(&format!("CLIENT UNBLOCK {id} ERROR")) == ":1\r\n").await;
     reads(&mut client, "-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n").await;
     client.write_all(b"BLPOP k 0\r\n").await.unwrap();
-    until(|| stage.shared.lock().engine.clients.get(id).unwrap().wait.is_some()).await;
+    until(|| stage.shared.lock().engine.clients.sessions.get(id).unwrap().wait.is_some()).await;
     drop(client);
     ends(served).await;
     assert_eq!(stage.run("RPUSH k a"), ":1\r\n");
@@ -430,7 +430,7 @@ async fn answers_events_and_invalidations_wait_for_the_disk_as_replies_do() {
         client.write_all(format!("{asks}\r\n").as_bytes()).await.unwrap();
         until(|| {
             let core = stage.shared.lock();
-            let session = core.engine.clients.get(id).unwrap();
+            let session = core.engine.clients.sessions.get(id).unwrap();
             session.wait.is_some() || session.in_pubsub() || session.tracking.is_some()
         })
         .await;
@@ -456,7 +456,7 @@ async fn a_change_of_the_role_ends_waits_for_keys_and_their_connections() {
     let (connection, id, mut client) = stage.connect();
     let served = serve(connection);
     client.write_all(b"BLPOP k 0\r\n").await.unwrap();
-    until(|| stage.shared.lock().engine.clients.get(id).unwrap().wait.is_some()).await;
+    until(|| stage.shared.lock().engine.clients.sessions.get(id).unwrap().wait.is_some()).await;
     stage.run("REPLICAOF localhost 1");
     let error =
         "-UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)\r\n";
@@ -490,7 +490,7 @@ async fn the_limit_of_input_holds_in_a_wait_for_keys() {
 
 /// The bytes that CLIENT LIST shows as a client's buffer for input.
 fn input_buffer(stage: &Stage, id: u64) -> usize {
-    let buffers = stage.shared.visit().engine.clients.get(id).expect("it is connected").buffers;
+    let buffers = stage.shared.visit().engine.clients.sessions.get(id).expect("it is connected").buffers;
     buffers.input + buffers.input_free
 }
 

@@ -19,7 +19,7 @@ impl Shared {
             acknowledged.as_mut().enable();
             let (is_master, has_file, have) = {
                 let engine = &self.visit().engine;
-                (engine.is_master(), engine.config.appendonly, wait.have(engine))
+                (engine.is_master(), engine.settings.config.appendonly, wait.have(engine))
             };
             if !is_master {
                 return reply.error("UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)");

@@ -191,8 +191,8 @@ impl<S: Socket> Connection<S> {
             return false;
         }
         let engine = &self.client.shared.visit().engine;
-        let is_over = input.len() as u64 > engine.config.client_query_buffer_limit;
-        if is_over && let Some(session) = engine.clients.get(self.client.id) {
+        let is_over = input.len() as u64 > engine.settings.config.client_query_buffer_limit;
+        if is_over && let Some(session) = engine.clients.sessions.get(self.client.id) {
             warn_of_input(session, input);
         }
         is_over
@@ -201,7 +201,7 @@ impl<S: Socket> Connection<S> {
     /// The client waits no longer, and is not idle since it did. Returns whether it still has its place.
     fn wait_is_over(&mut self) -> bool {
         let mut core = self.client.shared.visit();
-        let Some(session) = core.engine.clients.get_mut(self.client.id) else { return false };
+        let Some(session) = core.engine.clients.sessions.get_mut(self.client.id) else { return false };
         session.active_ms = clock::unix_ms();
         session.blocked = false;
         self.closing |= session.close_asap;

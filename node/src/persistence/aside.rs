@@ -102,8 +102,8 @@ impl Shared {
     pub(crate) fn set_aside(&self, core: &mut Core, data: Box<Replaced>) {
         // A cut in progress has lost the keys that it had not reached.
         core.call_off_save();
-        let config = &core.engine.config;
-        let figures = core.engine.facts.persistence.aside.clone();
+        let config = &core.engine.settings.config;
+        let figures = core.engine.figures.facts.persistence.aside.clone();
         let what =
             format!("{} keys and {} libraries of functions", data.keyspace.len(), data.libraries.len());
         let would_displace = data.keyspace.is_empty() && figures.lock().file.is_some();
@@ -157,7 +157,7 @@ impl Shared {
         self.aside.wait();
         let core = self.lock();
         // A replica that was promoted after a load had failed would save next to nothing over them.
-        if core.engine.loading == Loading::No && self.aside.only_in_files.lock().take().is_some() {
+        if core.engine.dataset.loading == Loading::No && self.aside.only_in_files.lock().take().is_some() {
             self.aside.disown_files();
         }
     }
@@ -166,7 +166,10 @@ impl Shared {
     pub(crate) fn find_aside(&self) {
         let (figures, path) = {
             let engine = &self.lock().engine;
-            (engine.facts.persistence.aside.clone(), engine.config.dir.join(file_name(&engine.config)))
+            (
+                engine.figures.facts.persistence.aside.clone(),
+                engine.settings.config.dir.join(file_name(&engine.settings.config)),
+            )
         };
         show(&figures, &path);
     }

@@ -36,11 +36,11 @@ const REPORT_EVERY: Duration = Duration::from_secs(5);
 
 /// The directives of reading.
 pub fn read_options(core: &Core) -> ReadOptions {
-    let config = &core.engine.config;
+    let config = &core.engine.settings.config;
     ReadOptions {
         checksum: config.rdbchecksum,
         batch_bytes: config.loading_interval_bytes as usize,
-        ..ReadOptions::with_limits(core.engine.value_limits())
+        ..ReadOptions::with_limits(core.engine.settings.value_limits())
     }
 }
 
@@ -134,12 +134,12 @@ impl Shared {
     /// # Errors
     /// A file cannot be read or is damaged: the node must not go on as if it had been empty.
     pub fn load_dataset(&self, dataset: Dataset) -> Result<(), LoadError> {
-        let config = self.lock().engine.config.clone();
+        let config = self.lock().engine.settings.config.clone();
         let file = rdb_file(&config);
         self.find_aside();
         let damaged = |error| LoadError::Snapshot { file: file.display().to_string(), error };
         // CONFIG SET may turn the append-only file on meanwhile, and an old one holds another dataset.
-        self.lock().engine.facts.persistence.file.stale =
+        self.lock().engine.figures.facts.persistence.file.stale =
             matches!(dataset, Dataset::None | Dataset::Snapshot);
         match dataset {
             Dataset::None => Ok(()),
@@ -156,7 +156,7 @@ impl Shared {
             Dataset::SnapshotForAppendOnly => {
                 notice!("There is no append-only file yet: it begins with the dataset of {}", file.display());
                 self.load_snapshot(Keys::Base, true).map_err(damaged)?;
-                let config = self.lock().engine.config.clone();
+                let config = self.lock().engine.settings.config.clone();
                 let mut folder = config.aof_folder()?;
                 self.aside.clear_folder(&config, &folder, false);
                 folder.adopt_snapshot(&file)?;
@@ -178,7 +178,7 @@ impl Shared {
     fn load_snapshot(&self, keys: Keys, restore: bool) -> Result<(), RdbError> {
         let (path, options) = {
             let core = self.lock();
-            (rdb_file(&core.engine.config), read_options(&core))
+            (rdb_file(&core.engine.settings.config), read_options(&core))
         };
         let started = Instant::now();
         let figures = self.aside.load_own(&path, || {
@@ -209,12 +209,12 @@ impl Shared {
 
     /// A load of so many bytes begins.
     fn begin_progress(&self, total_bytes: u64) {
-        self.lock().engine.facts.persistence.loading =
+        self.lock().engine.figures.facts.persistence.loading =
             Some(LoadProgress { since_ms: clock::unix_ms(), total_bytes, ..LoadProgress::default() });
     }
 
     fn end_progress(&self) {
-        self.lock().engine.facts.persistence.loading = None;
+        self.lock().engine.figures.facts.persistence.loading = None;
     }
 
     /// Lets a database's table grow for `keys` keys, in turns.
@@ -261,7 +261,7 @@ impl Shared {
                                 );
                             }
                         }
-                        let delay_us = core.engine.config.key_load_delay_us;
+                        let delay_us = core.engine.settings.config.key_load_delay_us;
                         if delay_us != 0 {
                             drop(core);
                             delay.after(1, delay_us, cancel);
@@ -271,7 +271,7 @@ impl Shared {
                     Item::Aux { name, value } if name == RECORDS => core.engine.load_records(&value),
                     Item::Aux { name, value } => {
                         if let (Some(progress), b"used-mem") =
-                            (&mut core.engine.facts.persistence.loading, &*name)
+                            (&mut core.engine.figures.facts.persistence.loading, &*name)
                         {
                             progress.rdb_used_mem = text(&value).parse().unwrap_or(0);
                         }
@@ -302,7 +302,7 @@ impl Shared {
                     Item::End(_) => {}
                 }
             }
-            let facts = &mut core.engine.facts.persistence;
+            let facts = &mut core.engine.figures.facts.persistence;
             facts.keys_loaded = figures.kept;
             facts.keys_expired = figures.expired;
             report.progress(&mut core, put.before + loader.progress().read);
@@ -346,7 +346,7 @@ impl Default for Report {
 impl Report {
     /// So many bytes have been read.
     fn progress(&mut self, core: &mut Core, loaded_bytes: u64) {
-        let Some(loading) = &mut core.engine.facts.persistence.loading else { return };
+        let Some(loading) = &mut core.engine.figures.facts.persistence.loading else { return };
         loading.loaded_bytes = loaded_bytes;
         if self.last.elapsed() < REPORT_EVERY {
             return;
@@ -420,12 +420,12 @@ mod tests {
         let (stage, size) = (Stage::new(config), file.len());
         let options = read_options(&stage.shared.lock());
         let loader = RdbLoader::spawn(std::io::Cursor::new(file), size as u64, &options).unwrap();
-        stage.shared.lock().engine.loading = Loading::Exclusive;
+        stage.shared.lock().engine.dataset.loading = Loading::Exclusive;
         assert_eq!(stage.shared.load_items(loader, false, &Cancel::default()).unwrap().kept, 1);
         // The first has room for a key for each 8 bytes, at four and a half a bucket.
         for buckets in [1822, 1] {
             stage.shared.lock().engine.rehash_step(usize::MAX);
-            stage.shared.lock().engine.loading = Loading::No;
+            stage.shared.lock().engine.dataset.loading = Loading::No;
             let figures = stage.run("DEBUG HTSTATS 0");
             assert!(figures.contains(&format!("table size: {buckets}\n")), "{figures}");
         }

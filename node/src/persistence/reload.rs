@@ -23,7 +23,7 @@ impl Shared {
                 self.load_file(false).map_err(|error| error.to_string())
             });
             // The append-only file no longer replays to the dataset in memory.
-            self.lock().engine.facts.persistence.file.stale |= no_save || no_flush;
+            self.lock().engine.figures.facts.persistence.file.stale |= no_save || no_flush;
             loaded
         })
     }
@@ -33,7 +33,7 @@ impl Shared {
         self.without_writes(|| {
             self.sync_file(false);
             self.load_again(false, || self.load_append_only_file(false).map_err(|error| error.to_string()))?;
-            self.lock().engine.stats.dirty = 0;
+            self.lock().engine.figures.stats.dirty = 0;
             Ok(())
         })
     }
@@ -41,10 +41,10 @@ impl Shared {
     fn without_writes(&self, work: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
         {
             let mut core = self.lock();
-            if core.engine.pauses.get(Reason::Reload).is_some() {
+            if core.engine.clients.pauses.get(Reason::Reload).is_some() {
                 return Err("another reload is under way".into());
             }
-            core.engine.now_ms = clock::unix_ms();
+            core.engine.running.now_ms = clock::unix_ms();
             core.engine.pause(Reason::Reload, Pause::WRITES);
             let _ = self.deliver(&mut core);
         }
@@ -58,16 +58,16 @@ impl Shared {
     fn load_again(&self, no_flush: bool, load: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
         {
             let engine = &mut self.lock().engine;
-            if engine.loading != Loading::No {
+            if engine.dataset.loading != Loading::No {
                 return Err("another dataset is being loaded".into());
             }
             if !no_flush {
                 engine.flush_all();
             }
-            engine.loading = Loading::Exclusive;
+            engine.dataset.loading = Loading::Exclusive;
         }
         let result = load().inspect_err(|_| self.aside.disown_files());
-        self.lock().engine.loading = Loading::No;
+        self.lock().engine.dataset.loading = Loading::No;
         result
     }
 }
@@ -96,7 +96,7 @@ mod tests {
         assert_eq!(stage.run("SET meanwhile 1"), "", "it waits");
         assert_eq!(stage.run("GET before"), "$1\r\n1\r\n");
         assert!(stage.shared.reload_append_only_file().is_err(), "one reload at a time");
-        stage.shared.lock().engine.config.rdb_key_save_delay_us = 0;
+        stage.shared.lock().engine.settings.config.rdb_key_save_delay_us = 0;
         reload.join().expect("no panic").expect("there is room");
         assert_eq!(stage.run("SET afterwards 1"), "+OK\r\n");
         assert_eq!(stage.run("DBSIZE"), ":2\r\n");

@@ -61,7 +61,7 @@ pub fn rdb_file(config: &Config) -> PathBuf {
 
 /// The directives of writing.
 pub fn write_options(core: &Core) -> WriteOptions {
-    let config = &core.engine.config;
+    let config = &core.engine.settings.config;
     WriteOptions {
         version: config.rdb_version,
         compression: config.rdbcompression,
@@ -119,7 +119,7 @@ impl Shared {
         let mut core = self.lock();
         core.release_snapshot_point();
         if background {
-            core.engine.facts.persistence.last_bgsave_secs = Some(started.elapsed().as_secs());
+            core.engine.figures.facts.persistence.last_bgsave_secs = Some(started.elapsed().as_secs());
         }
         match result {
             Ok(bytes) => {
@@ -133,7 +133,7 @@ impl Shared {
                 Err(SaveError::Cancelled)
             }
             Err(error) => {
-                core.engine.save_failed |= background;
+                core.engine.dataset.save_failed |= background;
                 core.snapshot_points.save_waits |= scheduled;
                 drop(core);
                 let mend = match dir.try_exists() {
@@ -168,7 +168,7 @@ impl Shared {
         // After a panic here nobody would ever get the cut again.
         let _vital = Vital::new("a snapshot");
         let (mut delay, mut keys) = (Delay::default(), 0);
-        let is_for_file = |purpose| self.lock().engine.facts.persistence.cuts_for(purpose);
+        let is_for_file = |purpose| self.lock().engine.figures.facts.persistence.cuts_for(purpose);
         let has_time = is_for_file(Purpose::Save) || is_for_file(Purpose::Rewrite);
         let mut courtesy = if has_time { Courtesy::PATIENT } else { Courtesy::PRESSED };
         loop {
@@ -177,11 +177,11 @@ impl Shared {
             let (more, delay_us, commands) = self.background_turn(|core| {
                 began_ns = clock::monotonic_ns();
                 snapshot.has_waited(began_ns.saturating_sub(asked_ns));
-                if let Some(running_snapshot) = &mut core.engine.facts.persistence.running_snapshot {
+                if let Some(running_snapshot) = &mut core.engine.figures.facts.persistence.running_snapshot {
                     running_snapshot.keys_done += keys;
                 }
                 let more = snapshot.turn(&mut core.engine, clock::monotonic_ns);
-                (more, core.engine.config.rdb_key_save_delay_us, core.engine.stats.commands)
+                (more, core.engine.settings.config.rdb_key_save_delay_us, core.engine.figures.stats.commands)
             });
             let drained = match cancel.is_ordered() {
                 true => Err(Cancelled.into()),
@@ -207,7 +207,7 @@ impl Shared {
 
     /// Holds a save up for so long, or until the directive that asks for it is taken back.
     fn delay_save(&self, mut left_us: u64, cancel: &Cancel) {
-        let is_asked_for = || self.lock().engine.config.rdb_key_save_delay_us > 0;
+        let is_asked_for = || self.lock().engine.settings.config.rdb_key_save_delay_us > 0;
         while left_us > 0 && !cancel.is_ordered() && is_asked_for() {
             let part_us = left_us.min(DELAY_US);
             Delay::default().after(1, part_us as i32, cancel);
@@ -224,18 +224,23 @@ impl Shared {
     /// Whether a save point is due, or a scheduled save can start.
     pub fn save_point_due(core: &Core, now_ms: i64) -> bool {
         let snapshot_points = &core.snapshot_points;
-        if core.is_cut() || core.engine.loading != Loading::No {
+        if core.is_cut() || core.engine.dataset.loading != Loading::No {
             return false;
         }
-        if core.engine.save_failed && now_ms - snapshot_points.last_save_ms < RETRY_SECS * 1000 {
+        if core.engine.dataset.save_failed && now_ms - snapshot_points.last_save_ms < RETRY_SECS * 1000 {
             return false;
         }
         if snapshot_points.save_waits {
             return true;
         }
-        let seconds = (now_ms - core.engine.facts.persistence.last_save_ms) / 1000;
-        let dirty = core.engine.stats.dirty;
-        core.engine.config.save.iter().any(|p| dirty >= p.changes && dirty > 0 && seconds > p.seconds as i64)
+        let seconds = (now_ms - core.engine.figures.facts.persistence.last_save_ms) / 1000;
+        let dirty = core.engine.figures.stats.dirty;
+        core.engine
+            .settings
+            .config
+            .save
+            .iter()
+            .any(|p| dirty >= p.changes && dirty > 0 && seconds > p.seconds as i64)
     }
 }
 
@@ -291,13 +296,13 @@ impl Core {
         let cancel = self.take_snapshot_point(Purpose::Save, now_ms);
         // One that is scheduled from now on is to hold what happens after this cut, as a FLUSHALL.
         let scheduled = std::mem::take(&mut self.snapshot_points.save_waits);
-        let config = &self.engine.config;
+        let config = &self.engine.settings.config;
         Ok(Save {
             snapshot,
             dir: config.dir.clone(),
             name: config.dbfilename.clone(),
             options: FileOptions { incremental_fsync: config.rdb_save_incremental_fsync },
-            dirty: self.engine.stats.dirty,
+            dirty: self.engine.figures.stats.dirty,
             scheduled,
             cancel,
         })
@@ -305,12 +310,12 @@ impl Core {
 
     /// The RDB file was complete at `now_ms` (Unix time). It holds the dataset as it was with `dirty` changes counted.
     pub(crate) fn save_succeeded(&mut self, now_ms: i64, dirty: u64) {
-        let facts = &mut self.engine.facts.persistence;
+        let facts = &mut self.engine.figures.facts.persistence;
         facts.last_save_ms = now_ms;
         facts.saves += 1;
-        self.engine.stats.dirty = self.engine.stats.dirty.saturating_sub(dirty);
-        self.engine.save_failed = false;
-        self.engine.facts.process.cannot_exit = false;
+        self.engine.figures.stats.dirty = self.engine.figures.stats.dirty.saturating_sub(dirty);
+        self.engine.dataset.save_failed = false;
+        self.engine.figures.facts.process.cannot_exit = false;
     }
 
     /// Where in the history of writes the dataset stands, for the notes of an RDB.

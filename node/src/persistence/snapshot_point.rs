@@ -42,13 +42,14 @@ impl SnapshotPoints {
 impl Core {
     /// Whether somebody has the cut.
     pub fn is_cut(&self) -> bool {
-        self.engine.facts.persistence.running_snapshot.is_some() || self.engine.keyspace().has_snapshot()
+        self.engine.figures.facts.persistence.running_snapshot.is_some()
+            || self.engine.keyspace().has_snapshot()
     }
 
     /// The cut is for `purpose` from now on. What is returned calls off what follows.
     pub(crate) fn take_snapshot_point(&mut self, purpose: Purpose, now_ms: i64) -> Arc<Cancel> {
         let keys_total = self.engine.keyspace().len() as u64;
-        let persistence = &mut self.engine.facts.persistence;
+        let persistence = &mut self.engine.figures.facts.persistence;
         debug_assert!(
             persistence
                 .running_snapshot
@@ -69,7 +70,7 @@ impl Core {
 
     /// What followed the cut is over.
     pub(crate) fn release_snapshot_point(&mut self) {
-        self.engine.facts.persistence.running_snapshot = None;
+        self.engine.figures.facts.persistence.running_snapshot = None;
         self.snapshot_points.running = None;
     }
 
@@ -82,7 +83,7 @@ impl Core {
 
     /// Calls off what has the cut, unless it is a rewrite of the append-only file, which is told of changes.
     pub(crate) fn call_off_snapshot(&mut self) {
-        if !self.engine.facts.persistence.cuts_for(Purpose::Rewrite) {
+        if !self.engine.figures.facts.persistence.cuts_for(Purpose::Rewrite) {
             self.call_off_save();
         }
     }

@@ -44,7 +44,7 @@ impl Shared {
     pub(crate) fn save_users(&self, file: &Path) -> Result<(), &'static str> {
         static TURN: Mutex<()> = Mutex::new(());
         let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-        let text = self.lock().engine.acl.users().to_file();
+        let text = self.lock().engine.clients.acl.users().to_file();
         replace(file, &text).map(drop).map_err(|error| {
             warning!("ACL SAVE: {}: {error}", file.display());
             answers::NOT_SAVED

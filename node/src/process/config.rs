@@ -25,7 +25,7 @@ impl Shared {
         let _turn = self.rewriting.lock();
         let (mut config, lines) = {
             let engine = &self.lock().engine;
-            (engine.config.clone(), engine.user_lines())
+            (engine.settings.config.clone(), engine.user_lines())
         };
         // In a cluster, nodes.conf names the master.
         config.replicaof.take_if(|_| config.cluster_enabled);
@@ -42,7 +42,7 @@ impl Shared {
     /// # Errors
     /// The directive that the outside could not follow, and why. Nothing outside has changed then.
     pub fn apply_config(&self, changed: &[&'static str]) -> Result<(), (&'static str, String)> {
-        let config = self.lock().engine.config.clone();
+        let config = self.lock().engine.settings.config.clone();
         // Those that can fail come first, so that there is nothing outside to take back. More room for files harms nobody.
         if changed.contains(&"maxclients") {
             let possible = open_files::make_room(config.maxclients);
@@ -55,7 +55,7 @@ impl Shared {
         }
         if let Some(&name) = changed.iter().find(|name| **name == "dir") {
             let enter = std::env::set_current_dir(&config.dir).and_then(|()| std::env::current_dir());
-            self.lock().engine.config.dir = enter.map_err(|e| (name, e.to_string()))?;
+            self.lock().engine.settings.config.dir = enter.map_err(|e| (name, e.to_string()))?;
         }
         if config.appendonly && changed.contains(&"appendonly") {
             self.check_file_folder(&config).map_err(|error| {
@@ -78,7 +78,7 @@ impl Shared {
     /// Takes back the directives `changed`, which had other values in `previous`. What others have changed since stays.
     pub fn undo_config(&self, changed: &[&'static str], previous: &Config) {
         let mut core = self.lock();
-        let mut config = core.engine.config.clone();
+        let mut config = core.engine.settings.config.clone();
         config.take_back(changed, previous);
         core.engine.adopt(config, None);
     }

@@ -29,10 +29,10 @@ pub async fn run(shared: Arc<Shared>) {
     let _vital = Vital::new("the timer");
     let mut rates = EngineRates::default();
     loop {
-        let hz = u64::from(shared.lock().engine.config.hz.max(1));
+        let hz = u64::from(shared.lock().engine.settings.config.hz.max(1));
         tokio::time::sleep(Duration::from_millis(1000 / hz)).await;
         let now_ms = clock::unix_ms();
-        if shared.lock().engine.cron_paused {
+        if shared.lock().engine.settings.debug.cron_paused {
             continue;
         }
         let start_ns = clock::monotonic_ns();
@@ -41,15 +41,15 @@ pub async fn run(shared: Arc<Shared>) {
         evict(&shared, now_ms, hz).await;
         let save = {
             let mut core = shared.lock();
-            core.engine.now_ms = now_ms;
+            core.engine.running.now_ms = now_ms;
             close_idle(&mut core, now_ms);
             core.evict_clients();
-            core.engine.clients.age_peaks(clock::monotonic_ms());
-            core.engine.courier.iter().for_each(|courier| courier.close_idle());
+            core.engine.clients.sessions.age_peaks(clock::monotonic_ms());
+            core.engine.driver.courier.iter().for_each(|courier| courier.close_idle());
             rates.sample(&mut core, clock::monotonic_ms());
             shared.rewrite_if_due(&mut core, now_ms);
             let _ = shared.deliver(&mut core);
-            core.engine.stats.cycles.record_timer(clock::monotonic_ns() - start_ns);
+            core.engine.figures.stats.cycles.record_timer(clock::monotonic_ns() - start_ns);
             Shared::save_point_due(&core, now_ms)
         };
         shared.flush_replicas();
@@ -88,12 +88,12 @@ fn rehash_turn(shared: &Shared) -> bool {
 async fn expire(shared: &Shared, now_ms: i64, hz: u64) {
     let budget_ns = 1_000_000_000 / hz / 4;
     let start = clock::monotonic_ns();
-    let databases = shared.lock().engine.config.databases as usize;
+    let databases = shared.lock().engine.settings.config.databases as usize;
     for db in 0..databases {
         let mut goes_on = true;
         while goes_on {
             if clock::monotonic_ns() - start > budget_ns {
-                shared.lock().engine.stats.expire_cycles_capped += 1;
+                shared.lock().engine.figures.stats.expire_cycles_capped += 1;
                 return;
             }
             goes_on = expire_turn(shared, db, now_ms);
@@ -107,18 +107,18 @@ async fn expire(shared: &Shared, now_ms: i64, hz: u64) {
 fn expire_turn(shared: &Shared, db: usize, now_ms: i64) -> bool {
     let mut core = shared.lock();
     let start = clock::monotonic_ns();
-    if !core.engine.active_expire {
+    if !core.engine.settings.debug.active_expire {
         return false;
     }
-    core.engine.now_ms = now_ms;
-    let effort = core.engine.config.active_expire_effort as usize;
+    core.engine.running.now_ms = now_ms;
+    let effort = core.engine.settings.config.active_expire_effort as usize;
     let acceptable = STALE_PERCENT.saturating_sub(effort - 1).max(1);
     let mut goes_on = true;
     while goes_on && clock::monotonic_ns() - start < TURN_NS {
         let (sampled, expired) = core.engine.expire_step(db, BUCKETS_PER_STEP);
         goes_on = expired * 100 > sampled * acceptable;
     }
-    core.engine.stats.expire_cycle_ns += clock::monotonic_ns() - start;
+    core.engine.figures.stats.expire_cycle_ns += clock::monotonic_ns() - start;
     let _ = shared.deliver(&mut core);
     goes_on
 }
@@ -128,7 +128,7 @@ async fn evict(shared: &Shared, now_ms: i64, hz: u64) {
     let end_ns = clock::monotonic_ns() + 1_000_000_000 / hz / 2;
     let turn = || {
         let mut core = shared.lock();
-        core.engine.now_ms = core.engine.now_ms.max(now_ms);
+        core.engine.running.now_ms = core.engine.running.now_ms.max(now_ms);
         let room = core.engine.evict();
         let _ = shared.deliver(&mut core);
         room
@@ -140,13 +140,14 @@ async fn evict(shared: &Shared, now_ms: i64, hz: u64) {
 
 /// Closes clients that have been silent for longer than `timeout`, but for those who are silent since they listen or wait.
 fn close_idle(core: &mut Core, now_ms: i64) {
-    let limit_ms = i64::from(core.engine.config.timeout_secs) * 1000;
+    let limit_ms = i64::from(core.engine.settings.config.timeout_secs) * 1000;
     if limit_ms == 0 {
         return;
     }
     let idle: Vec<u64> = core
         .engine
         .clients
+        .sessions
         .iter()
         .filter(|s| s.class == Class::Normal && !s.in_pubsub() && !s.monitor && !s.blocked)
         .filter(|s| now_ms - s.active_ms > limit_ms)
@@ -172,8 +173,8 @@ mod tests {
         let (_monitor, monitor, _b) = stage.connect();
         let (_waiting, waiting, _c) = stage.connect();
         let mut core = stage.shared.lock();
-        core.engine.clients.get_mut(monitor).expect("it is connected").monitor = true;
-        core.engine.clients.get_mut(waiting).expect("it is connected").blocked = true;
+        core.engine.clients.sessions.get_mut(monitor).expect("it is connected").monitor = true;
+        core.engine.clients.sessions.get_mut(waiting).expect("it is connected").blocked = true;
         close_idle(&mut core, clock::unix_ms() + 60_000);
         let outputs = core.engine.take_outputs();
         assert!(matches!(outputs[..], [Output::Close { client, .. }] if client == idle), "{outputs:?}");
@@ -185,8 +186,8 @@ mod tests {
         stage.run("SET k v PX 10");
         expire_turn(&stage.shared, 0, clock::unix_ms() + 1000);
         let mut core = stage.shared.lock();
-        assert!(core.engine.stats.expired_keys == 1 && core.engine.stats.expire_cycle_ns > 0);
-        core.engine.stats.expire_cycle_ns = 7_000_000;
+        assert!(core.engine.figures.stats.expired_keys == 1 && core.engine.figures.stats.expire_cycle_ns > 0);
+        core.engine.figures.stats.expire_cycle_ns = 7_000_000;
         drop(core);
         assert!(stage.run("INFO stats").contains("expire_cycle_cpu_milliseconds:7\r\n"));
     }

@@ -90,7 +90,7 @@ pub struct EngineRates(RateMeter<7>);
 impl EngineRates {
     /// Takes a sample at `now_ms` (monotonic) and refreshes the rates that INFO shows.
     pub fn sample(&mut self, core: &mut Core, now_ms: u64) {
-        let stats = &core.engine.stats;
+        let stats = &core.engine.figures.stats;
         let totals = [
             stats.commands,
             stats.net_input_bytes,
@@ -102,7 +102,7 @@ impl EngineRates {
         ];
         self.0.sample(totals, now_ms);
         let kib = |i: usize| self.0.mean(i) / 1024.0;
-        let rates = &mut core.engine.facts.rates;
+        let rates = &mut core.engine.figures.facts.rates;
         rates.ops = self.0.mean(0) as u64;
         rates.input_kib = kib(1);
         rates.output_kib = kib(2);

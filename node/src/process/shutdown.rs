@@ -52,10 +52,10 @@ async fn obey_signals(shared: Arc<Shared>, watched: [std::io::Result<Signal>; 3]
     };
     loop {
         let (name, options) = tokio::select! {
-            _ = term.recv() => ("SIGTERM", shared.lock().engine.config.shutdown_on_sigterm),
-            _ = int.recv() => ("SIGINT", shared.lock().engine.config.shutdown_on_sigint),
+            _ = term.recv() => ("SIGTERM", shared.lock().engine.settings.config.shutdown_on_sigterm),
+            _ = int.recv() => ("SIGINT", shared.lock().engine.settings.config.shutdown_on_sigint),
         };
-        match shared.lock().engine.loading {
+        match shared.lock().engine.dataset.loading {
             Loading::Exclusive => warning!("Received shutdown signal during loading, scheduling shutdown."),
             Loading::No | Loading::Async => warning!("Received {name} scheduling shutdown..."),
         }
@@ -97,7 +97,7 @@ pub async fn serve(shared: Arc<Shared>, mut requests: UnboundedReceiver<Control>
 impl Shared {
     /// Asks for a shutdown. What is returned yields the error reply, should the process go on.
     fn request_shutdown(&self, options: Shutdown, by_signal: bool) -> oneshot::Receiver<String> {
-        self.lock().engine.facts.process.shutdown.get_or_insert(ShutdownPhase::Requested);
+        self.lock().engine.figures.facts.process.shutdown.get_or_insert(ShutdownPhase::Requested);
         let (answer, over) = oneshot::channel();
         // The control thread serves requests until the process ends.
         let _ = self.control.send(Control::Shutdown { options, by_signal, answer });
@@ -144,7 +144,7 @@ impl Shared {
         // There is none, mostly. A save and a snapshot from a master have names of their own.
         let ours = format!("{}.rdb", std::process::id());
         let (save, received) = (format!("temp-{ours}"), format!(".{ours}"));
-        let dir = self.visit().engine.config.dir.clone();
+        let dir = self.visit().engine.settings.config.dir.clone();
         for file in std::fs::read_dir(dir).into_iter().flatten().flatten() {
             let name = file.file_name().to_string_lossy().into_owned();
             if name == save || (name.starts_with("temp-") && name.ends_with(&received)) {
@@ -173,9 +173,9 @@ impl Attempt<'_> {
         }
         let shared = self.shared;
         let mut core = shared.lock();
-        core.engine.facts.process.shutdown = None;
+        core.engine.figures.facts.process.shutdown = None;
         core.engine.end_leaving();
-        core.engine.now_ms = clock::unix_ms();
+        core.engine.running.now_ms = clock::unix_ms();
         core.engine.unpause(Reason::Shutdown);
         let _ = shared.deliver(&mut core);
         drop(core);
@@ -190,7 +190,7 @@ impl Attempt<'_> {
 
     /// Waits until the timer lets a signal act, and then for replicas that lack writes.
     async fn wait(&mut self, options: Shutdown, by_signal: bool) -> Result<(), Aborted> {
-        while by_signal && self.shared.lock().engine.cron_paused {
+        while by_signal && self.shared.lock().engine.settings.debug.cron_paused {
             self.sleep(POLL).await?;
         }
         notice!("User requested shutdown...");
@@ -245,13 +245,13 @@ impl Attempt<'_> {
     fn begin_to_wait(&self, options: Shutdown) -> Option<i64> {
         let shared = self.shared;
         let mut core = shared.lock();
-        let timeout_ms = i64::from(core.engine.config.shutdown_timeout_secs) * 1000;
+        let timeout_ms = i64::from(core.engine.settings.config.shutdown_timeout_secs) * 1000;
         if options.now || timeout_ms == 0 || lagging(&core).is_empty() {
             return None;
         }
-        core.engine.now_ms = clock::unix_ms();
-        let deadline_ms = core.engine.now_ms + timeout_ms;
-        core.engine.facts.process.shutdown = Some(ShutdownPhase::WaitsUntil(deadline_ms));
+        core.engine.running.now_ms = clock::unix_ms();
+        let deadline_ms = core.engine.running.now_ms + timeout_ms;
+        core.engine.figures.facts.process.shutdown = Some(ShutdownPhase::WaitsUntil(deadline_ms));
         if !core.engine.writes_paused() {
             core.engine.replication.feed.put_getack();
         }
@@ -271,15 +271,15 @@ impl Attempt<'_> {
         let shared = self.shared;
         let wanted = {
             let mut core = shared.lock();
-            core.engine.now_ms = clock::unix_ms();
-            core.engine.facts.process.shutdown = Some(ShutdownPhase::Saves);
+            core.engine.running.now_ms = clock::unix_ms();
+            core.engine.figures.facts.process.shutdown = Some(ShutdownPhase::Saves);
             // The stream stands still from here on, and a replica tells its master not to wait for it.
             core.engine.replication.feed.insync.stand_down();
             shared.replication.notify_one();
             core.engine.pause(Reason::Shutdown, Pause::WRITES);
             let _ = shared.deliver(&mut core);
             log_lagging(&core);
-            let persistence = &core.engine.facts.persistence;
+            let persistence = &core.engine.figures.facts.persistence;
             let rewrites = persistence.cuts_for(Purpose::Rewrite);
             if persistence.file.mode == FileMode::Starting {
                 // Nothing on disk holds the dataset yet.
@@ -294,12 +294,14 @@ impl Attempt<'_> {
                 let what = if rewrites { "rewriting the AOF" } else { "saving an .rdb" };
                 warning!("There is a child {what}. Killing it!");
             }
-            if core.engine.facts.persistence.file.mode != FileMode::Off {
+            if core.engine.figures.facts.persistence.file.mode != FileMode::Off {
                 notice!("Calling fsync() on the AOF file.");
             }
             // What is loaded so far is less than what the file holds.
-            core.engine.loading != Loading::Exclusive
-                && options.save.unwrap_or(!core.engine.config.save.is_empty() && !lost_its_data(&core))
+            core.engine.dataset.loading != Loading::Exclusive
+                && options
+                    .save
+                    .unwrap_or(!core.engine.settings.config.save.is_empty() && !lost_its_data(&core))
         };
         let file = shared.clone();
         let synced = crate::connection::tasks::blocking(move || file.sync_file(true)).await;
@@ -311,7 +313,7 @@ impl Attempt<'_> {
             if !saved {
                 if !options.force {
                     warning!("Error trying to save the DB, can't exit.");
-                    shared.lock().engine.facts.process.cannot_exit = true;
+                    shared.lock().engine.figures.facts.process.cannot_exit = true;
                     warning!("Errors trying to shut down the server. Check the logs for more information.");
                     return;
                 }
@@ -328,12 +330,12 @@ impl Attempt<'_> {
 /// more than there is to be saved.
 fn lost_its_data(core: &Core) -> bool {
     let engine = &core.engine;
-    engine.replication.link().is_some_and(|link| !link.is_resumable()) && engine.stats.dirty == 0
+    engine.replication.link().is_some_and(|link| !link.is_resumable()) && engine.figures.stats.dirty == 0
 }
 
 /// The node writes a first base that no user asked for, at its start or as a replica, and that has not failed so far.
 fn first_base_comes(core: &Core) -> bool {
-    let file = &core.engine.facts.persistence.file;
+    let file = &core.engine.figures.facts.persistence.file;
     let unasked = !core.engine.is_master() || core.engine.replication.is_starting();
     unasked && file.mode == FileMode::Starting && file.rewrite_failures == 0
 }

@@ -301,14 +301,15 @@ async fn run(
     let described = listeners.described.clone();
     let mut engine = Engine::new(config, rand::random(), clock::monotonic_ns);
     engine.start_with_users(users);
-    engine.facts.process = facts::process(config_file.as_deref(), described, service.supervisor(), now_ms);
-    engine.facts.memory = facts::memory_now;
-    engine.facts.cpu = facts::cpu_now;
-    engine.facts.persistence.last_save_ms = now_ms;
-    engine.memory_used = redoubt_values::memory::used;
-    engine.boot_ms = clock::boot_ms;
+    engine.figures.facts.process =
+        facts::process(config_file.as_deref(), described, service.supervisor(), now_ms);
+    engine.figures.facts.memory = facts::memory_now;
+    engine.figures.facts.cpu = facts::cpu_now;
+    engine.figures.facts.persistence.last_save_ms = now_ms;
+    engine.driver.memory_used = redoubt_values::memory::used;
+    engine.driver.boot_ms = clock::boot_ms;
     engine.start_insync(stored.as_ref().map(|stored| stored.insync.terms).unwrap_or_default());
-    engine.courier = Some(Arc::new(crate::cluster::migrate::Connections::default()));
+    engine.driver.courier = Some(Arc::new(crate::cluster::migrate::Connections::default()));
     let is_restore = stored.as_ref().is_ok_and(|stored| stored.restore.is_some());
     if is_restore {
         engine.replication.declare_restore();
@@ -318,12 +319,12 @@ async fn run(
         engine.replication.feed.set_guard();
     }
     let is_empty = stored.as_ref().is_ok_and(|stored| stored.dataset == Dataset::None);
-    if !is_empty || engine.config.appendonly || is_restore {
-        engine.loading = Loading::Exclusive;
+    if !is_empty || engine.settings.config.appendonly || is_restore {
+        engine.dataset.loading = Loading::Exclusive;
         engine.replication.load_from_start();
     } else {
         // An append-only file of an earlier time holds another dataset.
-        engine.facts.persistence.file.stale = true;
+        engine.figures.facts.persistence.file.stale = true;
     }
     let mut shared = Shared::new(engine, config_file, pidfile, service, control, trash);
     shared.cluster = member.as_ref().map(|member| member.bus.clone());
@@ -340,7 +341,7 @@ async fn run(
     let shutdowns = tokio::spawn(shutdown::serve(shared.clone(), requests));
     // With the PID above, what Redis's own tests wait for.
     notice!("Server initialized");
-    let config = shared.lock().engine.config.clone();
+    let config = shared.lock().engine.settings.config.clone();
     let stored = stored.and_then(|stored| stored.prepare(&config)).inspect_err(|_| shared.remove_files())?;
     let loader = shared.clone();
     aof::start_thread(shared.clone())
@@ -361,7 +362,7 @@ async fn run(
         shared.lock().engine.replication.feed.note_empty_start();
     }
     shared.lock().recall_insync(memory, copy);
-    shared.lock().engine.loading = Loading::No;
+    shared.lock().engine.dataset.loading = Loading::No;
     if port != 0 {
         notice!("Ready to accept connections tcp");
     } else {

@@ -51,25 +51,25 @@ impl Shared {
 /// Whether a start or an end is under way. A node that could not save at its end, and therefore stays, is still
 /// about to end for systemd, which must not take the data from it.
 fn is_busy(core: &Core) -> bool {
-    let process = &core.engine.facts.process;
-    core.engine.loading != Loading::No || process.shutdown.is_some() || process.cannot_exit
+    let process = &core.engine.figures.facts.process;
+    core.engine.dataset.loading != Loading::No || process.shutdown.is_some() || process.cannot_exit
 }
 
 /// The status, in Redis's words where it has some.
 pub fn status(core: &Core) -> String {
     let engine = &core.engine;
-    if engine.loading == Loading::Exclusive {
-        let progress = engine.facts.persistence.loading.unwrap_or_default();
+    if engine.dataset.loading == Loading::Exclusive {
+        let progress = engine.figures.facts.persistence.loading.unwrap_or_default();
         return match (progress.loaded_bytes * 100).checked_div(progress.total_bytes) {
             Some(percent) => format!("{LOADING} {}%", percent.min(100)),
             None => LOADING.into(),
         };
     }
-    match engine.facts.process.shutdown {
+    match engine.figures.facts.process.shutdown {
         Some(ShutdownPhase::WaitsUntil(_)) => "Waiting for replicas before shutting down".into(),
         Some(ShutdownPhase::Saves) => "Saving the final RDB snapshot".into(),
         Some(ShutdownPhase::Requested) => "Shutting down".into(),
-        None if engine.facts.process.cannot_exit => {
+        None if engine.figures.facts.process.cannot_exit => {
             format!("Error trying to save the DB, can't exit. {}", serving(core))
         }
         None => serving(core),
@@ -100,7 +100,7 @@ fn serving(core: &Core) -> String {
             format!("Ready to accept connections: master, {replicas}{guard}{set}")
         }
         Some(link) => {
-            let mode = if engine.config.replica_read_only { "read-only" } else { "read-write" };
+            let mode = if engine.settings.config.replica_read_only { "read-only" } else { "read-write" };
             let (host, port) = (&link.config().host, link.config().port);
             let up = match link.state() {
                 LinkState::Connected => "link up".into(),

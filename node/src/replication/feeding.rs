@@ -112,7 +112,11 @@ impl Shared {
         let delay_ms = self.write_delay_ms.load(Ordering::Relaxed);
         let is_sentinel = || {
             let core = self.visit();
-            core.engine.clients.get(client).is_some_and(|session| session.name.starts_with(b"sentinel-"))
+            core.engine
+                .clients
+                .sessions
+                .get(client)
+                .is_some_and(|session| session.name.starts_with(b"sentinel-"))
         };
         (delay_ms > 0 && !is_sentinel()).then(|| Duration::from_millis(delay_ms))
     }
@@ -163,14 +167,14 @@ impl Core {
     fn save_goes_first(&self) -> bool {
         let engine = &self.engine;
         let turn = self.snapshot_points.last_for_replicas_ms > self.snapshot_points.last_save_ms
-            && !engine.cron_paused;
+            && !engine.settings.debug.cron_paused;
         // A snapshot that goes to a file is a save itself.
-        let apart = engine.config.repl_diskless_sync;
+        let apart = engine.settings.config.repl_diskless_sync;
         // A rewrite that has failed may pause for an hour.
-        let file = &engine.facts.persistence.file;
-        engine.facts.process.shutdown == Some(ShutdownPhase::Saves)
+        let file = &engine.figures.facts.persistence.file;
+        engine.figures.facts.process.shutdown == Some(ShutdownPhase::Saves)
             || (file.rewrite_waits && file.rewrite_failures == 0)
-            || (turn && apart && Shared::save_point_due(self, engine.now_ms))
+            || (turn && apart && Shared::save_point_due(self, engine.running.now_ms))
     }
 
     fn carry_out(&mut self, output: FeedOutput) {
@@ -209,7 +213,7 @@ impl Core {
     fn close_replica(&mut self, replica: ReplicaId, reason: CloseReason) {
         let Some(fed) = self.feeding.replicas.get(&replica) else { return };
         if reason == CloseReason::OutputLimit
-            && let Some(session) = self.engine.clients.get(fed.client)
+            && let Some(session) = self.engine.clients.sessions.get(fed.client)
         {
             let client = client::line(session, clock::unix_ms());
             warning!("Client {client} scheduled to be closed ASAP for overcoming of output buffer limits.");

@@ -44,13 +44,13 @@ pub(super) fn update(file: &mut SideFile, engine: &Engine) {
     let known = replication.link().is_some() || replication.feed.backlog().is_some();
     // While it is not clear whether this node is a master, it has to ask again when it is restarted.
     let doubted = replication.feed.is_guarded() && file.exists();
-    let wanted = (engine.config.master_rejoin_guard && (known || doubted)).then(|| {
+    let wanted = (engine.settings.config.master_rejoin_guard && (known || doubted)).then(|| {
         let role = if engine.is_master() { "master" } else { "replica" };
         let text = format!(
             "# Other nodes know the dataset of this one; see the directive master-rejoin-guard.\nreplid {}\nrole {role}\n",
             replication.feed.lineage().replid()
         );
-        Contents { path: path(&engine.config), text }
+        Contents { path: path(&engine.settings.config), text }
     });
     file.update(engine.monotonic_ms(), wanted.as_ref(), CONSEQUENCES);
 }

@@ -177,7 +177,7 @@ impl Driver {
         let shared = self.shared.clone();
         let mut core = shared.lock();
         let now_ms = core.engine.monotonic_ms();
-        core.engine.now_ms = clock::unix_ms();
+        core.engine.running.now_ms = clock::unix_ms();
         self.carry_out(&mut core);
         self.take_event(&mut core, now_ms);
         self.carry_out(&mut core);
@@ -198,8 +198,11 @@ impl Driver {
         let link = replication.link().filter(|_| !saves_to_end(&core));
         self.listens_to = link.filter(|link| link.wants_bytes()).map(|link| link.listens_to());
         self.reads_ahead = link.map_or(0, |link| link.reads_ahead());
-        let tick_ms =
-            replication.feed.insync.tick_ms((core.engine.boot_ms)()).map(|ms| now_ms.saturating_add(ms));
+        let tick_ms = replication
+            .feed
+            .insync
+            .tick_ms((core.engine.driver.boot_ms)())
+            .map(|ms| now_ms.saturating_add(ms));
         let due_ms = [replication.poll_timeout(), self.hold_ends_ms(&core, now_ms), tick_ms]
             .into_iter()
             .flatten()
@@ -210,8 +213,8 @@ impl Driver {
     /// When the pause that holds the stream back may let it go on.
     fn hold_ends_ms(&self, core: &Core, now_ms: u64) -> Option<u64> {
         self.held?;
-        let unix_ms = core.engine.now_ms;
-        let end_ms = core.engine.pauses.next_end_ms(unix_ms)?;
+        let unix_ms = core.engine.running.now_ms;
+        let end_ms = core.engine.clients.pauses.next_end_ms(unix_ms)?;
         Some(now_ms.saturating_add((end_ms - unix_ms) as u64))
     }
 
@@ -224,13 +227,13 @@ impl Driver {
                 LinkOutput::Connect => {
                     if let Some(link) = core.engine.replication.link() {
                         let (host, port) = (link.config().host.clone(), link.config().port);
-                        let source = core.engine.config.bind_source_addr;
+                        let source = core.engine.settings.config.bind_source_addr;
                         self.first = Connection::to(host, port, source);
                     }
                 }
                 LinkOutput::Send(bytes) => self.first.output.extend_from_slice(&bytes),
                 LinkOutput::ConnectSecond => {
-                    self.second = self.first.another(core.engine.config.bind_source_addr)
+                    self.second = self.first.another(core.engine.settings.config.bind_source_addr)
                 }
                 LinkOutput::SendSecond(bytes) => self.second.output.extend_from_slice(&bytes),
                 LinkOutput::Close => self.close(core),
@@ -322,7 +325,7 @@ impl Driver {
                 MasterEvent::Stream => {}
             }
         }
-        core.engine.stats.net_repl_input_bytes += (bytes.len() - input.len()) as u64;
+        core.engine.figures.stats.net_repl_input_bytes += (bytes.len() - input.len()) as u64;
         let taken = bytes.len() - input.len();
         bytes.drain(..taken);
         *self.input_of(channel) = bytes;
@@ -377,9 +380,9 @@ impl Driver {
                 let (peer, local) = (address(stream.peer_addr()), address(stream.local_addr()));
                 let (client, outbox) = core.connect(&peer, &local, fd, clock::unix_ms());
                 let db = core.engine.replication.stream_db() as usize;
-                if let Some(session) = core.engine.clients.get_mut(client) {
+                if let Some(session) = core.engine.clients.sessions.get_mut(client) {
                     session.become_master();
-                    session.db = if db < core.engine.config.databases as usize { db } else { 0 };
+                    session.db = if db < core.engine.settings.config.databases as usize { db } else { 0 };
                 }
                 self.client = Some((client, outbox));
             }
@@ -400,14 +403,14 @@ impl Driver {
                     self.command.copy(&command.args);
                     let (ends_unit, db) = (command.ends_unit, command.db_after);
                     drop(command);
-                    if db >= core.engine.config.databases {
+                    if db >= core.engine.settings.config.databases {
                         core.engine.replication.refuse_database(now_ms, db);
                         return false;
                     }
                     ends_unit
                 }
             };
-            let errors = core.engine.stats.error_replies;
+            let errors = core.engine.figures.stats.error_replies;
             let Some(mut batch) = core.engine.begin(client, unix_ms) else { return false };
             let executed = batch.execute(&self.command.args(), &mut self.reply);
             batch.session().blocked = executed == Executed::Paused;
@@ -416,7 +419,7 @@ impl Driver {
                 self.held = Some(ends_unit);
                 return false;
             }
-            if core.engine.stats.error_replies != errors || self.reply.buf.starts_with(b"-") {
+            if core.engine.figures.stats.error_replies != errors || self.reply.buf.starts_with(b"-") {
                 self.check_reply(core, now_ms);
             }
             self.reply.buf.clear();
@@ -457,7 +460,7 @@ impl Driver {
             if let Some(text) = self.told.failures.tell(now_ms, 1, &format!("{kind} {name}"), &text) {
                 warning!("{text}");
             }
-            let config = &core.engine.config;
+            let config = &core.engine.settings.config;
             if config.propagation_error_behavior != PropagationErrors::Ignore && config.replica_read_only {
                 warning!(
                     "This replica panicked sending an error to its master after processing the command '{name}' (propagation-error-behavior). Start it without its data files, so that it copies the master's data anew."
@@ -507,7 +510,7 @@ impl Driver {
 
 /// The node is saving its dataset for the last time: what the master sends must not take its place now.
 pub(super) fn saves_to_end(core: &Core) -> bool {
-    core.engine.facts.process.shutdown == Some(ShutdownPhase::Saves)
+    core.engine.figures.facts.process.shutdown == Some(ShutdownPhase::Saves)
 }
 
 #[cfg(test)]

@@ -124,7 +124,7 @@ impl Loader {
     pub(super) fn start(shared: &Arc<Shared>, core: &mut Core, same_history: bool) -> Loader {
         let plan = Plan {
             direct: core.engine.loads_diskless(),
-            swaps: core.engine.config.repl_diskless_load == DisklessLoad::SwapDb,
+            swaps: core.engine.settings.config.repl_diskless_load == DisklessLoad::SwapDb,
             gives_up: core.engine.replication.gives_up_history(),
         };
         if plan.direct {
@@ -237,7 +237,7 @@ impl Read for Source {
 fn load(shared: &Shared, plan: Plan, source: Source, cancel: &Cancel) -> Result<LoadFigures, LoadError> {
     let (options, target, discard) = {
         let core = shared.lock();
-        let config = &core.engine.config;
+        let config = &core.engine.settings.config;
         (read_options(&core), rdb_file(config), config.rdb_del_sync_files && config.save.is_empty())
     };
     let only_in_files = shared.aside.only_in_files.lock().clone();
@@ -267,7 +267,7 @@ fn load(shared: &Shared, plan: Plan, source: Source, cancel: &Cancel) -> Result<
             "Removing the RDB file {file} obtained from the master. This replica has persistence disabled"
         );
         let _ = std::fs::remove_file(&target);
-    } else if aside::why_off(&shared.lock().engine.config).is_none() {
+    } else if aside::why_off(&shared.lock().engine.settings.config).is_none() {
         // The link may have been lost meanwhile, and then the memory is emptied again.
         shared.aside.only_in_files.lock().clone_from(&figures.repl_id);
     }
@@ -283,11 +283,11 @@ fn give_up_the_old(shared: &Shared, plan: Plan, cancel: &Cancel) -> Result<(), L
             return Err(LoadError::Unwanted);
         }
         // What is saved of the old dataset must not take the place of the file of the new one.
-        if !core.call_off_save() && core.engine.loading == Loading::No {
+        if !core.call_off_save() && core.engine.dataset.loading == Loading::No {
             let engine = &mut core.engine;
             if plan.gives_up {
                 engine.give_up_data();
-            } else if !engine.keyspace().is_empty() && aside::why_off(&engine.config).is_none() {
+            } else if !engine.keyspace().is_empty() && aside::why_off(&engine.settings.config).is_none() {
                 *shared.aside.only_in_files.lock() =
                     Some(engine.replication.feed.lineage().replid().to_string());
             }
@@ -364,7 +364,7 @@ fn finish(shared: &Shared, plan: Plan, result: Result<LoadFigures, LoadError>) {
             core.engine.give_up_data();
         }
     }
-    if core.engine.loading != Loading::No {
+    if core.engine.dataset.loading != Loading::No {
         core.engine.end_loading(db);
     } else {
         // It ended before anything was put in.
@@ -414,7 +414,7 @@ mod tests {
         }
         conclude(&stage.shared, Plan::default(), || panic!("in the midst of it"));
         let core = stage.shared.lock();
-        assert_eq!(core.engine.loading, Loading::No);
+        assert_eq!(core.engine.dataset.loading, Loading::No);
         assert!(core.engine.replication.link().is_some_and(|link| !link.is_loading()));
         assert!(core.engine.replication.poll_timeout().is_some(), "it tries again");
     }

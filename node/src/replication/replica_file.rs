@@ -78,7 +78,7 @@ impl Record {
 
 /// Tells a node that starts what its file says. To be called when it knows its master, and before it loads its data.
 pub fn recall(engine: &mut Engine) {
-    let path = path(&engine.config);
+    let path = path(&engine.settings.config);
     let record = match std::fs::read_to_string(&path) {
         Ok(text) => Record::parse(&text),
         Err(error) if error.kind() == ErrorKind::NotFound => return,
@@ -93,7 +93,7 @@ pub fn recall(engine: &mut Engine) {
     if record.has_sentinels {
         engine.replication.note_sentinel();
     }
-    if let Some(followed) = record.followed.filter(|_| keeps_files(&engine.config)) {
+    if let Some(followed) = record.followed.filter(|_| keeps_files(&engine.settings.config)) {
         engine.replication.recall_followed(followed);
     }
     if record.may_differ {
@@ -115,19 +115,19 @@ pub(super) struct ReplicaFile {
 impl ReplicaFile {
     pub(super) fn new(engine: &Engine) -> ReplicaFile {
         ReplicaFile {
-            file: SideFile::found_at(path(&engine.config)),
+            file: SideFile::found_at(path(&engine.settings.config)),
             wanted: Default::default(),
             contents: None,
             differed_at_saves: engine
                 .replication
                 .started_differing()
-                .then_some(engine.facts.persistence.saves),
+                .then_some(engine.figures.facts.persistence.saves),
         }
     }
 
     /// Writes or removes the file, if something has changed. Does not wait.
     pub(super) fn update(&mut self, engine: &Engine) {
-        let (config, replication) = (&engine.config, &engine.replication);
+        let (config, replication) = (&engine.settings.config, &engine.replication);
         let is_kept = !engine.is_master() && keeps_files(config);
         let has_sentinels = is_kept && replication.has_sentinels();
         let followed = replication.followed().filter(|_| is_kept && replication.is_supervised());
@@ -147,7 +147,7 @@ impl ReplicaFile {
 
     /// A new copy ends the difference in memory at once, but in the files only when they hold that copy.
     fn files_differ(&mut self, engine: &Engine) -> bool {
-        let (config, facts) = (&engine.config, &engine.facts.persistence);
+        let (config, facts) = (&engine.settings.config, &engine.figures.facts.persistence);
         let state = engine.replication.link().map(|link| link.state());
         if engine.replication.may_differ() {
             self.differed_at_saves = Some(facts.saves);
@@ -173,7 +173,7 @@ mod tests {
 
     fn replica_in(dir: &Path) -> Harness {
         let mut h = Harness::new();
-        h.engine.config.dir = dir.into();
+        h.engine.settings.config.dir = dir.into();
         h.run("REPLICAOF 10.0.0.1 6379");
         recall(&mut h.engine);
         h

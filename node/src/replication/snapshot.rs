@@ -110,7 +110,7 @@ pub(super) fn cut(core: &mut Core, filter: RdbFilter) {
         let writer = core.feeding.writer(replica)?;
         Some(Taker { replica, writer, stuck: false })
     });
-    let (takers, dirty) = (takers.collect(), core.engine.stats.dirty);
+    let (takers, dirty) = (takers.collect(), core.engine.figures.stats.dirty);
     let job = Job { snapshot, target: start.target, takers, dirty, cancel };
     core.feeding.jobs.push(AnyJob::Snapshot(Box::new(job)));
 }
@@ -130,7 +130,7 @@ impl Job {
             match result {
                 Ok(_) => core.save_succeeded(clock::unix_ms(), self.dirty),
                 Err(Failed::Unwanted) => {}
-                Err(_) => core.engine.save_failed = true,
+                Err(_) => core.engine.dataset.save_failed = true,
             }
         }
         let succeeded = match result {
@@ -143,7 +143,7 @@ impl Job {
                 false
             }
         };
-        core.engine.now_ms = clock::unix_ms();
+        core.engine.running.now_ms = clock::unix_ms();
         // A save that has waited for this snapshot comes before the next.
         core.tell_busy();
         let now_ms = core.engine.monotonic_ms();
@@ -174,7 +174,7 @@ impl Job {
 
     fn write_to_file(&mut self, shared: &Shared) -> Result<File, Failed> {
         let (options, dir, name, discard) = {
-            let config = &shared.lock().engine.config;
+            let config = &shared.lock().engine.settings.config;
             let options = FileOptions { incremental_fsync: config.rdb_save_incremental_fsync };
             (
                 options,

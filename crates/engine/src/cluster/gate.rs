@@ -30,7 +30,7 @@ impl Engine {
         let Some(member) = &mut self.cluster else { return Ok(()) };
         match command.spec.key_specs {
             [KeySpec { begin: BeginSearch::Index(1), find: FindKeys::Range { last: 0, .. }, .. }] => {
-                let slot = self.keyspace.slot(args[1]);
+                let slot = self.dataset.keyspace.slot(args[1]);
                 if member.map.is_settled_here(slot) {
                     member.slot = Some(slot);
                     return Ok(());
@@ -51,7 +51,7 @@ impl Engine {
         flags: Flags,
     ) -> Handled {
         let slot = self.slot_of_call(session, command, args, flags);
-        let slot = slot.map_err(|refused| CommandError::new(refused.text(self.audience())))?;
+        let slot = slot.map_err(|refused| CommandError::new(refused.text(self.settings.audience())))?;
         if let Some(member) = &mut self.cluster {
             member.slot = slot;
         }
@@ -109,12 +109,12 @@ impl Engine {
             sharded_pubsub: command.has(Flags::PUBSUB),
             migrates: command.spec.name == "migrate",
             // A client that has waited for a key was let in before.
-            asking: session.asking || flags.has(Flags::ASKING) || self.is_serving,
+            asking: session.asking || flags.has(Flags::ASKING) || self.running.is_serving,
             reads_replicas: session.reads_replicas,
         };
         let when_down = WhenDown {
-            reads: self.config.cluster_allow_reads_when_down,
-            sharded_pubsub: self.config.cluster_allow_pubsubshard_when_down,
+            reads: self.settings.config.cluster_allow_reads_when_down,
+            sharded_pubsub: self.settings.config.cluster_allow_pubsubshard_when_down,
         };
         member.map.route(keys.iter().copied(), request, when_down, |key| self.live_kind(0, key).is_some())
     }
@@ -134,15 +134,15 @@ impl Engine {
             session.asking = session.last_command.is_some_and(|command| command.spec.name == "asking");
         }
         if let Some(slot) = member.slot.take()
-            && self.config.cluster_slot_stats_enabled
+            && self.settings.config.cluster_slot_stats_enabled
         {
-            member.stats.count(slot, args, reply_bytes, self.last_tick.saturating_sub(began_ns));
+            member.stats.count(slot, args, reply_bytes, self.running.last_tick.saturating_sub(began_ns));
         }
     }
 
     /// Ends the waits for keys that nobody will write here any more.
     pub(super) fn redirect_waiting(&mut self, map: &SlotMap) {
-        let audience = self.audience();
+        let audience = self.settings.audience();
         self.refuse_waits(|session, command, key| {
             let slot = key_slot(key);
             let reads_here = session.reads_replicas && !command.has(Flags::WRITE) && map.is_of_my_shard(slot);

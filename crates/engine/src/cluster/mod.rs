@@ -31,6 +31,7 @@ use super::pause::{Pause, Reason};
 use super::request::Output;
 use super::session::{Class, ClientId};
 use crate::config::{Config, MasterAddress};
+use crate::parts::Settings;
 use crate::snapshot::Replaced;
 
 /// So many keys of lost slots are deleted in one turn with the lock.
@@ -118,7 +119,7 @@ impl Member {
 impl Engine {
     /// Makes the node a member of a cluster. To be called before clients come.
     pub fn join_cluster(&mut self, bus: Arc<dyn Bus>) {
-        debug_assert!(self.config.cluster_enabled, "the keys are kept by slot");
+        debug_assert!(self.settings.config.cluster_enabled, "the keys are kept by slot");
         self.cluster = Some(Box::new(Member {
             bus,
             map: Arc::default(),
@@ -146,11 +147,6 @@ impl Engine {
         if self.cluster.is_some() { Err(CommandError::new(text)) } else { Ok(()) }
     }
 
-    /// How clients are told where nodes are.
-    pub fn audience(&self) -> Audience {
-        Audience { tls: false, endpoints: self.config.cluster_preferred_endpoint_type }
-    }
-
     /// Calls `act` with the state machine, and obeys the orders that follow from it.
     pub fn with_cluster<R>(&mut self, act: impl FnOnce(&mut Cluster, Now) -> R) -> Result<R, CommandError> {
         let result = self.member()?.visit(act);
@@ -167,8 +163,11 @@ impl Engine {
     /// A batch of `client` begins. The role must not change under a command of the master's stream.
     #[inline]
     pub(super) fn take_orders_before(&mut self, client: ClientId) {
-        if self.cluster.as_ref().is_some_and(|member| member.bus.has_orders(self.last_tick / 1_000_000))
-            && self.clients.get(client).is_some_and(|session| session.class != Class::Master)
+        if self
+            .cluster
+            .as_ref()
+            .is_some_and(|member| member.bus.has_orders(self.running.last_tick / 1_000_000))
+            && self.clients.sessions.get(client).is_some_and(|session| session.class != Class::Master)
         {
             self.take_orders();
         }
@@ -181,7 +180,7 @@ impl Engine {
             cluster::Output::Follow { node, ip, port } => {
                 member.lost = SlotSet::default();
                 let master = MasterAddress { host: ip.to_string(), port };
-                if self.config.replicaof.as_ref() != Some(&master) {
+                if self.settings.config.replicaof.as_ref() != Some(&master) {
                     self.follow(master.host, port);
                     self.output(Output::RoleChanged);
                 }
@@ -222,7 +221,7 @@ impl Engine {
 
     /// A replica takes over. It is told where the stream stands still when the batch has ended: an EXEC may be under way.
     fn hold_writes(&mut self, for_ms: Ms) {
-        self.pause(Reason::Failover, Pause { until_ms: self.now_ms + for_ms as i64, all: false });
+        self.pause(Reason::Failover, Pause { until_ms: self.running.now_ms + for_ms as i64, all: false });
         if let Some(member) = &mut self.cluster {
             member.owes_offset = true;
         }
@@ -245,7 +244,7 @@ impl Engine {
     /// Sends away the clients that wait or listen where the map no longer wants them. To be called between batches.
     #[inline]
     pub fn redirect_idle_clients(&mut self) {
-        if self.resharding.stale && self.loading == Loading::No {
+        if self.resharding.stale && self.dataset.loading == Loading::No {
             self.settle_migrations();
         }
         let Some(member) = self.cluster.as_mut().filter(|member| member.map_is_new) else { return };
@@ -263,7 +262,7 @@ impl Engine {
                 return true;
             }
             left -= self.drop_keys(slot, left).max(1);
-            if let (Some(member), 0) = (&mut self.cluster, self.keyspace.table(0).slot_len(slot)) {
+            if let (Some(member), 0) = (&mut self.cluster, self.dataset.keyspace.table(0).slot_len(slot)) {
                 member.lost.remove(slot);
             }
         }
@@ -277,14 +276,14 @@ impl Engine {
 
     /// Deletes keys of a slot, here and on the replicas, and says how many. Their values go to `kept`, or are freed.
     fn remove_keys(&mut self, slot: u16, most: usize, mut kept: Option<&mut Keyspace>) -> usize {
-        let keys = self.keyspace.table(0).stored_keys(slot, most, rand::Rng::random(&mut self.rng));
+        let keys = self.dataset.keyspace.table(0).stored_keys(slot, most, rand::Rng::random(&mut self.rng));
         for key in &keys {
-            let Some(object) = self.keyspace.remove(0, key) else { continue };
+            let Some(object) = self.dataset.keyspace.remove(0, key) else { continue };
             match &mut kept {
                 Some(kept) => _ = kept.put(0, object),
-                None => self.keyspace.discard(object),
+                None => self.dataset.keyspace.discard(object),
             }
-            self.stats.dirty += 1;
+            self.figures.stats.dirty += 1;
             self.tell_of_change(0, key, false);
         }
         if !keys.is_empty() {
@@ -317,7 +316,7 @@ impl Engine {
                 cluster.set_may_differ(now, standing.1);
             });
         }
-        let loads = self.loading == Loading::Exclusive;
+        let loads = self.dataset.loading == Loading::Exclusive;
         if std::mem::replace(&mut member.loads, loads) != loads {
             member.visit(|cluster, now| cluster.set_loading(now, loads));
         }
@@ -344,11 +343,11 @@ impl Engine {
     /// be the last copy, since the files may be a backup.
     fn set_foreign_keys_aside(&mut self, choose: impl FnOnce(&mut Cluster, Now, &SlotSet) -> SlotSet) {
         let Some(member) = &self.cluster else { return };
-        let keys = self.keyspace.table(0);
+        let keys = self.dataset.keyspace.table(0);
         let occupied = SlotSet::full().iter().filter(|slot| keys.slot_len(*slot) > 0).collect();
         let slots = member.visit(|cluster, now| choose(cluster, now, &occupied));
         let Some(first) = slots.iter().next() else { return };
-        let mut keyspace = self.keyspace.empty_like();
+        let mut keyspace = self.dataset.keyspace.empty_like();
         for slot in slots.iter() {
             while self.remove_keys(slot, DROPS_PER_TURN, Some(&mut keyspace)) > 0 {}
         }
@@ -360,5 +359,12 @@ impl Engine {
         )));
         let replaced = Replaced { keyspace, libraries: Vec::new(), notes: self.access_notes() };
         self.output(Output::SetAside(Box::new(replaced)));
+    }
+}
+
+impl Settings {
+    /// How clients are told where nodes are.
+    pub fn audience(&self) -> Audience {
+        Audience { tls: false, endpoints: self.config.cluster_preferred_endpoint_type }
     }
 }

@@ -3,16 +3,11 @@
 //! A Sentinel has the same subcommands, so their handler is in [`redoubt_wire::session::acl`]. The engine has neither files
 //! nor secure randomness: ACL LOAD, SAVE and GENPASS leave holes.
 
-use std::path::Path;
-use std::sync::Arc;
-
-use redoubt_wire::acl::{Change, Denied, Log, User, Users};
 use redoubt_wire::resp::reply::Reply;
-use redoubt_wire::session::acl::{self, AclHost, Job};
+use redoubt_wire::session::acl::{self, Job};
 
 use super::help::container;
-use super::spec::CommandSpec;
-use super::{COMMANDS, Cx, Row, table};
+use super::{Cx, Row, table};
 use crate::error::{CommandError, Handled};
 use crate::request::Task;
 
@@ -44,45 +39,6 @@ fn run(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         None => {}
     }
     Ok(())
-}
-
-impl AclHost for Cx<'_> {
-    fn caller_user(&self) -> &User {
-        self.session.user()
-    }
-
-    fn users_mut(&mut self) -> &mut Users {
-        &mut self.engine.acl.users
-    }
-
-    fn user_changed(&mut self, change: &Change) {
-        self.engine.user_changed(Some(self.session), change);
-    }
-
-    fn users_deleted(&mut self, users: &[Arc<User>]) {
-        self.engine
-            .close_clients_of(self.session, |user| users.iter().any(|gone| gone.name() == user.name()));
-    }
-
-    fn log(&mut self) -> &mut Log {
-        &mut self.engine.acl.log
-    }
-
-    fn unix_ms(&self) -> i64 {
-        self.now_ms()
-    }
-
-    fn file(&self) -> Option<&Path> {
-        self.engine.config.aclfile.as_deref()
-    }
-
-    fn resolve(&self, call: &[&[u8]]) -> Option<&'static CommandSpec> {
-        COMMANDS.resolve(call).ok().map(|command| command.spec)
-    }
-
-    fn check(user: &User, spec: &CommandSpec, call: &[&[u8]]) -> Result<(), Denied> {
-        COMMANDS.find(spec.full_name().as_bytes()).ok_or(Denied::Command)?.check(user, call)
-    }
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ fn offset(cx: &Cx<'_>, arg: &[u8], width: u64) -> Result<u64, CommandError> {
     let number = parse_integer(arg).and_then(|n| u64::try_from(n).ok()).ok_or(BAD_OFFSET)?;
     let offset = number.checked_mul(width).filter(|offset| *offset <= i64::MAX as u64).ok_or(BAD_OFFSET)?;
     // The data sent by a master was accepted there.
-    if !cx.engine.applying && offset >> 3 >= cx.engine.config.proto_max_bulk_len {
+    if !cx.is_replayed() && offset >> 3 >= cx.config().proto_max_bulk_len {
         return Err(BAD_OFFSET);
     }
     Ok(offset)

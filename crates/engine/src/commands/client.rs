@@ -3,19 +3,15 @@
 //! A Sentinel has all subcommands but NO-TOUCH too, so their handler is in [`redoubt_wire::session::client`].
 
 use redoubt_wire::resp::reply::Reply;
-use redoubt_wire::session::client::{self, ClientHost};
-use redoubt_wire::session::kill::{Candidate, ClientType};
+use redoubt_wire::session::client;
 use redoubt_wire::session::line::ClientLine;
-use redoubt_wire::session::options::{PauseRequest, UnblockRequest, on_or_off};
-use redoubt_wire::session::tracking::{PrefixChange, Tracking};
+use redoubt_wire::session::options::on_or_off;
+use redoubt_wire::session::tracking::Tracking;
 
 use super::help::container;
-use super::spec::CommandSpec;
 use super::{Cx, Row, table};
 use crate::Engine;
 use crate::error::{CommandError, Handled};
-use crate::pause::{Pause, Reason};
-use crate::request::{EndOfWait, Output, Unblock};
 use crate::session::{Class, ClientId, Session};
 
 /// The rows of this family.
@@ -52,94 +48,6 @@ fn no_touch(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.session.no_touch = on_or_off(args[2]).map_err(CommandError::new)?;
     reply.ok();
     Ok(())
-}
-
-impl ClientHost for Cx<'_> {
-    type Client = Session;
-
-    const SPEC: &'static CommandSpec = &table::CLIENT;
-
-    fn clients(&self) -> Vec<&Session> {
-        let mut sessions = self.engine.clients.sorted();
-        let index = sessions.partition_point(|s| s.id < self.session.id);
-        sessions.insert(index, self.session);
-        sessions
-    }
-
-    fn client(&self, id: ClientId) -> Option<&Session> {
-        if id == self.session.id { Some(self.session) } else { self.engine.clients.get(id) }
-    }
-
-    fn candidate(session: &Session) -> Candidate<'_> {
-        Candidate {
-            id: session.id,
-            kind: match session.class {
-                Class::Master => ClientType::Master,
-                Class::Replica => ClientType::Replica,
-                Class::Normal if session.in_pubsub() => ClientType::Pubsub,
-                Class::Normal => ClientType::Normal,
-            },
-            addr: &session.addr,
-            laddr: &session.laddr,
-            user: (session.class != Class::Master).then(|| &**session.user().name()),
-        }
-    }
-
-    fn line(&self, session: &Session) -> String {
-        line(session, self.now_ms())
-    }
-
-    /// A Sentinel closes all clients of a master that hands over. The client whose SHUTDOWN began the handover stays connected,
-    /// so that it hears of a failure.
-    fn is_spared(&self, session: &Session) -> bool {
-        self.engine.hands_over
-            && session.blocked
-            && session.last_command.is_some_and(|last| last.spec.name == "shutdown")
-    }
-
-    fn close(&mut self, id: ClientId) {
-        if id == self.session.id {
-            self.session.close_asap = true;
-        } else {
-            self.engine.kill(id);
-        }
-    }
-
-    fn pause_clock_ms(&self) -> i64 {
-        self.now_ms()
-    }
-
-    fn pause(&mut self, PauseRequest { until_ms, all }: PauseRequest) {
-        self.engine.pause(Reason::Command, Pause { until_ms, all });
-    }
-
-    fn unpause(&mut self) {
-        self.engine.unpause(Reason::Command);
-    }
-
-    /// Ends a wait for replicas or for keys. A client that waits for the end of a pause keeps waiting.
-    fn unblock(&mut self, UnblockRequest { id, error }: UnblockRequest) -> bool {
-        let (client, how) = (id as ClientId, if error { Unblock::Error } else { Unblock::Timeout });
-        let waits_for_keys = self.engine.end_wait(client, how);
-        let waits = self.engine.clients.get(client).is_some_and(|session| session.in_wait);
-        if waits {
-            self.engine.output(Output::Unblock { client, how: EndOfWait::Order(how) });
-        }
-        waits || waits_for_keys
-    }
-
-    fn tracking(&self) -> Option<&Tracking> {
-        self.engine.tracker.as_deref()
-    }
-
-    fn change_tracking(
-        &mut self,
-        change: impl FnOnce(&mut Tracking, &dyn Fn(u64) -> bool) -> Result<PrefixChange, String>,
-    ) -> Result<(), String> {
-        self.engine.change_tracking(self.session, |tracking, clients| {
-            change(tracking, &|id| clients.get(id).is_some())
-        })
-    }
 }
 
 /// One line of CLIENT LIST, as log lines name a client.
@@ -257,10 +165,10 @@ mod tests {
         let mut h = Harness::new();
         assert_eq!(h.run("CLIENT PAUSE 1000 WRITE"), "+OK\r\n");
         assert_eq!(h.run("CLIENT PAUSE 10 WRITE"), "+OK\r\n");
-        let pause = h.engine.pauses.get(Reason::Command).unwrap();
+        let pause = h.engine.clients.pauses.get(Reason::Command).unwrap();
         assert_eq!((pause.until_ms - h.now_ms, pause.all), (1000, false));
         assert_eq!(h.run("CLIENT UNPAUSE"), "+OK\r\n");
-        assert!(!h.engine.pauses.any());
+        assert!(!h.engine.clients.pauses.any());
         assert!(matches!(h.engine.take_outputs()[..], [Output::Unpaused]));
     }
 

@@ -32,7 +32,7 @@ const HELP: &[&str] = &[
 
 /// CONFIG GET pattern …
 fn get(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let shown = cx.engine.config.show(&args[2..]);
+    let shown = cx.config().show(&args[2..]);
     reply.map(shown.len());
     for (name, value) in shown {
         reply.bulk(&name);
@@ -44,9 +44,9 @@ fn get(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 /// CONFIG SET directive value …
 fn set(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let local_client = is_local(&cx.session.addr);
-    let loading = cx.engine.loading != Loading::No;
+    let loading = cx.loading() != Loading::No;
     let circumstances = Circumstances { loading, local_client };
-    let change = cx.engine.config.change(&args[2..], circumstances);
+    let change = cx.config().change(&args[2..], circumstances);
     let change = change.map_err(|error| CommandError::new(error.to_string()))?;
     let changed: Vec<&'static str> = change.rows.iter().map(|row| row.name).collect();
     if let Some(name) = changed.iter().find(|name| matches!(**name, "port" | "bind")) {
@@ -56,14 +56,14 @@ fn set(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if let Some((name, why)) = change.config.insync_misfit() {
         return Err(CommandError::new(ChangeError::failed(name, why).to_string()));
     }
-    if change.config.insync() != cx.engine.config.insync()
-        && !cx.engine.is_master()
-        && cx.engine.replication.feed.insync.is_on()
+    if change.config.insync() != cx.config().insync()
+        && !cx.is_master()
+        && cx.replication().feed.insync.is_on()
     {
         let why = "a replica takes the in-sync set's directives from its master: change them there";
         return Err(CommandError::new(ChangeError::failed(changed[0], why).to_string()));
     }
-    let previous = cx.engine.adopt(change.config, Some(cx.session));
+    let previous = cx.adopt_config(change.config);
     if changed.iter().any(|name| needs_the_outside(name)) {
         cx.pend(Task::ConfigApply { changed, previous: Box::new(previous) }, reply);
     } else {
@@ -114,12 +114,7 @@ fn needs_the_outside(name: &str) -> bool {
 
 /// CONFIG RESETSTAT.
 fn resetstat(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.stats.reset();
-    cx.engine.replication.feed.reset_stats();
-    if let Some(member) = &mut cx.engine.cluster {
-        member.stats = Default::default();
-    }
-    cx.engine.keyspace.freeing().reset();
+    cx.reset_stats();
     reply.ok();
     Ok(())
 }
@@ -174,7 +169,7 @@ mod tests {
     #[test]
     fn the_folder_that_the_node_is_in_can_always_be_entered_again() {
         let mut h = Harness::new();
-        h.engine.config.dir = "/data".into();
+        h.engine.settings.config.dir = "/data".into();
         assert_eq!(h.run("CONFIG SET dir /data"), "");
         assert!(
             matches!(&h.engine.take_holes()[0].task, Task::ConfigApply { changed, .. } if changed[..] == ["dir"])

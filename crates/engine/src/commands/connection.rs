@@ -4,14 +4,12 @@
 
 use std::sync::Arc;
 
-use redoubt_wire::acl::Users;
 use redoubt_wire::resp::reply::{Protocol, Reply};
-use redoubt_wire::session::login::{self, LoginHost};
-use redoubt_wire::session::{Host, Settings};
+use redoubt_wire::session::login;
 
 use super::{Cx, Row, table};
 use crate::error::{CommandError, Handled, wrong_arity};
-use crate::session::{Class, ReplyMode, Session};
+use crate::session::{Class, ReplyMode};
 
 /// The rows of this family.
 pub const ROWS: &[Row] = &[
@@ -60,10 +58,10 @@ fn reset(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     if cx.session.class != Class::Normal {
         return Err(CommandError::new("ERR can only reset normal client connections"));
     }
-    cx.engine.discard(cx.session);
-    cx.engine.unsubscribe_all(cx.session);
-    cx.engine.set_monitor(cx.session, false);
-    cx.engine.set_tracking(cx.session, None);
+    cx.discard_transaction();
+    cx.unsubscribe_all();
+    cx.set_monitor(false);
+    cx.end_tracking();
     let session = &mut *cx.session;
     session.db = 0;
     session.protocol = Protocol::Resp2;
@@ -73,50 +71,10 @@ fn reset(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     session.no_touch = false;
     session.no_evict = false;
     session.reads_replicas = false;
-    cx.engine.log_out(session);
+    cx.log_out();
     reply.protocol = Protocol::Resp2;
     reply.simple("RESET");
     Ok(())
-}
-
-impl Host for Cx<'_> {
-    fn caller_id(&self) -> u64 {
-        self.session.id
-    }
-
-    fn settings(&mut self) -> Settings<'_> {
-        let Session { name, library, reply_mode, no_evict, .. } = &mut *self.session;
-        Settings { name, library, reply_mode, no_evict }
-    }
-
-    fn users(&self) -> &Users {
-        self.engine.acl.users()
-    }
-}
-
-impl LoginHost for Cx<'_> {
-    fn log_in(&mut self, command: &[u8], user: &[u8], password: &[u8]) -> bool {
-        self.engine.log_in(self.session, command, user, password)
-    }
-
-    fn may_command(&self) -> bool {
-        self.engine.may_command(self.session)
-    }
-
-    fn switch_protocol(&mut self, wanted: Option<Protocol>) -> Protocol {
-        let protocol = wanted.unwrap_or(self.session.protocol);
-        self.session.protocol = protocol;
-        self.engine.current = Some((self.session.id, protocol));
-        protocol
-    }
-
-    fn mode(&self) -> &'static str {
-        self.engine.mode()
-    }
-
-    fn role(&self) -> Option<&'static str> {
-        Some(if self.engine.is_master() { "master" } else { "replica" })
-    }
 }
 
 #[cfg(test)]

@@ -72,7 +72,7 @@ const HELP: &[&str] = &[
 
 /// DEBUG subcommand argument …
 fn debug(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let allowed = match cx.engine.config.enable_debug_command {
+    let allowed = match cx.config().enable_debug_command {
         ProtectedAction::Yes => true,
         ProtectedAction::Local => is_local(&cx.session.addr),
         ProtectedAction::No => false,
@@ -87,27 +87,27 @@ fn debug(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         (b"help", []) => return help(args, HELP, reply),
         (b"aof-flush-sleep", [us]) => {
             let us = args::int(us)?.max(0) as u64;
-            cx.engine.facts.persistence.file.figures.flush_sleep_us.store(us, Ordering::Relaxed);
+            cx.facts().persistence.file.figures.flush_sleep_us.store(us, Ordering::Relaxed);
             reply.ok();
         }
         (b"change-repl-id", []) => {
-            cx.engine.output(Output::ChangeReplicationId);
+            cx.output(Output::ChangeReplicationId);
             reply.ok();
         }
         (b"clusterlink", [kill, direction, node]) if is(kill, "kill") => {
             return super::cluster::kill_links(cx, direction, node, reply);
         }
-        (b"digest", []) => reply.simple(&digest::hex(&digest::of_dataset(&cx.engine.keyspace))),
+        (b"digest", []) => reply.simple(&digest::hex(&digest::of_dataset(cx.keyspace()))),
         (b"digest-value", keys) => {
             reply.array(keys.len());
             for key in keys {
-                let object = cx.engine.keyspace.find(cx.session.db, key);
+                let object = cx.keyspace().find(cx.session.db, key);
                 let digest = object.map_or_else(Default::default, digest::of_value);
                 reply.simple(&digest::hex(&digest));
             }
         }
         (b"drop-cluster-packet-filter", [kind]) => {
-            cx.engine.member()?.bus.drop_messages(u16::try_from(args::int(kind)?).ok());
+            cx.member()?.bus.drop_messages(u16::try_from(args::int(kind)?).ok());
             reply.ok();
         }
         (b"error", [text]) => reply.error(&String::from_utf8_lossy(text)),
@@ -116,22 +116,22 @@ fn debug(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         (b"listpack", [key]) => return listpack(cx, key, reply),
         (b"loadaof", []) => cx.pend(Task::LoadFile, reply),
         (b"log", [text]) => {
-            cx.engine.output(Output::Log(format!("DEBUG LOG: {}", String::from_utf8_lossy(text))));
+            cx.output(Output::Log(format!("DEBUG LOG: {}", String::from_utf8_lossy(text))));
             reply.ok();
         }
         (b"object", [key]) => return object(cx, key, reply),
-        (b"pause-cron", [on]) => switch(&mut cx.engine.cron_paused, on, reply),
+        (b"pause-cron", [on]) => switch(&mut cx.debug_switches().cron_paused, on, reply),
         (b"populate", [count, rest @ ..]) if rest.len() <= 2 => return populate(cx, count, rest, reply),
         (b"protocol", [kind]) => return protocol(kind, reply),
         (b"quicklist-packed-threshold", [size]) => return packed_threshold(cx, size, reply),
         (b"reload", options) => return reload(cx, options, reply),
         (b"replicate", command) if !command.is_empty() => {
-            cx.engine.effects.append_bare(command);
+            cx.replicate(command);
             reply.ok();
         }
-        (b"set-active-expire", [on]) => switch(&mut cx.engine.active_expire, on, reply),
-        (b"set-disable-deny-scripts", [on]) => switch(&mut cx.engine.scripts.may_call_all, on, reply),
-        (b"set-skip-checksum-validation", [on]) => switch(&mut cx.engine.skip_checksums, on, reply),
+        (b"set-active-expire", [on]) => switch(&mut cx.debug_switches().active_expire, on, reply),
+        (b"set-disable-deny-scripts", [on]) => switch(&mut cx.scripts_mut().may_call_all, on, reply),
+        (b"set-skip-checksum-validation", [on]) => switch(&mut cx.debug_switches().skip_checksums, on, reply),
         (b"segfault", []) => cx.pend(Task::Crash, reply),
         (b"sleep", [seconds]) => {
             let seconds = args::float(seconds).unwrap_or(0.0);
@@ -150,15 +150,15 @@ fn switch(switch: &mut bool, arg: &[u8], reply: &mut Reply) {
 
 /// DEBUG OBJECT key.
 fn object(cx: &mut Cx<'_>, key: &[u8], reply: &mut Reply) -> Handled {
-    let object = cx.engine.keyspace.find(cx.session.db, key).ok_or(NO_SUCH_KEY)?;
-    let idle = cx.engine.idle_ms(object.lru()) / 1000;
+    let object = cx.keyspace().find(cx.session.db, key).ok_or(NO_SUCH_KEY)?;
+    let idle = cx.idle_ms(object.lru()) / 1000;
     let nodes = match object.value() {
         ValueRef::List(list) if list.encoding_name() == "quicklist" => {
             let nodes = list.node_count();
             format!(
                 " ql_nodes:{nodes} ql_avg_node:{:.2} ql_listpack_max:{} ql_compressed:{} ql_uncompressed_size:{}",
                 list.len() as f64 / nodes as f64,
-                cx.engine.config.list_max_listpack_size,
+                cx.config().list_max_listpack_size,
                 u8::from(list.nodes().any(|node| node.is_compressed())),
                 list.nodes().map(|node| node.len).sum::<usize>()
             )
@@ -167,9 +167,9 @@ fn object(cx: &mut Cx<'_>, key: &[u8], reply: &mut Reply) -> Handled {
     };
     reply.simple(&format!(
         "Value at:{object:p} refcount:{} encoding:{} serializedlength:{} lru:{} lru_seconds_idle:{idle}{nodes}",
-        super::object::reference_count(cx.engine, object),
+        super::object::reference_count(cx.config(), object),
         object.encoding_name(),
-        super::dump::serialized_length(cx.engine, object),
+        super::dump::serialized_length(cx.config(), object),
         object.lru(),
     ));
     Ok(())
@@ -181,7 +181,7 @@ fn populate(cx: &mut Cx<'_>, count: &[u8], options: &[&[u8]], reply: &mut Reply)
     let count = number(count)?;
     let prefix = options.first().copied().unwrap_or(b"key");
     let size = options.get(1).map_or(Ok(0), |size| number(size))? as usize;
-    if size as u64 > cx.engine.config.proto_max_bulk_len {
+    if size as u64 > cx.config().proto_max_bulk_len {
         return Err(crate::error::STRING_TOO_LONG);
     }
     for i in 0..count {
@@ -201,7 +201,7 @@ fn populate(cx: &mut Cx<'_>, count: &[u8], options: &[&[u8]], reply: &mut Reply)
 
 /// DEBUG HTSTATS db [FULL].
 fn htstats(cx: &mut Cx<'_>, db: &[u8], options: &[&[u8]], reply: &mut Reply) -> Handled {
-    let keyspace = &cx.engine.keyspace;
+    let keyspace = cx.keyspace();
     let db = usize::try_from(args::int(db)?).ok().filter(|db| *db < keyspace.databases());
     let db = db.ok_or_else(|| CommandError::new("ERR Out of range database"))?;
     let full = options.first().is_some_and(|option| is(option, "full"));
@@ -246,7 +246,7 @@ fn listpack(cx: &mut Cx<'_>, key: &[u8], reply: &mut Reply) -> Handled {
         return Err(CommandError::new("ERR Not a listpack encoded object."));
     }
     let text = format!("DEBUG LISTPACK: {:?}", object.value());
-    cx.engine.output(Output::Log(text));
+    cx.output(Output::Log(text));
     reply.simple("Listpack structure printed on stdout");
     Ok(())
 }
@@ -258,7 +258,8 @@ fn packed_threshold(cx: &mut Cx<'_>, size: &[u8], reply: &mut Reply) -> Handled 
     let bytes = bytes.ok_or_else(|| {
         CommandError::new("ERR argument must be a memory value bigger than 1 and smaller than 4gb")
     })?;
-    cx.engine.list_packed_threshold = if bytes == 0 { default } else { (bytes as usize).min(default) };
+    cx.debug_switches().list_packed_threshold =
+        if bytes == 0 { default } else { (bytes as usize).min(default) };
     reply.ok();
     Ok(())
 }
@@ -363,9 +364,9 @@ mod tests {
     #[test]
     fn debug_asks_for_permission() {
         let mut h = Harness::new();
-        h.engine.config.enable_debug_command = ProtectedAction::No;
+        h.engine.settings.config.enable_debug_command = ProtectedAction::No;
         assert!(h.run("DEBUG DIGEST").starts_with("-ERR DEBUG command not allowed."));
-        h.engine.config.enable_debug_command = ProtectedAction::Local;
+        h.engine.settings.config.enable_debug_command = ProtectedAction::Local;
         assert!(h.run("DEBUG DIGEST").starts_with('+'));
     }
 

@@ -50,7 +50,7 @@ const SLOWLOG_HELP: &[&str] = &[
 
 /// SLOWLOG GET [count].
 fn slowlog_get(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let log = &cx.engine.slowlog;
+    let log = cx.slowlog();
     let count = match args.get(2) {
         None => 10,
         Some(count) => {
@@ -76,13 +76,13 @@ fn slowlog_get(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// SLOWLOG LEN.
 fn slowlog_len(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    reply.integer(cx.engine.slowlog.entries().len() as i64);
+    reply.integer(cx.slowlog().entries().len() as i64);
     Ok(())
 }
 
 /// SLOWLOG RESET.
 fn slowlog_reset(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.slowlog.reset();
+    cx.reset_slowlog();
     reply.ok();
     Ok(())
 }
@@ -115,7 +115,7 @@ fn latency_histogram(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Hand
     };
     let asked: Vec<&Command> =
         if args.len() == 2 { rows.iter().collect() } else { args[2..].iter().flat_map(of).collect() };
-    let latency = |row: &Command| &cx.engine.stats.by_command[row.index].latency;
+    let latency = |row: &Command| &cx.stats().by_command[row.index].latency;
     let called: Vec<&Command> = asked.into_iter().filter(|row| latency(row).calls() > 0).collect();
     reply.map(called.len());
     for row in called {

@@ -6,8 +6,7 @@ use redoubt_wire::resp::reply::Reply;
 
 use super::args::{self, is};
 use super::{Cx, Row, table};
-use crate::Engine;
-use crate::config::KeyspaceEvents;
+use crate::config::{Config, KeyspaceEvents};
 use crate::error::{CommandError, Handled, SYNTAX};
 
 /// The rows of this family.
@@ -18,18 +17,18 @@ pub const ROWS: &[Row] =
 const FRAME_BYTES: usize = 1 + 2 + 8;
 
 /// How the directives have values written.
-pub(super) fn encode_options(engine: &Engine) -> EncodeOptions {
-    EncodeOptions { version: engine.config.rdb_version, compression: engine.config.rdbcompression }
+pub(super) fn encode_options(config: &Config) -> EncodeOptions {
+    EncodeOptions { version: config.rdb_version, compression: config.rdbcompression }
 }
 
 /// The bytes that a value takes in an RDB file, its type and key left out.
-pub(super) fn serialized_length(engine: &Engine, object: &Object) -> usize {
-    dump_payload(object.value(), &encode_options(engine)).len() - FRAME_BYTES
+pub(super) fn serialized_length(config: &Config, object: &Object) -> usize {
+    dump_payload(object.value(), &encode_options(config)).len() - FRAME_BYTES
 }
 
 /// DUMP key.
 fn dump(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let options = encode_options(cx.engine);
+    let options = encode_options(cx.config());
     match cx.read(args[1]) {
         Some(object) => reply.bulk(&dump_payload(object.value(), &options)),
         None => reply.null(),
@@ -83,28 +82,30 @@ fn restore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         return Err(CommandError::new("ERR Invalid TTL value, must be >= 0"));
     }
     let read = ReadOptions {
-        checksum: !cx.engine.skip_checksums,
+        checksum: !cx.settings().debug.skip_checksums,
         // A payload is a client's, and makes no longer string than other commands do.
-        max_string: cx.engine.config.proto_max_bulk_len as usize,
-        ..ReadOptions::with_limits(cx.engine.value_limits())
+        max_string: cx.config().proto_max_bulk_len as usize,
+        ..ReadOptions::with_limits(cx.settings().value_limits())
     };
     // Every payload is checked. As in Redis, those of a master or a migration are not counted.
-    cx.engine.stats.payloads_checked += u64::from(!cx.engine.applying && cx.command.spec.name == "restore");
+    if !cx.is_replayed() && cx.command.spec.name == "restore" {
+        cx.count_checked_payload();
+    }
     let value = parse_payload(payload, &read).map_err(|error| CommandError::new(format!("ERR {error}")))?;
     let base = if options.absolute { 0 } else { cx.now_ms() };
     let expiry_ms = (ttl > 0).then(|| ttl.saturating_add(base));
     let deleted = options.replace && cx.delete(key);
     reply.ok();
-    if expiry_ms.is_some_and(|at| at <= cx.now_ms()) && cx.engine.may_expire() {
+    if expiry_ms.is_some_and(|at| at <= cx.now_ms()) && cx.may_expire() {
         // What would be gone at once is not put in; only that the old value is gone is told.
         if deleted {
             cx.commit(key, KeyspaceEvents::GENERIC, "del");
-            let verb: &[u8] = if cx.engine.config.lazyfree_lazy_server_del { b"UNLINK" } else { b"DEL" };
+            let verb: &[u8] = if cx.config().lazyfree_lazy_server_del { b"UNLINK" } else { b"DEL" };
             cx.effect(&[verb, key]);
         }
         return Ok(());
     }
-    let access = cx.engine.noted_access(cx.now_ms(), options.idle_s, options.freq);
+    let access = cx.settings().noted_access(cx.now_ms(), options.idle_s, options.freq);
     cx.put(Object::new(key, value, expiry_ms));
     if let (Some(field), Some(mut object)) = (access, cx.open(key)) {
         object.set_lru(field);
@@ -160,8 +161,8 @@ mod tests {
         h.run("SET k v");
         h.now_ms += 60_000;
         payload(&mut h, "k");
-        assert_eq!((h.engine.stats.keyspace_hits, h.run("DUMP none").as_str()), (1, "$-1\r\n"));
-        assert_eq!(h.engine.stats.keyspace_misses, 1);
+        assert_eq!((h.engine.figures.stats.keyspace_hits, h.run("DUMP none").as_str()), (1, "$-1\r\n"));
+        assert_eq!(h.engine.figures.stats.keyspace_misses, 1);
         assert_eq!(h.run("OBJECT IDLETIME k"), ":0\r\n");
     }
 

@@ -79,14 +79,13 @@ fn expire(cx: &mut Cx<'_>, args: &[&[u8]], unit: Expire, reply: &mut Reply) -> H
         reply.integer(0);
         return Ok(());
     }
-    if at_ms <= now_ms && cx.engine.may_expire() {
+    if at_ms <= now_ms && cx.may_expire() {
         cx.delete(key);
         cx.commit(key, KeyspaceEvents::GENERIC, "del");
-        let verb: &[u8] = if cx.engine.config.lazyfree_lazy_expire { b"UNLINK" } else { b"DEL" };
+        let verb: &[u8] = if cx.config().lazyfree_lazy_expire { b"UNLINK" } else { b"DEL" };
         cx.effect(&[verb, key]);
     } else {
-        let db = cx.db();
-        cx.engine.set_expiry(db, key, Some(at_ms));
+        cx.set_expiry(key, Some(at_ms));
         cx.commit(key, KeyspaceEvents::GENERIC, "expire");
         cx.effect(&[b"PEXPIREAT", key, itoa::Buffer::new().format(at_ms).as_bytes()]);
     }
@@ -114,10 +113,9 @@ fn time_left(cx: &mut Cx<'_>, args: &[&[u8]], unit: Expire, reply: &mut Reply) -
 /// PERSIST key.
 fn persist(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let key = args[1];
-    let db = cx.db();
     let expires = cx.exists_for_write(key) && cx.peek(key).is_some_and(|object| object.expires());
     if expires {
-        cx.engine.set_expiry(db, key, None);
+        cx.set_expiry(key, None);
         cx.commit(key, KeyspaceEvents::GENERIC, "persist");
         cx.effect(args);
     }

@@ -55,16 +55,16 @@ fn refusal(why: impl std::fmt::Display) -> CommandError {
 
 /// FCALL function numkeys key … arg …
 fn fcall(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.show_to_monitors(cx.session, cx.command, args);
+    cx.show_to_monitors(args);
     let function =
-        cx.engine.scripts.libraries.function(args[1]).ok_or_else(|| refusal("Function not found"))?.clone();
+        cx.scripts().libraries.function(args[1]).ok_or_else(|| refusal("Function not found"))?.clone();
     let keys = key_count(args::int(args[2]).map_err(|_| refusal("Bad number of keys provided"))?, args)?;
     cx.run_script(function.name.as_bytes(), function.code, args, keys, reply)
 }
 
 /// The libraries have changed, by a command that replays itself.
 fn changed(cx: &mut Cx<'_>, args: &[&[u8]]) {
-    cx.engine.commit_unseen();
+    cx.commit_unseen();
     cx.effect(args);
 }
 
@@ -75,7 +75,7 @@ fn load(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         return Err(refusal(format_args!("Unknown option given: {}", unknown.escape_ascii())));
     }
     let policy = if options.is_empty() { Policy::Append } else { Policy::Replace };
-    let name = cx.engine.add_libraries(source, policy).map_err(|error| match error {
+    let name = cx.add_libraries(source, policy).map_err(|error| match error {
         LoadError::Exists(name) => refusal(format_args!("Library '{name}' already exists")),
         LoadError::Other(text) => CommandError::new(text),
     })?;
@@ -86,7 +86,7 @@ fn load(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// FUNCTION DELETE library.
 fn delete(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    if !cx.engine.scripts.libraries.delete(&String::from_utf8_lossy(args[2])) {
+    if !cx.scripts_mut().libraries.delete(&String::from_utf8_lossy(args[2])) {
         return Err(refusal("Library not found"));
     }
     changed(cx, args);
@@ -101,9 +101,9 @@ fn flush(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     }
     let later =
         frees_later(&args[2..]).ok_or_else(|| refusal("FUNCTION FLUSH only supports SYNC|ASYNC option"))?;
-    let libraries = std::mem::take(&mut cx.engine.scripts.libraries);
+    let libraries = std::mem::take(&mut cx.scripts_mut().libraries);
     if later {
-        cx.engine.keyspace.free_later(libraries.function_count(), libraries);
+        cx.free_later(libraries.function_count(), libraries);
     }
     changed(cx, args);
     reply.ok();
@@ -112,7 +112,7 @@ fn flush(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// FUNCTION DUMP.
 fn dump(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    reply.bulk(&dump_libraries(cx.engine.scripts.libraries.sources(), &encode_options(cx.engine)));
+    reply.bulk(&dump_libraries(cx.scripts().libraries.sources(), &encode_options(cx.config())));
     Ok(())
 }
 
@@ -131,13 +131,13 @@ fn restore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         _ => return Err(unknown_form(args)),
     };
     let options = ReadOptions {
-        checksum: !cx.engine.skip_checksums,
-        max_string: cx.engine.config.proto_max_bulk_len as usize,
-        ..ReadOptions::with_limits(cx.engine.value_limits())
+        checksum: !cx.settings().debug.skip_checksums,
+        max_string: cx.config().proto_max_bulk_len as usize,
+        ..ReadOptions::with_limits(cx.settings().value_limits())
     };
     let sources = parse_libraries(args[2], &options).map_err(refusal)?;
     let sources: Vec<&[u8]> = sources.iter().map(Vec::as_slice).collect();
-    cx.engine.add_libraries(&sources, policy).map_err(|error| CommandError::new(error.to_string()))?;
+    cx.add_libraries(&sources, policy).map_err(|error| CommandError::new(error.to_string()))?;
     changed(cx, args);
     reply.ok();
     Ok(())
@@ -157,7 +157,7 @@ fn list(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     }
     let matches =
         |library: &&Library| pattern.is_none_or(|pattern| glob_match(pattern, library.name.as_bytes(), true));
-    let libraries: Vec<&Library> = cx.engine.scripts.libraries.iter().filter(matches).collect();
+    let libraries: Vec<&Library> = cx.scripts().libraries.iter().filter(matches).collect();
     reply.array(libraries.len());
     libraries.iter().for_each(|library| describe(library, with_code, reply));
     Ok(())
@@ -188,7 +188,7 @@ fn describe(library: &Library, with_code: bool, reply: &mut Reply) {
 
 /// FUNCTION STATS.
 fn stats(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let scripts = &cx.engine.scripts;
+    let scripts = cx.scripts();
     reply.map(2);
     field(reply, "running_script");
     match &scripts.busy {

@@ -6,7 +6,6 @@ use super::args::{self, is};
 use super::walk::{Filter, KEYS_PER_TURN, Walk};
 use super::work::Work;
 use super::{Cx, Row, table};
-use crate::access::Access;
 use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled, SYNTAX};
 use crate::request::{Output, Task};
@@ -37,14 +36,14 @@ pub const ROWS: &[Row] = &[
 /// A database index below `databases`.
 fn db_index(cx: &Cx<'_>, arg: &[u8], not_a_number: CommandError) -> Result<usize, CommandError> {
     let index = args::int(arg).map_err(|_| not_a_number)?;
-    let databases = cx.engine.keyspace.databases();
+    let databases = cx.keyspace().databases();
     usize::try_from(index).ok().filter(|i| *i < databases).ok_or(error::DB_OUT_OF_RANGE)
 }
 
 /// SELECT index.
 fn select(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if super::args::int(args[1])? != 0 {
-        cx.engine.not_in_cluster("ERR SELECT is not allowed in cluster mode")?;
+        cx.not_in_cluster("ERR SELECT is not allowed in cluster mode")?;
     }
     cx.session.db = db_index(cx, args[1], error::NOT_INTEGER)?;
     reply.ok();
@@ -70,10 +69,8 @@ fn delete(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// EXISTS and TOUCH key …: only TOUCH counts as a use of the keys, and does so under CLIENT NO-TOUCH too.
 fn count_keys(cx: &mut Cx<'_>, args: &[&[u8]], touches: bool, reply: &mut Reply) -> Handled {
-    let before = std::mem::replace(&mut cx.engine.no_touch, false);
     let count =
-        args[1..].iter().filter(|key| if touches { cx.read(key) } else { cx.ask(key) }.is_some()).count();
-    cx.engine.no_touch = before;
+        args[1..].iter().filter(|key| if touches { cx.touch(key) } else { cx.ask(key).is_some() }).count();
     reply.integer(count as i64);
     Ok(())
 }
@@ -86,7 +83,7 @@ fn type_of(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// DBSIZE.
 fn dbsize(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let keys = cx.engine.keyspace.table(cx.session.db).visible_len();
+    let keys = cx.keyspace().table(cx.session.db).visible_len();
     reply.integer(keys as i64);
     Ok(())
 }
@@ -95,13 +92,9 @@ fn dbsize(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
 fn random_key(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     /// On a replica expired keys stay until the master's DEL; a database full of them ends the search.
     const TRIES: usize = 100;
-    let db = cx.db();
     for attempt in 0.. {
-        let mut rng = cx.engine.rng.clone();
-        let Some(object) = cx.engine.keyspace.table(db).random(&mut rng) else { break };
-        let key = object.key().to_vec();
-        cx.engine.rng = rng;
-        if !cx.engine.expire_if_past(db, &key) || (attempt + 1 == TRIES && !cx.engine.may_expire()) {
+        let Some(key) = cx.random_key() else { break };
+        if !cx.expire_if_past(&key) || (attempt + 1 == TRIES && !cx.may_expire()) {
             reply.bulk(&key);
             return Ok(());
         }
@@ -147,7 +140,7 @@ fn scan(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let mut buckets = count.saturating_mul(10);
     let mut visited = 0;
     loop {
-        cursor = cx.engine.keyspace.table(db).scan(cursor, |object| {
+        cursor = cx.keyspace().table(db).scan(cursor, |object| {
             visited += 1;
             if !filter.names(object.key()) {
                 return;
@@ -164,7 +157,7 @@ fn scan(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         }
     }
     for key in &expired {
-        cx.engine.expire_if_past(db, key);
+        cx.expire_if_past(key);
     }
     reply.array(2);
     reply.bulk(cursor.to_string().as_bytes());
@@ -193,13 +186,12 @@ fn rename(cx: &mut Cx<'_>, args: &[&[u8]], only_absent: bool, reply: &mut Reply)
         reply.integer(0);
         return Ok(());
     }
-    let db = cx.db();
-    let Some(object) = cx.engine.take(db, from) else { return Err(error::NO_SUCH_KEY) };
+    let Some(object) = cx.take(from) else { return Err(error::NO_SUCH_KEY) };
     let lru = object.lru();
     // As in Redis, the key counts as new even where it replaces another.
     cx.delete(to);
     cx.put(object.renamed(to));
-    cx.engine.keyspace.touch(db, to, lru);
+    cx.set_access_field(to, lru);
     cx.commit(from, KeyspaceEvents::GENERIC, "rename_from");
     cx.commit(to, KeyspaceEvents::GENERIC, "rename_to");
     cx.effect(args);
@@ -213,23 +205,23 @@ fn rename(cx: &mut Cx<'_>, args: &[&[u8]], only_absent: bool, reply: &mut Reply)
 
 /// MOVE key db.
 fn move_key(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.not_in_cluster("ERR MOVE is not allowed in cluster mode")?;
+    cx.not_in_cluster("ERR MOVE is not allowed in cluster mode")?;
     let key = args[1];
     let from = cx.db();
     let to = db_index(cx, args[2], error::NOT_INTEGER)?;
     if from == to {
         return Err(error::SAME_OBJECT);
     }
-    let absent = cx.engine.read(to, key, Access::Peek).is_none();
+    let absent = cx.peek_in(to, key).is_none();
     if !cx.exists_for_write(key) || !absent {
         reply.integer(0);
         return Ok(());
     }
-    if let Some(object) = cx.engine.take(from, key) {
-        cx.engine.put(to, object);
+    if let Some(object) = cx.take(key) {
+        cx.put_in(to, object);
     }
-    cx.engine.commit(from, key, KeyspaceEvents::GENERIC, "move_from");
-    cx.engine.commit(to, key, KeyspaceEvents::GENERIC, "move_to");
+    cx.commit_in(from, key, KeyspaceEvents::GENERIC, "move_from");
+    cx.commit_in(to, key, KeyspaceEvents::GENERIC, "move_to");
     cx.effect(args);
     reply.integer(1);
     Ok(())
@@ -261,14 +253,14 @@ fn copy(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         return Ok(());
     };
     let copied = object.duplicate(to);
-    let taken = cx.engine.read(target_db, to, Access::Peek).is_some();
+    let taken = cx.peek_in(target_db, to).is_some();
     if taken && !replace {
         reply.integer(0);
         return Ok(());
     }
-    cx.engine.delete(target_db, to);
-    cx.engine.put(target_db, copied);
-    cx.engine.commit(target_db, to, KeyspaceEvents::GENERIC, "copy_to");
+    cx.delete_in(target_db, to);
+    cx.put_in(target_db, copied);
+    cx.commit_in(target_db, to, KeyspaceEvents::GENERIC, "copy_to");
     cx.effect(args);
     reply.integer(1);
     Ok(())
@@ -280,20 +272,19 @@ fn flush(cx: &mut Cx<'_>, args: &[&[u8]], all: bool, reply: &mut Reply) -> Handl
     if args.len() > 2 || args.len() == 2 && !is(args[1], "async") && !is(args[1], "sync") {
         return Err(SYNTAX);
     }
-    let dbs = if all { 0..cx.engine.keyspace.databases() } else { cx.session.db..cx.session.db + 1 };
+    let dbs = if all { 0..cx.keyspace().databases() } else { cx.session.db..cx.session.db + 1 };
     for db in dbs {
-        cx.engine.flush_db(db);
+        cx.flush_db(db);
     }
     if all {
-        cx.engine.output(Output::FlushedAll);
-        if !cx.in_exec && !cx.engine.config.save.is_empty() {
+        cx.output(Output::FlushedAll);
+        if !cx.in_exec && !cx.config().save.is_empty() {
             cx.pend(Task::SaveFlushed, reply);
         }
     }
     // It is passed on even when there was nothing to flush: a replica may have more than its
     // master knows.
-    cx.engine.commits += 1;
-    cx.engine.stats.dirty += 1;
+    cx.commit_unseen();
     cx.effect(args);
     reply.ok();
     Ok(())
@@ -301,16 +292,13 @@ fn flush(cx: &mut Cx<'_>, args: &[&[u8]], all: bool, reply: &mut Reply) -> Handl
 
 /// SWAPDB a b.
 fn swapdb(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.not_in_cluster("ERR SWAPDB is not allowed in cluster mode")?;
+    cx.not_in_cluster("ERR SWAPDB is not allowed in cluster mode")?;
     let first = db_index(cx, args[1], CommandError::new("ERR invalid first DB index"))?;
     let second = db_index(cx, args[2], CommandError::new("ERR invalid second DB index"))?;
     if first != second {
-        cx.engine.touch_watched_in(first, Some(second));
-        cx.engine.touch_watched_in(second, Some(first));
-        cx.engine.keyspace.swap(first, second);
+        cx.swap_databases(first, second);
     }
-    cx.engine.commits += 1;
-    cx.engine.stats.dirty += 1;
+    cx.commit_unseen();
     cx.effect(args);
     reply.ok();
     Ok(())
@@ -322,8 +310,8 @@ impl Engine {
     pub fn flush_db(&mut self, db: usize) -> usize {
         self.touch_watched_in(db, None);
         self.fail_migrations_at_flush();
-        let keys = self.keyspace.flush(db);
-        self.stats.dirty += keys as u64;
+        let keys = self.dataset.keyspace.flush(db);
+        self.figures.stats.dirty += keys as u64;
         keys
     }
 
@@ -331,11 +319,14 @@ impl Engine {
     /// before the lock is free again, since a cut in progress will lack keys.
     pub fn give_up_data(&mut self) {
         let libraries: Vec<_> = self.scripts.libraries.sources().map(<[u8]>::to_vec).collect();
-        if !self.keyspace.is_empty() || !libraries.is_empty() {
-            (0..self.keyspace.databases()).for_each(|db| self.touch_watched_in(db, None));
-            self.stats.dirty += self.keyspace.len() as u64;
-            let replaced =
-                Replaced { keyspace: self.keyspace.take_all(), libraries, notes: self.access_notes() };
+        if !self.dataset.keyspace.is_empty() || !libraries.is_empty() {
+            (0..self.dataset.keyspace.databases()).for_each(|db| self.touch_watched_in(db, None));
+            self.figures.stats.dirty += self.dataset.keyspace.len() as u64;
+            let replaced = Replaced {
+                keyspace: self.dataset.keyspace.take_all(),
+                libraries,
+                notes: self.access_notes(),
+            };
             self.output(Output::SetAside(Box::new(replaced)));
         }
         self.flush_all();
@@ -343,11 +334,11 @@ impl Engine {
 
     /// Tells those who watch a key of `db` that exists, or that exists in `other`, which takes
     /// the place of `db`.
-    fn touch_watched_in(&mut self, db: usize, other: Option<usize>) {
-        for (key, clients) in self.watch.in_db(db) {
-            let exists = self.keyspace.find(db, key).is_some();
+    pub(super) fn touch_watched_in(&mut self, db: usize, other: Option<usize>) {
+        for (key, clients) in self.clients.watch.in_db(db) {
+            let exists = self.dataset.keyspace.find(db, key).is_some();
             if exists || other.is_some_and(|other| self.live_kind(other, key).is_some()) {
-                self.dirty_watchers.extend(clients);
+                self.clients.dirty_watchers.extend(clients);
             }
         }
     }
@@ -385,9 +376,9 @@ mod tests {
             ("XDEL x 1 2 9", 2),
             ("XTRIM x MAXLEN 0", 2),
         ] {
-            h.engine.stats.dirty = 0;
+            h.engine.figures.stats.dirty = 0;
             h.run(line);
-            assert_eq!(h.engine.stats.dirty, changes, "{line}");
+            assert_eq!(h.engine.figures.stats.dirty, changes, "{line}");
         }
     }
 
@@ -413,7 +404,11 @@ mod tests {
             h.run("SET k v");
             h.run(&format!("{command} k"));
             h.run(&format!("{command} other"));
-            assert_eq!((h.engine.stats.keyspace_hits, h.engine.stats.keyspace_misses), (1, 1), "{command}");
+            assert_eq!(
+                (h.engine.figures.stats.keyspace_hits, h.engine.figures.stats.keyspace_misses),
+                (1, 1),
+                "{command}"
+            );
         }
     }
 

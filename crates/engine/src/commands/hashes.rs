@@ -66,7 +66,7 @@ fn change<R>(
     key: &[u8],
     change: impl FnOnce(&mut Hash, &HashLimits) -> Result<R, CommandError>,
 ) -> Result<R, CommandError> {
-    let limits = cx.engine.hash_limits();
+    let limits = cx.settings().hash_limits();
     let Some(mut object) = cx.open(key) else {
         let mut hash = Hash::new();
         let result = change(&mut hash, &limits)?;
@@ -80,26 +80,26 @@ fn change<R>(
     let result = change(hash, &limits);
     if hash.next_expiry_ms() != next_expiry_ms {
         drop(object);
-        cx.engine.keyspace.reschedule(cx.session.db, key);
+        cx.reschedule_fields(key);
     }
     result
 }
 
 /// Deletes the expired ones among the `fields` that a write builds on; on a writable replica too.
 fn expire_before_write(cx: &mut Cx<'_>, key: &[u8], fields: &[&[u8]]) {
-    if !cx.engine.keyspace.expiring_hashes(cx.db()).is_empty() && cx.exists_for_write(key) {
-        cx.engine.expire_fields(cx.session.db, key, fields);
+    if !cx.keyspace().expiring_hashes(cx.db()).is_empty() && cx.exists_for_write(key) {
+        cx.expire_fields(key, fields);
     }
 }
 
 /// Shows `tell` the value of each field in `args`, which are a command, a key and fields. A master deletes the expired ones.
 #[inline]
 fn read_fields(cx: &mut Cx<'_>, args: &[&[u8]], mut tell: impl FnMut(Option<Entry<'_>>)) -> Handled {
-    let (key, fields, now_ms) = (args[1], &args[2..], cx.engine.field_clock_ms());
+    let (key, fields, now_ms) = (args[1], &args[2..], cx.field_clock_ms());
     let hash = cx.read(key).map(as_hash).transpose()?;
     fields.iter().for_each(|field| tell(hash.and_then(|hash| hash.get_live(field, now_ms))));
-    if hash.and_then(Hash::next_expiry_ms).is_some_and(|at_ms| at_ms < now_ms) && cx.engine.may_expire() {
-        cx.engine.expire_fields(cx.session.db, key, fields);
+    if hash.and_then(Hash::next_expiry_ms).is_some_and(|at_ms| at_ms < now_ms) && cx.may_expire() {
+        cx.expire_fields(key, fields);
     }
     Ok(())
 }
@@ -253,7 +253,7 @@ impl Part {
 
 /// HGETALL, HKEYS and HVALS key.
 fn read_all(cx: &mut Cx<'_>, args: &[&[u8]], part: Part, reply: &mut Reply) -> Handled {
-    let now_ms = cx.engine.field_clock_ms();
+    let now_ms = cx.field_clock_ms();
     match cx.read(args[1]).map(as_hash).transpose()? {
         None => part.write(&Hash::new(), now_ms, reply),
         Some(hash) if hash.len() <= READ_AT_ONCE => part.write(hash, now_ms, reply),
@@ -273,9 +273,9 @@ fn draw_from(
     write: impl Fn(&Hash, &mut Reply) + Send + Sync + 'static,
     reply: &mut Reply,
 ) -> Handled {
-    let now_ms = cx.engine.field_clock_ms();
-    if !cx.engine.keyspace.expiring_hashes(cx.db()).is_empty() && cx.engine.may_expire() {
-        cx.engine.expire_earliest_fields(cx.session.db, key);
+    let now_ms = cx.field_clock_ms();
+    if !cx.keyspace().expiring_hashes(cx.db()).is_empty() && cx.may_expire() {
+        cx.expire_earliest_fields(key);
     }
     let Some(hash) = cx.read(key).map(as_hash).transpose()? else {
         write(&Hash::new(), reply);
@@ -298,7 +298,7 @@ fn draw_from(
 
 /// HRANDFIELD key [count [WITHVALUES]].
 fn hrandfield(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let rng = Xoshiro256PlusPlus::seed_from_u64(cx.engine.rng.random());
+    let rng = Xoshiro256PlusPlus::seed_from_u64(cx.rng().random());
     let Some(count) = args.get(2) else {
         let write = move |hash: &Hash, reply: &mut Reply| {
             reply_value(hash.random(&mut rng.clone()).map(|(field, _)| field), reply);
@@ -344,7 +344,7 @@ fn hrandfield(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES].
 fn hscan(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let (cursor, now_ms) = (cursor(args[2])?, cx.engine.field_clock_ms());
+    let (cursor, now_ms) = (cursor(args[2])?, cx.field_clock_ms());
     let Some(hash) = cx.read(args[1]).map(as_hash).transpose()? else { return empty(reply) };
     let (mut options, mut values) = (Vec::new(), 1);
     for &word in &args[3..] {

@@ -59,7 +59,7 @@ fn store(object: &mut Object, sketch: &Sketch) {
 /// PFADD key [element …].
 fn pfadd(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let key = args[1];
-    let max_sparse = cx.engine.config.hll_sparse_max_bytes as usize;
+    let max_sparse = cx.config().hll_sparse_max_bytes as usize;
     let changed = if let Some(mut object) = cx.open(key) {
         if let Some(registers) = dense_registers(&mut object) {
             let mut changed = false;
@@ -145,7 +145,7 @@ fn pfcount(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if let Some(mut object) = cx.open(key) {
         overwrite(&mut object, Sketch::ESTIMATE_AT, &count.to_le_bytes());
     }
-    cx.engine.commit_quietly(cx.session.db, key);
+    cx.commit_quietly(key);
     cx.effect(args);
     reply.integer(count as i64);
     Ok(())
@@ -167,7 +167,7 @@ fn known_estimate(object: &Object) -> Option<u64> {
 /// PFMERGE destination [source …].
 fn pfmerge(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let destination = args[1];
-    let max_sparse = cx.engine.config.hll_sparse_max_bytes as usize;
+    let max_sparse = cx.config().hll_sparse_max_bytes as usize;
     let mut registers = [0; REGISTERS];
     let mut any_dense = false;
     let mut target = None;
@@ -242,7 +242,7 @@ fn pfdebug(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         if let Some(mut object) = cx.open(key) {
             store(&mut object, &sketch);
         }
-        cx.engine.commit_quietly(cx.session.db, key);
+        cx.commit_quietly(key);
         cx.effect(args);
     }
     Ok(())
@@ -257,7 +257,7 @@ fn pfselftest(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     dense.make_dense().map_err(|_| CORRUPT)?;
     let mut expected = [0; REGISTERS];
     for (index, register) in expected.iter_mut().enumerate() {
-        *register = (cx.engine.rng.next_u32() & 63) as u8;
+        *register = (cx.rng().next_u32() & 63) as u8;
         dense.raise(index, *register, 0).map_err(|_| CORRUPT)?;
     }
     let mut found = [0; REGISTERS];
@@ -266,10 +266,10 @@ fn pfselftest(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
         let (wanted, is) = (expected[index], found[index]);
         return Err(failed(format!("Register {index} should be {wanted} but is {is}")));
     }
-    let max_sparse = cx.engine.config.hll_sparse_max_bytes as usize;
+    let max_sparse = cx.config().hll_sparse_max_bytes as usize;
     let (mut dense, mut grown) = (Sketch::new(), Sketch::new());
     dense.make_dense().map_err(|_| CORRUPT)?;
-    let seed = cx.engine.rng.next_u64();
+    let seed = cx.rng().next_u64();
     let mut checkpoint = 1;
     for number in 1..=100_000u64 {
         let (index, count) = pattern_of(&(number ^ seed).to_le_bytes());

@@ -33,9 +33,9 @@ const SECTIONS: &[(&str, &str, bool, Section)] = &[
     ("persistence", "Persistence", true, persistence),
     ("stats", "Stats", true, stats),
     ("replication", "Replication", true, |cx, out| {
-        cx.engine.replication_info().format(&mut out.text);
-        if cx.engine.cluster.is_none() {
-            out.text.push_str(&cx.engine.replication.feed.insync.status().to_string());
+        cx.replication_info().format(&mut out.text);
+        if cx.member().is_err() {
+            out.text.push_str(&cx.replication().feed.insync.status().to_string());
         }
     }),
     ("cpu", "CPU", true, cpu),
@@ -43,9 +43,7 @@ const SECTIONS: &[(&str, &str, bool, Section)] = &[
     ("commandstats", "Commandstats", false, command_stats),
     ("errorstats", "Errorstats", true, error_stats),
     ("latencystats", "Latencystats", false, latency_stats),
-    ("cluster", "Cluster", true, |cx, out| {
-        out.field("cluster_enabled", &u8::from(cx.engine.cluster.is_some()))
-    }),
+    ("cluster", "Cluster", true, |cx, out| out.field("cluster_enabled", &u8::from(cx.member().is_ok()))),
     ("keyspace", "Keyspace", true, keyspace),
     ("debug", "Debug", false, debug),
 ];
@@ -93,16 +91,15 @@ fn info(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 }
 
 fn server(cx: &Cx<'_>, out: &mut Lines) {
-    let (engine, process) = (&*cx.engine, &cx.engine.facts.process);
-    let config = &engine.config;
-    let uptime = (engine.now_ms - process.started_ms).max(0) / 1000;
+    let (config, process) = (cx.config(), &cx.facts().process);
+    let uptime = (cx.now_ms() - process.started_ms).max(0) / 1000;
     out.fields(&[
         ("redis_version", &REDIS_VERSION),
         ("redoubt_version", &REDOUBT_VERSION),
         ("redis_git_sha1", &"00000000"),
         ("redis_git_dirty", &0),
         ("redis_build_id", &"0"),
-        ("redis_mode", &engine.mode()),
+        ("redis_mode", &cx.mode()),
         ("os", &process.os),
         ("arch_bits", &usize::BITS),
         ("monotonic_clock", &"POSIX clock_gettime"),
@@ -111,18 +108,18 @@ fn server(cx: &Cx<'_>, out: &mut Lines) {
         ("process_supervised", &process.supervisor),
         ("run_id", &process.run_id),
         ("tcp_port", &config.port),
-        ("server_time_usec", &engine.now_us()),
+        ("server_time_usec", &cx.now_us()),
         ("uptime_in_seconds", &uptime),
         ("uptime_in_days", &(uptime / 86_400)),
         ("hz", &config.hz),
         ("configured_hz", &config.hz),
-        ("lru_clock", &engine.lru_clock()),
+        ("lru_clock", &cx.lru_clock()),
         ("executable", &process.executable),
         ("config_file", &process.config_file),
         ("io_threads_active", &u8::from(config.io_threads > 1)),
     ]);
     if let Some(ShutdownPhase::WaitsUntil(end_ms)) = process.shutdown {
-        out.field("shutdown_in_milliseconds", &(end_ms - engine.now_ms));
+        out.field("shutdown_in_milliseconds", &(end_ms - cx.now_ms()));
     }
     for (i, listener) in process.listeners.iter().enumerate() {
         out.field(&format!("listener{i}"), listener);
@@ -130,11 +127,11 @@ fn server(cx: &Cx<'_>, out: &mut Lines) {
 }
 
 fn clients(cx: &Cx<'_>, out: &mut Lines) {
-    let (census, keys) = (cx.engine.clients.census(cx.session), cx.engine.key_figures());
+    let (census, keys) = (cx.census(), cx.key_figures());
     out.fields(&[
         ("connected_clients", &census.connected),
-        ("cluster_connections", &cx.engine.member().map_or(0, |member| member.bus.links().waiting.len())),
-        ("maxclients", &cx.engine.config.maxclients),
+        ("cluster_connections", &cx.member().map_or(0, |member| member.bus.links().waiting.len())),
+        ("maxclients", &cx.config().maxclients),
         ("client_recent_max_input_buffer", &census.peak_input),
         ("client_recent_max_output_buffer", &census.peak_output),
         ("blocked_clients", &census.blocked),
@@ -146,8 +143,7 @@ fn clients(cx: &Cx<'_>, out: &mut Lines) {
 }
 
 fn persistence(cx: &Cx<'_>, out: &mut Lines) {
-    let engine = &*cx.engine;
-    let p = &engine.facts.persistence;
+    let p = &cx.facts().persistence;
     let running_snapshot = p.running_snapshot.unwrap_or(RunningSnapshot {
         purpose: Purpose::Save,
         since_ms: 0,
@@ -156,7 +152,7 @@ fn persistence(cx: &Cx<'_>, out: &mut Lines) {
     });
     let (done, total) = (running_snapshot.keys_done, running_snapshot.keys_total);
     let percent = if total == 0 { 0.0 } else { done as f64 / total as f64 * 100.0 };
-    let secs = |runs: bool| if runs { (engine.now_ms - running_snapshot.since_ms).max(0) / 1000 } else { -1 };
+    let secs = |runs: bool| if runs { (cx.now_ms() - running_snapshot.since_ms).max(0) / 1000 } else { -1 };
     let rewrites = p.cuts_for(Purpose::Rewrite);
     let saves = p.running_snapshot.is_some() && !rewrites;
     let status = |failed: bool| if failed { "err" } else { "ok" };
@@ -164,18 +160,18 @@ fn persistence(cx: &Cx<'_>, out: &mut Lines) {
     let figure = |figure: &AtomicU64| figure.load(Ordering::Relaxed);
     let enabled = file.mode != FileMode::Off;
     out.fields(&[
-        ("loading", &u8::from(engine.loading == Loading::Exclusive)),
-        ("async_loading", &u8::from(engine.loading == Loading::Async)),
+        ("loading", &u8::from(cx.loading() == Loading::Exclusive)),
+        ("async_loading", &u8::from(cx.loading() == Loading::Async)),
         ("current_cow_peak", &0),
         ("current_cow_size", &0),
         ("current_cow_size_age", &0),
         ("current_fork_perc", &format_args!("{percent:.2}")),
         ("current_save_keys_processed", &done),
         ("current_save_keys_total", &total),
-        ("rdb_changes_since_last_save", &engine.stats.dirty),
+        ("rdb_changes_since_last_save", &cx.stats().dirty),
         ("rdb_bgsave_in_progress", &u8::from(saves)),
         ("rdb_last_save_time", &(p.last_save_ms / 1000)),
-        ("rdb_last_bgsave_status", &status(engine.save_failed)),
+        ("rdb_last_bgsave_status", &status(cx.save_failed())),
         ("rdb_last_bgsave_time_sec", &p.last_bgsave_secs.map_or(-1, |s| s as i64)),
         ("rdb_current_bgsave_time_sec", &secs(saves)),
         ("rdb_saves", &p.saves),
@@ -215,7 +211,7 @@ fn persistence(cx: &Cx<'_>, out: &mut Lines) {
         ("aside_size", &kept.bytes),
     ]);
     if let Some(loading) = &p.loading {
-        load_progress(loading, engine.now_ms, out);
+        load_progress(loading, cx.now_ms(), out);
     }
 }
 
@@ -236,13 +232,13 @@ fn load_progress(loading: &LoadProgress, now_ms: i64, out: &mut Lines) {
 }
 
 fn stats(cx: &Cx<'_>, out: &mut Lines) {
-    let (s, rates) = (&cx.engine.stats, &cx.engine.facts.rates);
-    let syncs = cx.engine.replication.feed.stats();
-    let denials = cx.engine.acl.denials();
-    let keys = cx.engine.key_figures();
+    let (s, rates) = (cx.stats(), &cx.facts().rates);
+    let syncs = cx.replication().feed.stats();
+    let denials = cx.denials();
+    let keys = cx.key_figures();
     // With several worker threads, as `io_threads_active` tells, these do all reads and writes.
-    let by_threads = u64::from(cx.engine.config.io_threads > 1);
-    let over_limit_ns = cx.engine.over_limit_for_ns();
+    let by_threads = u64::from(cx.config().io_threads > 1);
+    let over_limit_ns = cx.over_limit_for_ns();
     let command_us = s.by_command.iter().map(|command| command.ns).sum::<u64>() / 1000;
     out.fields(&[
         ("total_connections_received", &s.connections_received),
@@ -273,13 +269,13 @@ fn stats(cx: &Cx<'_>, out: &mut Lines) {
         ("current_eviction_exceeded_time", &(over_limit_ns / 1_000_000)),
         ("keyspace_hits", &s.keyspace_hits),
         ("keyspace_misses", &s.keyspace_misses),
-        ("pubsub_channels", &cx.engine.pubsub.channel_count()),
-        ("pubsub_patterns", &cx.engine.pubsub.pattern_count()),
-        ("pubsubshard_channels", &cx.engine.shard_pubsub.channel_count()),
+        ("pubsub_channels", &cx.pubsub().channel_count()),
+        ("pubsub_patterns", &cx.pubsub().pattern_count()),
+        ("pubsubshard_channels", &cx.shard_pubsub().channel_count()),
         ("latest_fork_usec", &0),
         ("total_forks", &0),
-        ("migrate_cached_sockets", &cx.engine.courier.as_ref().map_or(0, |courier| courier.cached())),
-        ("slave_expires_tracked_keys", &cx.engine.own_expiring.len()),
+        ("migrate_cached_sockets", &cx.courier().map_or(0, |courier| courier.cached())),
+        ("slave_expires_tracked_keys", &cx.own_expiring_keys()),
         ("active_defrag_hits", &0),
         ("active_defrag_misses", &0),
         ("active_defrag_key_hits", &0),
@@ -289,7 +285,7 @@ fn stats(cx: &Cx<'_>, out: &mut Lines) {
         ("tracking_total_keys", &keys.cached_keys),
         ("tracking_total_items", &keys.cached_items),
         ("tracking_total_prefixes", &keys.prefixes),
-        ("unexpected_error_replies", &cx.engine.replication.link().map_or(0, |link| link.failed_commands())),
+        ("unexpected_error_replies", &cx.replication().link().map_or(0, |link| link.failed_commands())),
         ("total_error_replies", &s.error_replies),
         ("dump_payload_sanitizations", &s.payloads_checked),
         ("acl_access_denied_auth", &denials.auth),
@@ -308,7 +304,7 @@ fn stats(cx: &Cx<'_>, out: &mut Lines) {
 
 /// Shown only when it is asked for by name.
 fn debug(cx: &Cx<'_>, out: &mut Lines) {
-    let cycles = &cx.engine.stats.cycles;
+    let cycles = &cx.stats().cycles;
     out.fields(&[
         // The append-only file is written outside of all cycles.
         ("eventloop_duration_aof_sum", &0),
@@ -319,7 +315,7 @@ fn debug(cx: &Cx<'_>, out: &mut Lines) {
 }
 
 fn cpu(cx: &Cx<'_>, out: &mut Lines) {
-    let cpu = (cx.engine.facts.cpu)();
+    let cpu = (cx.facts().cpu)();
     for (name, us) in [
         ("used_cpu_sys", cpu.system_us),
         ("used_cpu_user", cpu.user_us),
@@ -333,7 +329,7 @@ fn cpu(cx: &Cx<'_>, out: &mut Lines) {
 }
 
 fn command_stats(cx: &Cx<'_>, out: &mut Lines) {
-    for (command, s) in COMMANDS.rows().iter().zip(&cx.engine.stats.by_command) {
+    for (command, s) in COMMANDS.rows().iter().zip(&cx.stats().by_command) {
         if s.calls + s.failed + s.rejected == 0 {
             continue;
         }
@@ -349,13 +345,13 @@ fn command_stats(cx: &Cx<'_>, out: &mut Lines) {
 }
 
 fn latency_stats(cx: &Cx<'_>, out: &mut Lines) {
-    if !cx.engine.config.latency_tracking {
+    if !cx.config().latency_tracking {
         return;
     }
-    for (command, s) in COMMANDS.rows().iter().zip(&cx.engine.stats.by_command) {
+    for (command, s) in COMMANDS.rows().iter().zip(&cx.stats().by_command) {
         if s.latency.calls() > 0 {
             let us = |percent| s.latency.percentile_ns(percent) as f64 / 1000.0;
-            let percentiles = cx.engine.config.latency_percentiles.iter();
+            let percentiles = cx.config().latency_percentiles.iter();
             let figures = percentiles
                 .map(|&percent| format!("p{percent}={:.3}", us(percent)))
                 .collect::<Vec<_>>()
@@ -366,7 +362,7 @@ fn latency_stats(cx: &Cx<'_>, out: &mut Lines) {
 }
 
 fn error_stats(cx: &Cx<'_>, out: &mut Lines) {
-    for (code, count) in &cx.engine.stats.errors {
+    for (code, count) in &cx.stats().errors {
         // A colon would end the field's name.
         let code = code.replace(':', "_");
         out.field(&format!("errorstat_{code}"), &format_args!("count={count}"));
@@ -374,7 +370,7 @@ fn error_stats(cx: &Cx<'_>, out: &mut Lines) {
 }
 
 fn keyspace(cx: &Cx<'_>, out: &mut Lines) {
-    let keyspace = &cx.engine.keyspace;
+    let keyspace = cx.keyspace();
     for db in 0..keyspace.databases() {
         let table = keyspace.table(db);
         let keys = table.visible_len();
@@ -395,9 +391,9 @@ impl Engine {
     /// The section of replication.
     pub fn replication_info(&self) -> ReplicationInfo {
         let settings = ReplicaSettings {
-            priority: self.config.replica_priority,
-            read_only: self.config.replica_read_only,
-            announced: self.config.replica_announced,
+            priority: self.settings.config.replica_priority,
+            read_only: self.settings.config.replica_read_only,
+            announced: self.settings.config.replica_announced,
         };
         let offset = self.effects.offset();
         let info = self.replication.info(self.monotonic_ms(), settings);

@@ -118,7 +118,7 @@ fn lcs(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let (a, b) = (string(args[1])?, string(args[2])?);
     let options = Options::parse(&args[3..])?;
     let cells = (a.len() as u64 + 1).saturating_mul(b.len() as u64 + 1);
-    if cells.saturating_mul(4) > cx.engine.config.proto_max_bulk_len {
+    if cells.saturating_mul(4) > cx.config().proto_max_bulk_len {
         return Err(CommandError::new(
             "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
         ));

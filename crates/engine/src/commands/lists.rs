@@ -9,8 +9,9 @@ use super::work::READ_AT_ONCE;
 use super::{Cx, Row, args, table};
 use crate::access::{as_list, as_list_mut};
 use crate::config::KeyspaceEvents;
+use crate::error;
 use crate::error::{CommandError, Handled, OUT_OF_RANGE, SYNTAX, WRONG_TYPE};
-use crate::{Engine, error};
+use crate::parts::Settings;
 
 #[cfg(test)]
 mod tests;
@@ -77,12 +78,12 @@ impl End {
     }
 }
 
-impl Engine {
+impl Settings {
     /// The directives that shape lists.
     pub fn list_limits(&self) -> ListLimits {
         ListLimits {
             max_listpack_size: self.config.list_max_listpack_size,
-            packed_threshold: self.list_packed_threshold,
+            packed_threshold: self.debug.list_packed_threshold,
             compress_depth: self.config.list_compress_depth as usize,
         }
     }
@@ -115,7 +116,7 @@ fn add<'a>(
 /// LPUSH and RPUSH key element …
 fn push(cx: &mut Cx<'_>, args: &[&[u8]], end: End, reply: &mut Reply) -> Handled {
     let key = args[1];
-    let limits = cx.engine.list_limits();
+    let limits = cx.settings().list_limits();
     let elements = args[2..].iter().copied();
     let len = if let Some(mut object) = cx.open(key) {
         add(as_list_mut(&mut object)?, elements, end, &limits)
@@ -174,7 +175,7 @@ fn pop(cx: &mut Cx<'_>, args: &[&[u8]], end: End, reply: &mut Reply) -> Handled 
         }
         None => None,
     };
-    let limits = cx.engine.list_limits();
+    let limits = cx.settings().list_limits();
     let Some(mut object) = cx.open(key) else {
         if count.is_some() {
             reply.null_array()
@@ -229,7 +230,7 @@ impl Cx<'_> {
     fn free_elements(&mut self, removed: Removed) {
         if !removed.is_empty() {
             let list = Value::List(Box::new(removed.into_list()));
-            self.engine.keyspace.discard(Object::new(b"", list, None));
+            self.free(Object::new(b"", list, None));
         }
     }
 
@@ -242,7 +243,7 @@ impl Cx<'_> {
         count: usize,
         reply: &mut Reply,
     ) -> Result<bool, CommandError> {
-        let limits = self.engine.list_limits();
+        let limits = self.settings().list_limits();
         for &key in keys {
             let Some(mut object) = self.open(key) else { continue };
             let list = as_list_mut(&mut object)?;
@@ -270,14 +271,13 @@ impl Cx<'_> {
         reply: &mut Reply,
     ) -> Result<bool, CommandError> {
         let ([source, destination], [from, to]) = (keys, ends);
-        let limits = self.engine.list_limits();
+        let limits = self.settings().list_limits();
         if !self.exists_for_write(source) {
             reply.null();
             return Ok(false);
         }
-        let db = self.db();
-        let kinds = [Some(Kind::List), self.engine.live_kind(db, destination).or(Some(Kind::List))];
-        if [self.engine.live_kind(db, source), kinds[1]] != [Some(Kind::List); 2] {
+        let kinds = [Some(Kind::List), self.live_kind(destination).or(Some(Kind::List))];
+        if [self.live_kind(source), kinds[1]] != [Some(Kind::List); 2] {
             return Err(WRONG_TYPE);
         }
         let Some(mut object) = self.open(source) else { return Ok(false) };
@@ -397,7 +397,7 @@ fn linsert(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         _ => return Err(SYNTAX),
     };
     let (key, element) = (args[1], args[4]);
-    let limits = cx.engine.list_limits();
+    let limits = cx.settings().list_limits();
     let Some(mut object) = cx.open(key) else {
         reply.integer(0);
         return Ok(());
@@ -422,7 +422,7 @@ fn linsert(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 /// LSET key index element.
 fn lset(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let (key, element) = (args[1], args[3]);
-    let limits = cx.engine.list_limits();
+    let limits = cx.settings().list_limits();
     let mut object = cx.open(key).ok_or(error::NO_SUCH_KEY)?;
     let list = as_list_mut(&mut object)?;
     let index = place(args::int(args[2])?, list.len());
@@ -441,7 +441,7 @@ fn lrem(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let key = args[1];
     let count = args::int(args[2])?;
     let limit = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };
-    let limits = cx.engine.list_limits();
+    let limits = cx.settings().list_limits();
     let Some(mut object) = cx.open(key) else {
         reply.integer(0);
         return Ok(());
@@ -463,7 +463,7 @@ fn lrem(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 fn ltrim(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let key = args[1];
     let (start, stop) = (args::int(args[2])?, args::int(args[3])?);
-    let limits = cx.engine.list_limits();
+    let limits = cx.settings().list_limits();
     let Some(mut object) = cx.open(key) else {
         reply.ok();
         return Ok(());

@@ -29,7 +29,7 @@ fn lolwut(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             text.extend(battlements.chars().cycle().take(columns).chain(['\n']));
         }
         for _ in 0..rows {
-            let stones = std::iter::repeat_with(|| &"|_____"[..cx.engine.rng.random_range(3..=6)]);
+            let stones = std::iter::repeat_with(|| &"|_____"[..cx.rng().random_range(3..=6)]);
             text.extend(stones.flat_map(str::chars).take(columns - 1).chain(['|', '\n']));
         }
     }

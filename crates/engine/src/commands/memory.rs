@@ -59,16 +59,16 @@ struct Breakdown {
 
 impl Breakdown {
     fn new(cx: &Cx<'_>) -> Breakdown {
-        let census = cx.engine.clients.census(cx.session);
-        let keyspace = &cx.engine.keyspace;
-        let backlog = cx.engine.replication.feed.backlog_info();
+        let census = cx.census();
+        let keyspace = cx.keyspace();
+        let backlog = cx.replication().feed.backlog_info();
         let kept = if census.replica_bytes == 0 { usize::MAX } else { backlog.size as usize };
         Breakdown {
-            memory: (cx.engine.facts.memory)(),
+            memory: (cx.facts().memory)(),
             backlog: backlog.memory_bytes.min(kept),
             replicas: census.replica_bytes + backlog.memory_bytes.saturating_sub(kept),
             normal: census.normal_bytes,
-            scripts: cx.engine.scripts.cache.memory() + cx.engine.scripts.libraries.memory(),
+            scripts: cx.scripts().cache.memory() + cx.scripts().libraries.memory(),
             tables: (0..keyspace.databases()).map(|db| keyspace.table(db).memory_overhead()).collect(),
             keys: keyspace.len(),
         }
@@ -94,7 +94,7 @@ impl Breakdown {
 
 /// The bytes of the stream that the append-only file has yet to write. They are part of the stream's own memory.
 fn unwritten_bytes(cx: &Cx<'_>) -> usize {
-    let file = &cx.engine.facts.persistence.file;
+    let file = &cx.facts().persistence.file;
     if file.mode == FileMode::Off { 0 } else { file.figures.pending.load(Ordering::Relaxed) as usize }
 }
 
@@ -120,10 +120,10 @@ fn human(bytes: usize) -> String {
 pub(super) fn info_section(cx: &Cx<'_>, out: &mut Lines) {
     let b = Breakdown::new(cx);
     let m = &b.memory;
-    let maxmemory = cx.engine.config.maxmemory;
-    let policy = config::row(b"maxmemory-policy").map_or(Vec::new(), |row| row.show(&cx.engine.config));
+    let maxmemory = cx.config().maxmemory;
+    let policy = config::row(b"maxmemory-policy").map_or(Vec::new(), |row| row.show(cx.config()));
     let policy = String::from_utf8_lossy(&policy);
-    let (cache, libraries) = (&cx.engine.scripts.cache, &cx.engine.scripts.libraries);
+    let (cache, libraries) = (&cx.scripts().cache, &cx.scripts().libraries);
     let (vm_eval, vm_functions) = (cache.vm_memory(), libraries.vm_memory());
     out.fields(&[
         ("used_memory", &m.used),
@@ -166,17 +166,17 @@ pub(super) fn info_section(cx: &Cx<'_>, out: &mut Lines) {
         ("rss_overhead_bytes", &(m.rss as i64 - m.resident as i64)),
         ("mem_fragmentation_ratio", &format_args!("{:.2}", ratio(m.rss, m.used))),
         ("mem_fragmentation_bytes", &(m.rss as i64 - m.used as i64)),
-        ("mem_not_counted_for_evict", &cx.engine.not_counted_for_evict()),
+        ("mem_not_counted_for_evict", &cx.not_counted_for_evict()),
         ("mem_replication_backlog", &b.backlog),
-        ("mem_total_replication_buffers", &cx.engine.replication.feed.backlog_info().memory_bytes),
+        ("mem_total_replication_buffers", &cx.replication().feed.backlog_info().memory_bytes),
         ("mem_clients_slaves", &b.replicas),
         ("mem_clients_normal", &b.normal),
-        ("mem_cluster_links", &cx.engine.member().map_or(0, |member| member.unsent_bytes())),
+        ("mem_cluster_links", &cx.member().map_or(0, |member| member.unsent_bytes())),
         ("mem_aof_buffer", &unwritten_bytes(cx)),
         ("mem_allocator", &"jemalloc"),
         ("active_defrag_running", &0),
-        ("lazyfree_pending_objects", &cx.engine.keyspace.freeing().pending_objects()),
-        ("lazyfreed_objects", &cx.engine.keyspace.freeing().freed_objects()),
+        ("lazyfree_pending_objects", &cx.keyspace().freeing().pending_objects()),
+        ("lazyfreed_objects", &cx.keyspace().freeing().freed_objects()),
     ]);
 }
 
@@ -199,8 +199,7 @@ fn usage(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 fn stats(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     let b = Breakdown::new(cx);
     let m = &b.memory;
-    let used: Vec<usize> =
-        (0..b.tables.len()).filter(|&db| !cx.engine.keyspace.table(db).is_empty()).collect();
+    let used: Vec<usize> = (0..b.tables.len()).filter(|&db| !cx.keyspace().table(db).is_empty()).collect();
     reply.map(27 + used.len());
     let integers = |fields: &[(&str, usize)], reply: &mut Reply| {
         for (name, value) in fields {
@@ -216,10 +215,10 @@ fn stats(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
             ("replication.backlog", b.backlog),
             ("clients.slaves", b.replicas),
             ("clients.normal", b.normal),
-            ("cluster.links", cx.engine.member().map_or(0, |member| member.unsent_bytes())),
+            ("cluster.links", cx.member().map_or(0, |member| member.unsent_bytes())),
             ("aof.buffer", unwritten_bytes(cx)),
-            ("lua.caches", cx.engine.scripts.cache.memory()),
-            ("functions.caches", cx.engine.scripts.libraries.memory()),
+            ("lua.caches", cx.scripts().cache.memory()),
+            ("functions.caches", cx.scripts().libraries.memory()),
         ],
         reply,
     );

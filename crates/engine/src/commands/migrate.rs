@@ -114,29 +114,28 @@ fn migrate(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         return Ok(());
     }
     let port = args::int(args[2]).ok().and_then(|port| u16::try_from(port).ok());
-    let (port, courier) =
-        port.zip(cx.engine.courier.clone()).ok_or_else(|| CommandError::new(UNREACHABLE))?;
+    let (port, courier) = port.zip(cx.courier().cloned()).ok_or_else(|| CommandError::new(UNREACHABLE))?;
     let host = String::from_utf8_lossy(args[1]).into_owned();
     let parcel = Parcel {
         to: Destination { host, port, login: login.iter().map(|word| word.to_vec()).collect() },
         to_db,
         timeout_ms: if timeout_ms > 0 { timeout_ms as u64 } else { DEFAULT_TIMEOUT_MS },
-        verb: match cx.engine.keyspace.table(0).layout() {
+        verb: match cx.keyspace().table(0).layout() {
             Layout::BySlot => b"RESTORE-ASKING",
             Layout::Together => b"RESTORE",
         },
         replace,
         objects,
-        encode: encode_options(cx.engine),
+        encode: encode_options(cx.config()),
         now_ms: cx.now_ms(),
         db: cx.db(),
         copy,
     };
     if cx.in_exec {
-        cx.engine.take_receipt(&parcel, courier.carry(&parcel))?;
+        cx.take_receipt(&parcel, courier.carry(&parcel))?;
         reply.ok();
     } else {
-        cx.engine.hold_keys(cx.session.id, parcel.objects.iter().map(Object::key));
+        cx.hold_keys(parcel.objects.iter().map(Object::key));
         cx.pend(Task::Migrate(courier, Arc::new(parcel)), reply);
     }
     Ok(())
@@ -146,19 +145,19 @@ impl Engine {
     /// Ends the MIGRATE of `client`, and writes its reply. To be called between batches, while writes are not paused.
     pub fn end_migrate(&mut self, client: ClientId, parcel: &Parcel, receipt: Receipt, reply: &mut Reply) {
         // After a failover the keys are the new master's to delete.
-        let may_write = self.is_master() || !self.config.replica_read_only;
+        let may_write = self.is_master() || !self.settings.config.replica_read_only;
         match if may_write { self.take_receipt(parcel, receipt) } else { Err(READ_ONLY) } {
             Ok(()) => reply.ok(),
             Err(error) => {
-                self.stats.count_error(error.code());
+                self.figures.stats.count_error(error.code());
                 reply.error(&error.0);
             }
         }
-        match self.clients.take(client) {
+        match self.clients.sessions.take(client) {
             Some(mut session) => {
                 self.end_unit(&mut session);
-                self.tell_watchers(&mut session);
-                self.clients.put(session);
+                self.clients.tell_watchers(&mut session);
+                self.clients.sessions.put(session);
             }
             None => drop(self.effects.end_unit()),
         }
@@ -166,7 +165,7 @@ impl Engine {
     }
 
     /// Deletes the keys that have arrived.
-    fn take_receipt(&mut self, parcel: &Parcel, receipt: Receipt) -> Handled {
+    pub(super) fn take_receipt(&mut self, parcel: &Parcel, receipt: Receipt) -> Handled {
         let mut effect: Vec<&[u8]> = vec![b"DEL"];
         for key in receipt.confirmed.iter().map(|at| parcel.objects[*at].key()) {
             if !parcel.copy && self.delete(parcel.db, key) {
@@ -207,7 +206,7 @@ mod tests {
 
     fn harness() -> Harness {
         let mut h = Harness::new();
-        h.engine.courier = Some(Arc::new(Target));
+        h.engine.driver.courier = Some(Arc::new(Target));
         h.run("MSET k 1 busy 2");
         h
     }
@@ -240,9 +239,9 @@ mod tests {
         for line in ["GET k", "INCR busy", "PING", "MULTI", "INCR k"] {
             assert!(!is_held(&mut h, other, line), "{line}");
         }
-        assert!(is_held(&mut h, other, "EXEC") && h.engine.holds.keeps(other));
+        assert!(is_held(&mut h, other, "EXEC") && h.engine.clients.holds.keeps(other));
         assert_eq!(end(&mut h, &parcel), "+OK\r\n");
-        assert!(!h.engine.holds.keeps(other));
+        assert!(!h.engine.clients.holds.keeps(other));
         assert_eq!(h.run_as(other, "EXEC"), "*1\r\n:1\r\n");
     }
 

@@ -1,4 +1,4 @@
-//! The command table: one row a command, and the context in which its handler runs.
+//! The command table: one row a command.
 //!
 //! A row pairs what is known about a command (`spec`: name, arity, flags, keys, documentation)
 //! with the function that carries it out. Everything that asks about commands (the gates, COMMAND,
@@ -7,17 +7,10 @@
 use std::collections::HashMap;
 use std::sync::{LazyLock, OnceLock};
 
-use redoubt_keyspace::object::Object;
-use redoubt_keyspace::table::Opened;
 use redoubt_wire::resp::reply::Reply;
 
-use super::Engine;
 use super::error::{CommandError, Handled, unknown_command, unknown_subcommand};
 use super::execute::is_plain;
-use super::request::{Hole, Task};
-use super::session::Session;
-use crate::access::Access;
-use crate::config::KeyspaceEvents;
 
 pub mod acl;
 pub mod args;
@@ -27,6 +20,7 @@ pub mod cluster;
 pub mod collection_scan;
 pub mod config;
 pub mod connection;
+mod cx;
 pub mod debug;
 pub mod diagnostics;
 pub mod digest;
@@ -67,6 +61,7 @@ pub mod transactions;
 pub mod walk;
 pub mod work;
 
+pub use cx::Cx;
 use names::Renames;
 pub use redoubt_wire::commands::{introspection, keys, spec};
 use spec::{CommandSpec, Flags};
@@ -221,103 +216,6 @@ impl CommandTable {
             _ => command,
         };
         Ok(command)
-    }
-}
-
-/// What a handler works with: the engine, the session it serves, the row that called it.
-#[derive(Debug)]
-pub struct Cx<'e> {
-    /// The engine without the session.
-    pub engine: &'e mut Engine,
-    /// The session whose command runs.
-    pub session: &'e mut Session,
-    /// The row of the table.
-    pub command: &'static Command,
-    /// Nothing may wait, since the command is part of a step: [`Caller::may_wait`](super::execute::Caller::may_wait) of who called it.
-    pub in_exec: bool,
-}
-
-impl Cx<'_> {
-    /// The database that the session has selected.
-    pub fn db(&self) -> usize {
-        self.session.db
-    }
-
-    /// The time of this batch, in Unix ms.
-    pub fn now_ms(&self) -> i64 {
-        self.engine.now_ms
-    }
-
-    /// The live object at `key`; counts as an access.
-    pub fn read(&mut self, key: &[u8]) -> Option<&Object> {
-        self.engine.read(self.session.db, key, Access::Read)
-    }
-
-    /// The live object at `key`; counts as hit or miss, but not as an access.
-    pub fn ask(&mut self, key: &[u8]) -> Option<&Object> {
-        self.engine.read(self.session.db, key, Access::Ask)
-    }
-
-    /// The live object at `key`, for OBJECT: a hit or a miss, and nothing else.
-    pub fn inspect(&mut self, key: &[u8]) -> Option<&Object> {
-        self.engine.read(self.session.db, key, Access::Inspect)
-    }
-
-    /// The live object at `key`; leaves no trace.
-    pub fn peek(&mut self, key: &[u8]) -> Option<&Object> {
-        self.engine.read(self.session.db, key, Access::Peek)
-    }
-
-    /// Whether there is a live object at `key`, asked before a write: no hit and no miss.
-    pub fn exists_for_write(&mut self, key: &[u8]) -> bool {
-        !self.engine.expire_before_write(self.session.db, key)
-            && self.engine.keyspace.find(self.session.db, key).is_some()
-    }
-
-    /// Opens the live object at `key` to be changed in place.
-    pub fn open(&mut self, key: &[u8]) -> Option<Opened<'_>> {
-        self.engine.open(self.session.db, key)
-    }
-
-    /// Puts `object` at its key.
-    pub fn put(&mut self, object: Object) {
-        self.engine.put(self.session.db, object);
-    }
-
-    /// Deletes the live object at `key`.
-    pub fn delete(&mut self, key: &[u8]) -> bool {
-        self.engine.delete(self.session.db, key)
-    }
-
-    /// `key` has really changed.
-    pub fn commit(&mut self, key: &[u8], class: KeyspaceEvents, event: &str) {
-        self.engine.commit(self.session.db, key, class, event);
-    }
-
-    /// So many `elements` of `key` have really changed, one at least.
-    pub fn commit_many(&mut self, key: &[u8], class: KeyspaceEvents, event: &str, elements: usize) {
-        self.engine.commit_many(self.session.db, key, class, event, elements);
-    }
-
-    /// A second key has changed with the one that is committed: the two count as one change.
-    pub fn commit_with(&mut self, key: &[u8], class: KeyspaceEvents, event: &str) {
-        self.engine.commit_with(self.session.db, key, class, event);
-    }
-
-    /// One more event of a change that was committed.
-    pub fn note(&mut self, key: &[u8], class: KeyspaceEvents, event: &str) {
-        self.engine.notify_event(self.session.db, key, class, event);
-    }
-
-    /// Leaves a hole in the reply, which `task` fills.
-    pub fn pend(&mut self, task: Task, reply: &Reply) {
-        self.session.blocked |= task.blocks();
-        self.engine.holes.push(Hole { at: reply.buf.len(), task });
-    }
-
-    /// Appends an effect on the selected database.
-    pub fn effect(&mut self, args: &[&[u8]]) {
-        self.engine.effect(self.session.db, args);
     }
 }
 

@@ -5,7 +5,7 @@ use redoubt_wire::resp::reply::Reply;
 
 use super::help::{container, help};
 use super::{Cx, Row, table};
-use crate::Engine;
+use crate::config::Config;
 use crate::config::MaxmemoryPolicy;
 use crate::error::{CommandError, Handled};
 use crate::lru::lfu_decayed;
@@ -44,12 +44,12 @@ const SHARED_REFCOUNT: i64 = i32::MAX as i64;
 
 /// How many keys hold the value of `object`, as Redis would tell. Here every key has a value of
 /// its own, and a small integer takes no allocation that could be shared.
-pub(super) fn reference_count(engine: &Engine, object: &Object) -> i64 {
+pub(super) fn reference_count(config: &Config, object: &Object) -> i64 {
     use MaxmemoryPolicy::{AllkeysLfu, AllkeysLru, VolatileLfu, VolatileLru};
     // Shared objects have no access field of their own, so that such a policy could not use them.
-    let policy = engine.config.maxmemory_policy;
-    let shares = engine.config.maxmemory == 0
-        || !matches!(policy, AllkeysLfu | AllkeysLru | VolatileLfu | VolatileLru);
+    let policy = config.maxmemory_policy;
+    let shares =
+        config.maxmemory == 0 || !matches!(policy, AllkeysLfu | AllkeysLru | VolatileLfu | VolatileLru);
     match object.value() {
         ValueRef::Int(n) if shares && (0..SHARED_INTEGERS).contains(&n) => SHARED_REFCOUNT,
         _ => 1,
@@ -62,8 +62,8 @@ fn refcount(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         reply.null();
         return Ok(());
     }
-    let object = cx.engine.keyspace.find(cx.session.db, args[2]);
-    reply.integer(object.map_or(1, |object| reference_count(cx.engine, object)));
+    let object = cx.keyspace().find(cx.session.db, args[2]);
+    reply.integer(object.map_or(1, |object| reference_count(cx.config(), object)));
     Ok(())
 }
 
@@ -73,12 +73,12 @@ fn idletime(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         reply.null();
         return Ok(());
     };
-    if cx.engine.lfu() {
+    if cx.settings().lfu() {
         return Err(CommandError::new(
             "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.",
         ));
     }
-    reply.integer((cx.engine.idle_ms(field) / 1000) as i64);
+    reply.integer((cx.idle_ms(field) / 1000) as i64);
     Ok(())
 }
 
@@ -88,12 +88,12 @@ fn freq(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         reply.null();
         return Ok(());
     };
-    if !cx.engine.lfu() {
+    if !cx.settings().lfu() {
         return Err(CommandError::new(
             "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.",
         ));
     }
-    let decay = cx.engine.config.lfu_decay_time_mins;
+    let decay = cx.config().lfu_decay_time_mins;
     reply.integer(i64::from(lfu_decayed(field, cx.now_ms(), decay)));
     Ok(())
 }

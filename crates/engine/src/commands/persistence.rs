@@ -8,9 +8,9 @@ use crate::facts::Purpose;
 
 /// BGREWRITEAOF. The driver begins the rewrite after this batch; if somebody else has the cut of the dataset, then.
 pub fn bgrewriteaof(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let (now_ms, keys) = (cx.now_ms(), cx.engine.keyspace.len() as u64);
-    let is_cut = cx.engine.keyspace.has_snapshot();
-    let persistence = &mut cx.engine.facts.persistence;
+    let (now_ms, keys) = (cx.now_ms(), cx.keyspace().len() as u64);
+    let is_cut = cx.keyspace().has_snapshot();
+    let persistence = cx.persistence_mut();
     if persistence.cuts_for(Purpose::Rewrite) {
         return Err(CommandError::new("ERR Background append only file rewriting already in progress"));
     }
@@ -35,14 +35,14 @@ mod tests {
         let mut h = Harness::new();
         let running_snapshot =
             RunningSnapshot { purpose: Purpose::Save, since_ms: h.now_ms, keys_done: 0, keys_total: 0 };
-        h.engine.facts.persistence.running_snapshot = Some(running_snapshot);
+        h.engine.figures.facts.persistence.running_snapshot = Some(running_snapshot);
         assert_eq!(h.run("BGREWRITEAOF"), "+Background append only file rewriting scheduled\r\n");
         assert!(
             h.run("INFO persistence").contains("aof_rewrite_in_progress:0\r\naof_rewrite_scheduled:1\r\n")
         );
-        h.engine.facts.persistence.running_snapshot = None;
+        h.engine.figures.facts.persistence.running_snapshot = None;
         assert_eq!(h.run("BGREWRITEAOF"), "+Background append only file rewriting started\r\n");
-        assert!(h.engine.facts.persistence.file.rewrite_claimed);
+        assert!(h.engine.figures.facts.persistence.file.rewrite_claimed);
         let info = h.run("INFO persistence");
         assert!(info.contains("aof_rewrite_in_progress:1\r\naof_rewrite_scheduled:0\r\n"), "{info}");
         assert!(info.contains("rdb_bgsave_in_progress:0\r\n"), "{info}");

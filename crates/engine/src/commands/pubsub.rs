@@ -16,12 +16,12 @@ pub const ROWS: &[Row] = &[
     (&table::PSUBSCRIBE, |cx, args, reply| subscribe(cx, Kind::Pattern, args, reply)),
     (&table::PUBLISH, publish),
     (&table::PUBSUB, container),
-    (&table::PUBSUB_CHANNELS, |cx, args, reply| channels(&cx.engine.pubsub, args, reply)),
+    (&table::PUBSUB_CHANNELS, |cx, args, reply| channels(cx.pubsub(), args, reply)),
     (&table::PUBSUB_HELP, |_, args, reply| help(args, HELP, reply)),
     (&table::PUBSUB_NUMPAT, numpat),
-    (&table::PUBSUB_NUMSUB, |cx, args, reply| numsub(&cx.engine.pubsub, args, reply)),
-    (&table::PUBSUB_SHARDCHANNELS, |cx, args, reply| channels(&cx.engine.shard_pubsub, args, reply)),
-    (&table::PUBSUB_SHARDNUMSUB, |cx, args, reply| numsub(&cx.engine.shard_pubsub, args, reply)),
+    (&table::PUBSUB_NUMSUB, |cx, args, reply| numsub(cx.pubsub(), args, reply)),
+    (&table::PUBSUB_SHARDCHANNELS, |cx, args, reply| channels(cx.shard_pubsub(), args, reply)),
+    (&table::PUBSUB_SHARDNUMSUB, |cx, args, reply| numsub(cx.shard_pubsub(), args, reply)),
     (&table::PUNSUBSCRIBE, |cx, args, reply| unsubscribe(cx, Kind::Pattern, args, reply)),
     (&table::SPUBLISH, spublish),
     (&table::SSUBSCRIBE, |cx, args, reply| subscribe(cx, Kind::Shard, args, reply)),
@@ -75,13 +75,14 @@ fn confirm(cx: &Cx<'_>, kind: Kind, name: Option<&[u8]>, reply: &mut Reply) {
 
 /// SUBSCRIBE, PSUBSCRIBE and SSUBSCRIBE name …
 fn subscribe(cx: &mut Cx<'_>, kind: Kind, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let client = cx.session.id;
     for arg in &args[1..] {
         let name: Arc<[u8]> = Arc::from(*arg);
         if subscribed(cx, kind).insert(name.clone()) {
             match kind {
-                Kind::Channel => cx.engine.pubsub.subscribe(name, cx.session.id),
-                Kind::Pattern => cx.engine.pubsub.psubscribe(name, cx.session.id),
-                Kind::Shard => cx.engine.shard_pubsub.subscribe(name, cx.session.id),
+                Kind::Channel => cx.pubsub_mut().subscribe(name, client),
+                Kind::Pattern => cx.pubsub_mut().psubscribe(name, client),
+                Kind::Shard => cx.shard_pubsub_mut().subscribe(name, client),
             }
         }
         confirm(cx, kind, Some(arg), reply);
@@ -91,6 +92,7 @@ fn subscribe(cx: &mut Cx<'_>, kind: Kind, args: &[&[u8]], reply: &mut Reply) -> 
 
 /// UNSUBSCRIBE, PUNSUBSCRIBE and SUNSUBSCRIBE [name …]: without names, from all of the kind.
 fn unsubscribe(cx: &mut Cx<'_>, kind: Kind, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let client = cx.session.id;
     let names: Vec<Arc<[u8]>> = match &args[1..] {
         [] => subscribed(cx, kind).iter().cloned().collect(),
         names => names.iter().map(|name| Arc::from(*name)).collect(),
@@ -98,9 +100,9 @@ fn unsubscribe(cx: &mut Cx<'_>, kind: Kind, args: &[&[u8]], reply: &mut Reply) -
     for name in &names {
         if subscribed(cx, kind).remove(name) {
             match kind {
-                Kind::Channel => cx.engine.pubsub.unsubscribe(name, cx.session.id),
-                Kind::Pattern => cx.engine.pubsub.punsubscribe(name, cx.session.id),
-                Kind::Shard => cx.engine.shard_pubsub.unsubscribe(name, cx.session.id),
+                Kind::Channel => cx.pubsub_mut().unsubscribe(name, client),
+                Kind::Pattern => cx.pubsub_mut().punsubscribe(name, client),
+                Kind::Shard => cx.shard_pubsub_mut().unsubscribe(name, client),
             }
         }
         confirm(cx, kind, Some(name), reply);
@@ -113,13 +115,13 @@ fn unsubscribe(cx: &mut Cx<'_>, kind: Kind, args: &[&[u8]], reply: &mut Reply) -
 
 /// PUBLISH channel message.
 fn publish(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let receivers = cx.engine.publish(args[1], args[2]);
+    let receivers = cx.publish(args[1], args[2]);
     if args[1] == SENTINEL_CONFIRMS {
-        cx.engine.confirm_master(args[2]);
-    } else if args[1] == crate::insync::WATCH_CHANNEL && !cx.engine.applying {
-        cx.engine.replication.note_sentinel();
+        cx.confirm_master(args[2]);
+    } else if args[1] == crate::insync::WATCH_CHANNEL && !cx.is_replayed() {
+        cx.replication_mut().note_sentinel();
     }
-    if !cx.engine.passes_hello(args[1]) {
+    if !cx.passes_hello(args[1]) {
         pass_on(cx, false, args);
     }
     reply.integer(receivers as i64);
@@ -128,7 +130,7 @@ fn publish(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// SPUBLISH channel message.
 fn spublish(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    reply.integer(cx.engine.publish_in_shard(args[1], args[2]) as i64);
+    reply.integer(cx.publish_in_shard(args[1], args[2]) as i64);
     pass_on(cx, true, args);
     Ok(())
 }
@@ -136,14 +138,14 @@ fn spublish(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 /// Other nodes get a message by the bus of a cluster, else by the stream. What came from a master's stream goes on with that
 /// stream's bytes.
 fn pass_on(cx: &mut Cx<'_>, sharded: bool, args: &[&[u8]]) {
-    if let Some(member) = &mut cx.engine.cluster {
+    if let Some(member) = cx.member_mut() {
         return member.publish(sharded, args[1], args[2]);
     }
     // A history of which nobody knows has no readers. Without messages of Sentinels in it, it can be
     // taken back, should this node not stay the master.
-    let heard = !cx.engine.replication.feed.lineage().is_unused();
-    if heard && cx.engine.is_master() && cx.session.class != Class::Master {
-        cx.engine.effects.append_bare(args);
+    let heard = !cx.replication().feed.lineage().is_unused();
+    if heard && cx.is_master() && cx.session.class != Class::Master {
+        cx.replicate(args);
     }
 }
 
@@ -159,7 +161,7 @@ fn channels(pubsub: &PubSub, args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// PUBSUB NUMPAT.
 fn numpat(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    reply.integer(cx.engine.pubsub.pattern_count() as i64);
+    reply.integer(cx.pubsub().pattern_count() as i64);
     Ok(())
 }
 
@@ -212,7 +214,7 @@ mod tests {
         h.run_as(listener, "UNSUBSCRIBE");
         h.run_as(listener, "PUNSUBSCRIBE");
         assert_eq!(h.run_as(listener, "UNSUBSCRIBE"), "*3\r\n$11\r\nunsubscribe\r\n$-1\r\n:0\r\n");
-        assert!(h.engine.pubsub.is_empty());
+        assert!(h.engine.clients.pubsub.is_empty());
     }
 
     #[test]

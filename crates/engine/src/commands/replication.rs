@@ -43,22 +43,22 @@ pub const NO_FILE: &str = "ERR WAITAOF cannot be used when numlocal is set but a
 
 /// REPLICAOF host port, REPLICAOF NO ONE, REPLICAOF INSYNC order. All take effect at once, in the midst of EXEC as well.
 fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.not_in_cluster("ERR REPLICAOF not allowed in cluster mode.")?;
-    if cx.engine.replication.failover_state() != FailoverState::NoFailover {
+    cx.not_in_cluster("ERR REPLICAOF not allowed in cluster mode.")?;
+    if cx.replication().failover_state() != FailoverState::NoFailover {
         return Err(CommandError::new("ERR REPLICAOF not allowed while failing over."));
     }
     let client = client::line(cx.session, cx.now_ms());
     if is(args[1], "insync") && args::int(args[2]).is_err() {
-        return cx.engine.obey_insync(args[2], &client).map(|()| reply.ok());
+        return cx.obey_insync(args[2], &client).map(|()| reply.ok());
     }
     if is(args[1], "no") && is(args[2], "one") {
-        cx.engine.not_in_sync_mode()?;
-        if cx.engine.promote() {
+        cx.not_in_sync_mode()?;
+        if cx.promote() {
             let text = format!("MASTER MODE enabled (user request from '{client}')");
-            cx.engine.replication.feed.log(Level::Notice, text);
-            cx.engine.output(Output::RoleChanged);
+            cx.replication_mut().feed.log(Level::Notice, text);
+            cx.output(Output::RoleChanged);
         } else {
-            cx.engine.replication.feed.confirm(&format!("user request from '{client}'"));
+            cx.replication_mut().feed.confirm(&format!("user request from '{client}'"));
         }
         reply.ok();
         return Ok(());
@@ -69,38 +69,38 @@ fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let port = args::int(args[2]).ok().and_then(|port| u16::try_from(port).ok());
     let port = port.ok_or_else(|| CommandError::new("ERR Invalid master port"))?;
     let host = String::from_utf8_lossy(args[1]).into_owned();
-    let same = matches!(&cx.engine.role, Role::Replica { host: h, port: p, .. }
+    let same = matches!(cx.replication_role(), Role::Replica { host: h, port: p, .. }
         if h.eq_ignore_ascii_case(&host) && *p == port);
     if same {
-        let now_ms = cx.engine.monotonic_ms();
-        if cx.engine.replication.end_hold(now_ms, &format!("user request from '{client}'")) {
+        let now_ms = cx.monotonic_ms();
+        if cx.replication_mut().end_hold(now_ms, &format!("user request from '{client}'")) {
             reply.ok();
             return Ok(());
         }
-        if cx.engine.replication.feed.insync.is_on() {
+        if cx.replication().feed.insync.is_on() {
             // The master has just been told its set, and its replies wait for us.
-            cx.engine.replication.hurry(now_ms);
+            cx.replication_mut().hurry(now_ms);
         }
         let text = "REPLICAOF would result into synchronization with the master we are already connected with. No operation performed.";
-        cx.engine.replication.feed.log(Level::Notice, text.into());
+        cx.replication_mut().feed.log(Level::Notice, text.into());
         reply.simple("OK Already connected to specified master");
         return Ok(());
     }
     let text = format!("REPLICAOF {host}:{port} enabled (user request from '{client}')");
-    cx.engine.follow(host, port);
-    cx.engine.replication.feed.log(Level::Notice, text);
-    cx.engine.output(Output::RoleChanged);
+    cx.follow(host, port);
+    cx.replication_mut().feed.log(Level::Notice, text);
+    cx.output(Output::RoleChanged);
     reply.ok();
     Ok(())
 }
 
 /// FAILOVER [TO host port [FORCE]] [TIMEOUT milliseconds], FAILOVER ABORT.
 fn failover(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.not_in_cluster(NO_FAILOVER)?;
+    cx.not_in_cluster(NO_FAILOVER)?;
     if args.len() == 2 && is(args[1], "abort") {
-        if cx.engine.replication.feed.insync.status().hands_over {
-            cx.engine.ask_for_successor(None);
-        } else if !cx.engine.abort_failover() {
+        if cx.replication().feed.insync.status().hands_over {
+            cx.ask_for_successor(None);
+        } else if !cx.abort_failover() {
             return Err(CommandError::new("ERR No failover in progress."));
         }
         reply.ok();
@@ -131,37 +131,33 @@ fn failover(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             _ => return Err(SYNTAX),
         };
     }
-    if cx.engine.replication.feed.insync.guards_keys() {
+    if cx.replication().feed.insync.guards_keys() {
         let chooses = (target.is_some() || request.force)
             .then_some("they choose the replica, so leave out TO and FORCE");
-        if let Some(why) = chooses.or(cx.engine.lacks_successor()) {
+        if let Some(why) = chooses.or(cx.lacks_successor()) {
             return Err(CommandError::new(format!(
                 "ERR With an in-sync set FAILOVER asks the Sentinels, but {why}."
             )));
         }
-        cx.engine.ask_for_successor(Some(if request.timeout_ms > 0 {
-            request.timeout_ms
-        } else {
-            HANDOVER_MS
-        }));
+        cx.ask_for_successor(Some(if request.timeout_ms > 0 { request.timeout_ms } else { HANDOVER_MS }));
         reply.ok();
         return Ok(());
     }
     // No replica has a port that is none.
     request.target = target.map(|(host, port)| (host, u16::try_from(port).unwrap_or(0)));
-    cx.engine.start_failover(request).map_err(CommandError::new)?;
+    cx.start_failover(request).map_err(CommandError::new)?;
     reply.ok();
     Ok(())
 }
 
 /// ROLE.
 fn role(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    match cx.engine.replication.role(cx.engine.monotonic_ms()) {
+    match cx.replication().role(cx.monotonic_ms()) {
         info::Role::Master { replicas, .. } => {
             reply.array(3);
             reply.bulk(b"master");
             // Within a batch the effects are ahead of the stream.
-            reply.integer(cx.engine.effects.offset() as i64);
+            reply.integer(cx.effects_offset() as i64);
             reply.array(replicas.len());
             for (ip, port, acknowledged) in replicas {
                 reply.array(3);
@@ -188,49 +184,41 @@ fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         let pairs = args[1..].chunks_exact(2).filter(move |pair| is(pair[0], name));
         pairs.filter_map(|pair| std::str::from_utf8(pair[1]).ok())
     };
-    let follows_terms = cx.engine.replication.link().is_none_or(|link| link.heeds_beats());
+    let follows_terms = cx.replication().link().is_none_or(|link| link.heeds_beats());
     if cx.session.class == Class::Master {
-        cx.engine.take_records(args);
+        cx.take_records(args);
         if let Some(terms) = values("getack").find_map(Terms::parse).filter(|_| follows_terms) {
-            cx.engine.replication.feed.insync.heard(terms);
+            cx.replication_mut().feed.insync.heard(terms);
         }
     }
-    let terms = cx.engine.replication.feed.insync.terms();
+    let terms = cx.replication().feed.insync.terms();
     match cx.session.replica_options.replconf(&args[1..]) {
         Replconf::Ok if (follows_terms || terms.epoch > 0) && values("capa").any(|capa| capa == "insync") => {
             reply.simple(&format!("OK {terms}"))
         }
         Replconf::Ok => reply.ok(),
-        Replconf::Introduce if cx.engine.loading == Loading::Exclusive => return Err(LOADING),
+        Replconf::Introduce if cx.loading() == Loading::Exclusive => return Err(LOADING),
         Replconf::Introduce => {
-            let node =
-                cx.engine.cluster.as_ref().map(|member| member.visit(|cluster, _| cluster.id().to_string()));
-            let introduction = cx.engine.replication.feed.introduction(cx.engine.monotonic_ms(), node);
+            let node = cx.member().ok().map(|member| member.visit(|cluster, _| cluster.id().to_string()));
+            let introduction = cx.replication().feed.introduction(cx.monotonic_ms(), node);
             reply.simple(&format!("OK {introduction}"));
         }
         Replconf::Ahead(for_ms) => {
-            let (now_ms, session) = (cx.engine.monotonic_ms(), &*cx.session);
-            cx.engine.replication.feed.handle_ahead(
-                now_ms,
-                &session.replica_options,
-                ip_of(&session.addr),
-                for_ms,
-            );
+            let now_ms = cx.monotonic_ms();
+            let (replication, session) = cx.replication_and_session();
+            replication.feed.handle_ahead(now_ms, &session.replica_options, ip_of(&session.addr), for_ms);
             reply.ok();
         }
         Replconf::Error(text) => return Err(CommandError::new(text)),
         // Where the stream asks for an acknowledgement, its reader has seen to it.
         Replconf::Silent | Replconf::GetAck => {}
         Replconf::Ack { offset, fsynced } => {
-            let now_ms = cx.engine.monotonic_ms();
+            let now_ms = cx.monotonic_ms();
             let Some(replica) = cx.session.replica else { return Ok(()) };
-            cx.engine.replication.feed.handle_receipt(replica, values("copy").find_map(Receipt::parse));
-            cx.engine
-                .replication
-                .feed
-                .handle_difference(replica, values("differs").any(|value| value == "1"));
-            if cx.engine.replication.feed.handle_ack(now_ms, replica, offset, fsynced) {
-                cx.engine.output(Output::Acknowledged);
+            cx.replication_mut().feed.handle_receipt(replica, values("copy").find_map(Receipt::parse));
+            cx.replication_mut().feed.handle_difference(replica, values("differs").any(|value| value == "1"));
+            if cx.replication_mut().feed.handle_ack(now_ms, replica, offset, fsynced) {
+                cx.output(Output::Acknowledged);
             }
         }
     }
@@ -248,20 +236,20 @@ fn psync(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         return Ok(());
     }
     if args.len() > 3 && is(args[3], "failover") {
-        cx.engine.not_in_cluster(NO_FAILOVER)?;
-        cx.engine.not_in_sync_mode()?;
+        cx.not_in_cluster(NO_FAILOVER)?;
+        cx.not_in_sync_mode()?;
         // What would stand against the synchronization has to be known before we become a master for it.
         args::int(args[2])?;
         if !reply.buf.is_empty() {
             return Err(CommandError::new("ERR SYNC and PSYNC are invalid with pending output"));
         }
-        let now_ms = cx.engine.monotonic_ms();
-        cx.engine.replication.take_over(now_ms, args[1]).map_err(CommandError::new)?;
-        cx.engine.promoted();
+        let now_ms = cx.monotonic_ms();
+        cx.replication_mut().take_over(now_ms, args[1]).map_err(CommandError::new)?;
+        cx.promoted();
         let client = client::line(cx.session, cx.now_ms());
         let text = format!("MASTER MODE enabled (failover request from '{client}')");
-        cx.engine.replication.feed.log(Level::Notice, text);
-        cx.engine.output(Output::RoleChanged);
+        cx.replication_mut().feed.log(Level::Notice, text);
+        cx.output(Output::RoleChanged);
     }
     attach(cx, Some((args[1], args[2])), reply)
 }
@@ -273,7 +261,8 @@ fn sync(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// Makes the connection a replica's; all that it is sent from now on comes from the feed.
 fn attach(cx: &mut Cx<'_>, psync: Option<(&[u8], &[u8])>, reply: &mut Reply) -> Handled {
-    let session = &mut *cx.session;
+    let now_ms = cx.monotonic_ms();
+    let (replication, session) = cx.replication_and_session();
     if session.class == Class::Replica {
         return Ok(());
     }
@@ -284,16 +273,15 @@ fn attach(cx: &mut Cx<'_>, psync: Option<(&[u8], &[u8])>, reply: &mut Reply) -> 
         peer_ip: peer_ip.trim_start_matches('[').trim_end_matches(']'),
         pending_output: !reply.buf.is_empty(),
     };
-    if cx.engine.replication.feed.offers_dual_channel(&request) {
+    if replication.feed.offers_dual_channel(&request) {
         reply.simple("DUALCHANNELSYNC");
         return Ok(());
     }
-    let now_ms = cx.engine.monotonic_ms();
-    let replica = cx.engine.replication.feed.handle_sync(now_ms, &request).map_err(CommandError::new)?;
+    let replica = replication.feed.handle_sync(now_ms, &request).map_err(CommandError::new)?;
     session.class = Class::Replica;
     session.replica = Some(replica);
     let client = session.id;
-    cx.engine.output(Output::AttachReplica { client, replica });
+    cx.output(Output::AttachReplica { client, replica });
     Ok(())
 }
 
@@ -312,7 +300,7 @@ fn timeout_ms(arg: &[u8], now_ms: i64) -> Result<u64, CommandError> {
 
 /// WAIT numreplicas timeout: the replicas that have the client's last write.
 fn wait(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    if !cx.engine.is_master() {
+    if !cx.is_master() {
         return Err(CommandError::new(
             "ERR WAIT cannot be used with replica instances. Please also note that since Redis 4.0 if a replica is configured to be writable (which is not the default) writes to replicas are just local and are not propagated.",
         ));
@@ -327,11 +315,11 @@ fn wait(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// Answers at once if what is waited for is there, or if nothing can be waited for.
 fn wait_for(cx: &mut Cx<'_>, wait: Wait, reply: &mut Reply) {
-    let have = wait.have(cx.engine);
+    let have = cx.progress_of(&wait);
     if wait.is_met(have) || cx.in_exec {
         return wait.answer(have, reply);
     }
-    cx.engine.replication.feed.request_acks();
+    cx.replication_mut().feed.request_acks();
     cx.pend(Task::Wait(wait), reply);
 }
 
@@ -349,12 +337,12 @@ fn waitaof(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         return Err(CommandError::new("ERR value is out of range, must be positive"));
     }
     let timeout_ms = timeout_ms(args[3], cx.now_ms())?;
-    if !cx.engine.is_master() {
+    if !cx.is_master() {
         return Err(CommandError::new(
             "ERR WAITAOF cannot be used with replica instances. Please also note that writes to replicas are just local and are not propagated.",
         ));
     }
-    if local > 0 && !cx.engine.config.appendonly {
+    if local > 0 && !cx.config().appendonly {
         return Err(CommandError::new(NO_FILE));
     }
     let (offset, local) = (cx.session.write_offset, local > 0);
@@ -479,7 +467,10 @@ mod tests {
         h.engine.settle_stream();
         h.engine.replication.feed.snapshot_started(0).expect("asked for when the replica came");
         h.engine.replication.feed.snapshot_finished(0, true);
-        h.engine.replication.feed.payload_sent(0, h.engine.clients.get(replica).unwrap().replica.unwrap());
+        h.engine
+            .replication
+            .feed
+            .payload_sent(0, h.engine.clients.sessions.get(replica).unwrap().replica.unwrap());
         let offset = h.engine.effects.offset();
         h.run_as(replica, &format!("REPLCONF ACK {offset} FACK {}", offset - 1));
         assert_eq!(h.run("WAIT 1 100"), ":1\r\n");

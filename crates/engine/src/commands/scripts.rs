@@ -38,16 +38,17 @@ const HELP: &[&str] = &[
 
 /// EVAL script numkeys key … arg …
 fn eval(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.show_to_monitors(cx.session, cx.command, args);
+    cx.show_to_monitors(args);
     let keys = key_count(args::int(args[2])?, args)?;
-    let (sha, code) = cx.engine.script_of(args[1], cx.engine.applying)?;
-    if let (Some(inbox), Some(outside), false) =
-        (&mut cx.session.debugger, &cx.engine.scripts.outside, cx.in_exec)
+    let (sha, code) = cx.script_of(args[1], cx.is_replayed())?;
+    if cx.session.debugger.is_some()
+        && !cx.in_exec
+        && let Some(outside) = &cx.scripts().outside
     {
         let started = outside.start_debugger(cx.session.id);
         started.map_err(|why| CommandError::new(format!("ERR Can't start the debugger's thread: {why}")))?;
         // The debugger answers.
-        inbox.has_begun = true;
+        cx.session.debugger.iter_mut().for_each(|inbox| inbox.has_begun = true);
         cx.session.tell_debugger(args);
         return Ok(());
     }
@@ -56,12 +57,12 @@ fn eval(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// EVALSHA sha1 numkeys key … arg …
 fn evalsha(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.show_to_monitors(cx.session, cx.command, args);
+    cx.show_to_monitors(args);
     let keys = key_count(args::int(args[2])?, args)?;
     if cx.session.debugger.is_some() {
         return Err(CommandError::new("ERR Please use EVAL instead of EVALSHA for debugging"));
     }
-    let found = cx.engine.scripts.cache.call_by_sha(args[1]);
+    let found = cx.scripts_mut().cache.call_by_sha(args[1]);
     let (sha, code) =
         found.ok_or_else(|| CommandError::new("NOSCRIPT No matching script. Please use EVAL."))?;
     cx.run_script(&sha, code, args, keys, reply)
@@ -96,7 +97,7 @@ fn debug(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 fn exists(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     reply.array(args.len() - 2);
     for sha in &args[2..] {
-        reply.integer(cx.engine.scripts.cache.flags_of(sha).is_some().into());
+        reply.integer(cx.scripts().cache.flags_of(sha).is_some().into());
     }
     Ok(())
 }
@@ -105,9 +106,9 @@ fn exists(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 fn flush(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let later = frees_later(&args[2..])
         .ok_or_else(|| CommandError::new("ERR SCRIPT FLUSH only support SYNC|ASYNC option"))?;
-    let cache = std::mem::take(&mut cx.engine.scripts.cache);
+    let cache = std::mem::take(&mut cx.scripts_mut().cache);
     if later {
-        cx.engine.keyspace.free_later(cache.count(), cache);
+        cx.free_later(cache.count(), cache);
     }
     reply.ok();
     Ok(())
@@ -124,7 +125,7 @@ pub(super) fn frees_later(options: &[&[u8]]) -> Option<bool> {
 
 /// SCRIPT KILL and FUNCTION KILL.
 pub(super) fn kill(cx: &mut Cx<'_>, family: Family, reply: &mut Reply) -> Handled {
-    let busy = cx.engine.scripts.busy.as_mut();
+    let busy = cx.scripts_mut().busy.as_mut();
     busy.ok_or_else(|| CommandError::new("NOTBUSY No scripts in execution right now."))?.kill(family)?;
     reply.ok();
     Ok(())
@@ -132,6 +133,6 @@ pub(super) fn kill(cx: &mut Cx<'_>, family: Family, reply: &mut Reply) -> Handle
 
 /// SCRIPT LOAD script.
 fn load(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    reply.bulk(&cx.engine.script_of(args[2], true)?.0);
+    reply.bulk(&cx.script_of(args[2], true)?.0);
     Ok(())
 }

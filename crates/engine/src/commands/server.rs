@@ -10,7 +10,6 @@ use super::introspection::{COMMAND_HELP, Catalogue};
 use super::spec::CommandSpec;
 use super::{COMMANDS, Cx, Row, table};
 use crate::error::{CommandError, Handled, SYNTAX};
-use crate::facts::ShutdownPhase;
 use crate::request::{Output, Shutdown, Task};
 use crate::session::Class;
 
@@ -78,7 +77,7 @@ fn command_info(_cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled 
 
 /// TIME: seconds and microseconds.
 fn time(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let now_us = cx.engine.now_us();
+    let now_us = cx.now_us();
     reply.array(2);
     reply.bulk_integer(now_us / 1_000_000);
     reply.bulk_integer(now_us % 1_000_000);
@@ -87,7 +86,7 @@ fn time(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// LASTSAVE.
 fn lastsave(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    reply.integer(cx.engine.facts.persistence.last_save_ms / 1000);
+    reply.integer(cx.facts().persistence.last_save_ms / 1000);
     Ok(())
 }
 
@@ -123,23 +122,23 @@ fn shutdown(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             _ => return Err(SYNTAX),
         }
     }
-    if let (Some(busy), false) = (&mut cx.engine.scripts.busy, abort) {
+    if let (Some(busy), false) = (&mut cx.scripts_mut().busy, abort) {
         // Half a script must not be saved. The script's thread ends the process, so there is no reply.
         busy.ends_process |= how.save == Some(false);
         return if busy.ends_process { Ok(()) } else { Err(busy.error()) };
     }
     if !abort {
-        cx.engine.facts.process.shutdown.get_or_insert(ShutdownPhase::Requested);
+        cx.note_shutdown_request();
         cx.pend(Task::Shutdown(how), reply);
         return Ok(());
     }
     if how != Shutdown::default() {
         return Err(SYNTAX);
     }
-    if cx.engine.facts.process.shutdown.is_none() {
+    if cx.facts().process.shutdown.is_none() {
         return Err(CommandError::new("ERR No shutdown in progress."));
     }
-    cx.engine.output(Output::AbortShutdown);
+    cx.output(Output::AbortShutdown);
     reply.ok();
     Ok(())
 }
@@ -147,7 +146,7 @@ fn shutdown(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 /// MONITOR.
 fn monitor(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     if cx.session.class == Class::Normal {
-        cx.engine.set_monitor(cx.session, true);
+        cx.set_monitor(true);
         reply.ok();
     }
     Ok(())

@@ -11,9 +11,9 @@ use super::lists::reply_entry;
 use super::random::{Draws, repeat};
 use super::work::READ_AT_ONCE;
 use super::{Cx, Row, args, table};
-use crate::Engine;
 use crate::config::KeyspaceEvents;
 use crate::error::{Handled, NOT_POSITIVE, SYNTAX};
+use crate::parts::Settings;
 use crate::typed::{as_set, as_set_mut};
 
 mod combine;
@@ -44,7 +44,7 @@ pub const ROWS: &[Row] = &[
 /// The most members that one SREM in the stream names, for an SPOP of many.
 const MEMBERS_PER_EFFECT: usize = 1024;
 
-impl Engine {
+impl Settings {
     /// The directives that shape sets, with the seed of their hash.
     pub fn set_limits(&self) -> SetLimits {
         SetLimits {
@@ -59,7 +59,7 @@ impl Engine {
 /// Adds members to the set at `key`, which is made if there is none; returns how many are new.
 #[inline(always)]
 fn add(cx: &mut Cx<'_>, key: &[u8], members: &[&[u8]]) -> Result<usize, crate::error::CommandError> {
-    let limits = cx.engine.set_limits();
+    let limits = cx.settings().set_limits();
     let add = |set: &mut Set| {
         set.prepare_growth(members.len(), &limits);
         members.iter().filter(|member| set.add(member, &limits)).count()
@@ -180,7 +180,7 @@ fn smembers(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// SRANDMEMBER key [count].
 fn srandmember(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let mut rng = Xoshiro256PlusPlus::seed_from_u64(cx.engine.rng.random());
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(cx.rng().random());
     let draws = match &args[2..] {
         [] => {
             match cx.read(args[1]).map(as_set).transpose()?.and_then(|set| set.random(&mut rng)) {
@@ -228,7 +228,7 @@ fn spop(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         }
         _ => return Err(SYNTAX),
     };
-    let mut rng = Xoshiro256PlusPlus::seed_from_u64(cx.engine.rng.random());
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(cx.rng().random());
     let Some(mut object) = cx.open(key) else {
         match count {
             Some(_) => reply.set(0),
@@ -244,7 +244,7 @@ fn spop(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         cx.delete(key);
         cx.commit_many(key, KeyspaceEvents::SET, "spop", len);
         cx.note(key, KeyspaceEvents::GENERIC, "del");
-        let verb: &[u8] = if cx.engine.config.lazyfree_lazy_server_del { b"UNLINK" } else { b"DEL" };
+        let verb: &[u8] = if cx.config().lazyfree_lazy_server_del { b"UNLINK" } else { b"DEL" };
         cx.effect(&[verb, key]);
         return Ok(());
     }

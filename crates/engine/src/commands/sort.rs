@@ -132,14 +132,14 @@ impl Item {
 
 /// SORT key [BY pattern] [LIMIT offset count] [GET pattern …] [ASC|DESC] [ALPHA] [STORE destination].
 fn sort(cx: &mut Cx<'_>, args: &[&[u8]], may_store: bool, reply: &mut Reply) -> Handled {
-    let may_follow = cx.engine.may_read_all_keys(cx.session, cx.command, args);
+    let may_follow = cx.may_read_all_keys(args);
     let mut options = Options::parse(&args[2..], may_store, may_follow)?;
     // Patterns lead to keys of any slot.
     if options.by.is_some_and(|pattern| pattern.contains(&b'*')) {
-        cx.engine.not_in_cluster("ERR BY option of SORT denied in Cluster mode.")?;
+        cx.not_in_cluster("ERR BY option of SORT denied in Cluster mode.")?;
     }
     if !options.get.is_empty() {
-        cx.engine.not_in_cluster("ERR GET option of SORT denied in Cluster mode.")?;
+        cx.not_in_cluster("ERR GET option of SORT denied in Cluster mode.")?;
     }
     let source = cx.read(args[1]).map_or(Ok(Source::List(List::new())), Source::try_from)?;
     if options.by.is_none() && options.get.is_empty() && options.store.is_none() {
@@ -148,7 +148,7 @@ fn sort(cx: &mut Cx<'_>, args: &[&[u8]], may_store: bool, reply: &mut Reply) -> 
     }
     let (elements, is_set) = (source.elements(), matches!(source, Source::Set(_)));
     let mut constant = options.by.is_some_and(|by| !by.contains(&b'*'));
-    if constant && is_set && (options.store.is_some() || cx.engine.scripts.is_calling) {
+    if constant && is_set && (options.store.is_some() || cx.in_script()) {
         // What is stored, or what a script sees, must not depend on the order that a set happens to have.
         constant = false;
         options.order.alpha = true;
@@ -305,7 +305,7 @@ fn follow(cx: &mut Cx<'_>, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>> {
     let rest = &pattern[star + 1..];
     let arrow = rest.windows(2).position(|w| w == b"->").filter(|arrow| arrow + 2 < rest.len());
     let key = [&pattern[..star], element, &rest[..arrow.unwrap_or(rest.len())]].concat();
-    let now_ms = cx.engine.field_clock_ms();
+    let now_ms = cx.field_clock_ms();
     let object = cx.read(&key)?;
     let text = match arrow {
         Some(arrow) => as_hash(object).ok()?.get_live(&rest[arrow + 2..], now_ms)?.to_bytes(),
@@ -337,7 +337,7 @@ fn store(cx: &mut Cx<'_>, key: &[u8], outputs: Vec<Option<Vec<u8>>>, reply: &mut
         return;
     }
     let outputs: Vec<Vec<u8>> = outputs.into_iter().map(Option::unwrap_or_default).collect();
-    let limits = cx.engine.list_limits();
+    let limits = cx.settings().list_limits();
     let mut list = List::new();
     list.push_back_all(outputs.iter().map(Vec::as_slice), &limits);
     let existed = cx.exists_for_write(key);

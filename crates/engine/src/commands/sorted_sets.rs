@@ -1,7 +1,7 @@
 //! Commands on sorted sets: members one by one. Ranges, pops, combinations and random members have files of their own.
 
 mod combine;
-mod pop;
+pub(super) mod pop;
 mod random;
 pub mod ranges;
 #[cfg(test)]
@@ -201,7 +201,7 @@ pub(super) fn zadd(cx: &mut Cx<'_>, args: &[&[u8]], add: bool, reply: &mut Reply
         pairs.push((float(pair[0])?, pair[1]));
     }
     let key = args[1];
-    let limits = cx.engine.sorted_set_limits();
+    let limits = cx.settings().sorted_set_limits();
     let (mut added, mut changed, mut score) = (0, 0, None);
     let mut apply = |set: &mut SortedSet| -> Handled {
         for (new, member) in &pairs {

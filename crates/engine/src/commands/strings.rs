@@ -161,8 +161,7 @@ fn set(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 
 /// Stores a string and says so; the effect is the caller's.
 fn store(cx: &mut Cx<'_>, key: &[u8], value: &[u8], at_ms: Option<i64>, keep_ttl: bool) {
-    let db = cx.db();
-    cx.engine.set_string(db, key, value, at_ms, keep_ttl);
+    cx.set_string(key, value, at_ms, keep_ttl);
     cx.commit(key, KeyspaceEvents::STRING, "set");
 }
 
@@ -241,24 +240,23 @@ fn getex(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         Some((unit, time)) => Some((unit, unit.positive_at_ms(time, now_ms, "getex")?)),
         None => None,
     };
-    let db = cx.db();
     if let Some(object) = cx.peek(key) {
         reply_string(object, reply)?;
     }
     match at_ms {
-        Some((unit, at_ms)) if !unit.is_relative() && at_ms < now_ms && cx.engine.may_expire() => {
+        Some((unit, at_ms)) if !unit.is_relative() && at_ms < now_ms && cx.may_expire() => {
             cx.delete(key);
             cx.commit(key, KeyspaceEvents::GENERIC, "del");
-            let verb: &[u8] = if cx.engine.config.lazyfree_lazy_expire { b"UNLINK" } else { b"DEL" };
+            let verb: &[u8] = if cx.config().lazyfree_lazy_expire { b"UNLINK" } else { b"DEL" };
             cx.effect(&[verb, key]);
         }
         Some((_, at_ms)) => {
-            cx.engine.set_expiry(db, key, Some(at_ms));
+            cx.set_expiry(key, Some(at_ms));
             cx.commit(key, KeyspaceEvents::GENERIC, "expire");
             cx.effect(&[b"PEXPIREAT", key, itoa::Buffer::new().format(at_ms).as_bytes()]);
         }
         None if persist && cx.peek(key).is_some_and(|o| o.expires()) => {
-            cx.engine.set_expiry(db, key, None);
+            cx.set_expiry(key, None);
             cx.commit(key, KeyspaceEvents::GENERIC, "persist");
             cx.effect(&[b"PERSIST", key]);
         }
@@ -316,7 +314,7 @@ fn strlen(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 /// The largest string a command may make, in bytes.
 fn check_len(cx: &Cx<'_>, len: usize) -> Handled {
     // The data sent by a master was accepted there.
-    if !cx.engine.applying && len as u64 > cx.engine.config.proto_max_bulk_len {
+    if !cx.is_replayed() && len as u64 > cx.config().proto_max_bulk_len {
         return Err(error::STRING_TOO_LONG);
     }
     Ok(())

@@ -1,15 +1,12 @@
 //! MULTI, EXEC, DISCARD, WATCH, UNWATCH.
 
-use std::sync::Arc;
-
-use redoubt_wire::acl::Context;
 use redoubt_wire::resp::reply::Reply;
 
 use super::{Cx, Row, table};
 use crate::error::Handled;
-use crate::execute::Caller;
+use crate::parts::Clients;
 use crate::session::Session;
-use crate::transaction::{Transaction, WatchedKey};
+use crate::transaction::Transaction;
 use crate::{Engine, error};
 
 /// The rows of this family.
@@ -36,7 +33,7 @@ fn discard(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     if !cx.session.tx.open {
         return Err(error::DISCARD_WITHOUT_MULTI);
     }
-    cx.engine.discard(cx.session);
+    cx.discard_transaction();
     reply.ok();
     Ok(())
 }
@@ -47,32 +44,23 @@ fn exec(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
         return Err(error::EXEC_WITHOUT_MULTI);
     }
     if cx.session.tx.aborted {
-        cx.engine.discard(cx.session);
+        cx.discard_transaction();
         return Err(error::EXEC_ABORT);
     }
     // The timer may have deleted a watched key since the last command of any client.
-    cx.engine.tell_watchers(cx.session);
-    if cx.session.tx.dirty || cx.engine.watched_key_expired(cx.session) {
-        cx.engine.discard(cx.session);
+    cx.tell_watchers();
+    if cx.session.tx.dirty || cx.watched_key_expired() {
+        cx.discard_transaction();
         reply.null_array();
         return Ok(());
     }
     // The watches end first: what the transaction itself changes must not spoil the next one.
-    cx.engine.unwatch_all(cx.session);
+    cx.unwatch_all();
     let tx = std::mem::take(&mut cx.session.tx);
     reply.array(tx.queue.len());
     for queued in &tx.queue {
         let args = queued.args();
-        match cx.engine.permit(cx.session, queued.command, &args, Context::Multi) {
-            Ok(()) => {
-                cx.engine.call(cx.session, queued.command, &args, reply, Caller::Exec);
-            }
-            Err(denied) => {
-                let error = error::no_longer_permitted(denied.text_in_exec());
-                cx.engine.stats.count_error(error.code());
-                reply.error(&error.0);
-            }
-        }
+        cx.call_queued(queued.command, &args, reply);
     }
     Ok(())
 }
@@ -82,29 +70,37 @@ fn watch(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if cx.session.tx.open {
         return Err(error::WATCH_IN_MULTI);
     }
-    let db = cx.db();
-    for key in &args[1..] {
-        let key: Arc<[u8]> = Arc::from(*key);
-        let was_expired = cx.engine.past_expiry(db, &key);
-        if cx.engine.watch.watch(db, key.clone(), cx.session.id, was_expired) {
-            let was_alive = cx.engine.live_kind(db, &key).is_some();
-            cx.session.tx.watch(WatchedKey { db, key, was_alive });
-        }
-    }
+    args[1..].iter().for_each(|key| cx.watch(key));
     reply.ok();
     Ok(())
 }
 
 /// UNWATCH.
 fn unwatch(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.tell_watchers(cx.session);
-    cx.engine.unwatch_all(cx.session);
+    cx.tell_watchers();
+    cx.unwatch_all();
     cx.session.tx.dirty = false;
     reply.ok();
     Ok(())
 }
 
 impl Engine {
+    /// Whether `key` holds an object past its expiry that is still there.
+    pub(super) fn past_expiry(&self, db: usize, key: &[u8]) -> bool {
+        self.dataset
+            .keyspace
+            .find(db, key)
+            .and_then(|o| o.expiry_ms())
+            .is_some_and(|at| at < self.running.now_ms)
+    }
+
+    /// Whether a watched key that was alive at WATCH has run out of time since, deleted or not.
+    pub(super) fn watched_key_expired(&self, session: &Session) -> bool {
+        session.tx.watched.iter().any(|w| w.was_alive && self.past_expiry(w.db, &w.key))
+    }
+}
+
+impl Clients {
     /// Ends the session's transaction without running it.
     pub(crate) fn discard(&mut self, session: &mut Session) {
         self.tell_watchers(session);
@@ -117,16 +113,6 @@ impl Engine {
         for watched in std::mem::take(&mut session.tx.watched) {
             self.watch.unwatch(watched.db, &watched.key, session.id);
         }
-    }
-
-    /// Whether `key` holds an object past its expiry that is still there.
-    fn past_expiry(&self, db: usize, key: &[u8]) -> bool {
-        self.keyspace.find(db, key).and_then(|o| o.expiry_ms()).is_some_and(|at| at < self.now_ms)
-    }
-
-    /// Whether a watched key that was alive at WATCH has run out of time since, deleted or not.
-    fn watched_key_expired(&self, session: &Session) -> bool {
-        session.tx.watched.iter().any(|w| w.was_alive && self.past_expiry(w.db, &w.key))
     }
 }
 
@@ -155,7 +141,7 @@ mod tests {
                 h.run(line);
             }
             h.now_ms += 20;
-            h.engine.now_ms = h.now_ms;
+            h.engine.running.now_ms = h.now_ms;
             assert_eq!(h.engine.expire_step(0, 64).1, 1);
             assert_eq!(h.run(end), reply);
             h.run("MULTI");

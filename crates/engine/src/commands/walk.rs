@@ -79,8 +79,8 @@ impl Walk {
 
     /// Goes on for about [`KEYS_PER_TURN`] keys. Returns whether there is more to do.
     pub fn turn(&mut self, engine: &Engine) -> bool {
-        let identity = *self.identity.get_or_insert_with(|| engine.keyspace.identity(self.db));
-        let table = engine.keyspace.table_of(identity);
+        let identity = *self.identity.get_or_insert_with(|| engine.dataset.keyspace.identity(self.db));
+        let table = engine.dataset.keyspace.table_of(identity);
         let mut reply = Reply::new(Protocol::Resp2);
         let start = self.from;
         let mut visited = 0;
@@ -93,7 +93,7 @@ impl Walk {
                     return;
                 }
                 seen += 1;
-                let alive = object.expiry_ms().is_none_or(|at| at >= engine.now_ms);
+                let alive = object.expiry_ms().is_none_or(|at| at >= engine.running.now_ms);
                 if alive && filter.names(object.key()) && filter.types(object) {
                     reply.bulk(object.key());
                     *count += 1;

@@ -98,12 +98,12 @@ impl Cx<'_> {
     /// Answers with what `work` finds. Where that takes long, others are served meanwhile; in EXEC it is one step with the
     /// other commands.
     pub(super) fn carry_out(&mut self, mut work: Work, reply: &mut Reply) {
-        let mut unfinished = work.turn(self.engine);
+        let mut unfinished = self.advance(&mut work);
         if !self.in_exec && (unfinished || work.answers_slowly()) {
             return self.pend(Task::Work(Box::new(work)), reply);
         }
         while unfinished {
-            unfinished = work.turn(self.engine);
+            unfinished = self.advance(&mut work);
         }
         work.answer(reply);
     }
@@ -122,7 +122,7 @@ mod tests {
         let mut h = Harness::new();
         let numbers: Vec<String> = (0..2000).rev().map(|n| n.to_string()).collect();
         h.run(&format!("RPUSH l {}", numbers.join(" ")));
-        let Some(object) = h.engine.keyspace.find(0, b"l") else { panic!("no list") };
+        let Some(object) = h.engine.dataset.keyspace.find(0, b"l") else { panic!("no list") };
         let work = Work::Sort(Sort::plain(object).unwrap());
         assert!(work.answers_slowly());
         h.run("DEL l");

@@ -41,11 +41,11 @@ impl Engine {
             }
         };
         session.last_command = Some(command);
-        if self.holds.any() && self.holds.hold_back(session, command, args) {
+        if self.clients.holds.any() && self.clients.holds.hold_back(session, command, args) {
             session.blocked = true;
             return Err(Executed::Paused);
         }
-        let saw_keys = self.saw_keys;
+        let saw_keys = self.running.saw_keys;
         let allowed = match command.spec.accepts(args.len()) {
             true => self.gates(session, command, args),
             false => Err(error::wrong_arity(&command.full_name)),
@@ -57,9 +57,9 @@ impl Engine {
             self.turn_away(session, command, error, reply);
             return Err(Executed::Done);
         }
-        if self.pauses.any() && self.held_back(session, command, args) {
+        if self.clients.pauses.any() && self.held_back(session, command, args) {
             // It has seen nothing yet, so it needs no proof from the in-sync set.
-            self.saw_keys = saw_keys;
+            self.running.saw_keys = saw_keys;
             session.blocked = true;
             return Err(Executed::Paused);
         }
@@ -71,7 +71,7 @@ impl Engine {
             reply.simple("QUEUED");
             return Err(Executed::Done);
         }
-        self.units_apart = command.has(Flags::TOUCHES_ARBITRARY_KEYS);
+        self.running.units_apart = command.has(Flags::TOUCHES_ARBITRARY_KEYS);
         Ok(command)
     }
 
@@ -93,7 +93,7 @@ impl Engine {
     fn end_http(&mut self, session: &mut Session) {
         session.close_asap = true;
         let now_ms = self.monotonic_ms();
-        if let Some(line) = self.http_warnings.line(&session.addr, now_ms) {
+        if let Some(line) = self.clients.http_warnings.line(&session.addr, now_ms) {
             self.output(Output::Log(line));
         }
     }
@@ -110,18 +110,18 @@ impl Engine {
             session.tx.aborted = true;
         }
         if let Some(command) = command {
-            self.stats.by_command[command.index].rejected += 1;
+            self.figures.stats.by_command[command.index].rejected += 1;
             if command.spec.name == "exec" {
-                self.discard(session);
+                self.clients.discard(session);
             }
             // A refused EXEC says that it ends its transaction. Clients of a cluster need their errors as they are.
             if command.spec.name == "exec" && !error.is_of_routing() {
                 let text = format!("EXECABORT Transaction discarded because of: {}", error.0);
-                self.stats.count_error("EXECABORT");
+                self.figures.stats.count_error("EXECABORT");
                 return reply.error(&text);
             }
         }
-        self.stats.count_error(error.code());
+        self.figures.stats.count_error(error.code());
         reply.error(&error.0);
     }
 }

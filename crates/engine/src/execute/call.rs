@@ -23,44 +23,46 @@ impl Engine {
         caller: Caller,
     ) -> Executed {
         let start = reply.buf.len();
-        let holes = self.holes.len();
-        let (commits, effects) = (self.commits, self.effects_seen);
-        let mut cx = Cx { engine: self, session, command, in_exec: !caller.may_wait() };
+        let holes = self.running.holes.len();
+        let (commits, effects) = (self.running.commits, self.running.effects_seen);
+        let mut cx = Cx::new(self, session, command, !caller.may_wait());
         let result = (command.handler)(&mut cx, args, reply);
         debug_assert!(
-            (self.commits > commits) == (self.effects_seen > effects),
+            (self.running.commits > commits) == (self.running.effects_seen > effects),
             "{} made {} commits and {} effects",
             command.full_name,
-            self.commits - commits,
-            self.effects_seen - effects
+            self.running.commits - commits,
+            self.running.effects_seen - effects
         );
-        if self.has_key_observers {
-            if std::mem::take(&mut self.has_begun_to_wait) {
+        if self.running.has_key_observers {
+            if std::mem::take(&mut self.running.has_begun_to_wait) {
                 // It is counted when it is answered, and shown to monitors once.
-                if !self.is_serving {
+                if !self.running.is_serving {
                     self.feed_monitors(session, command, args);
                 }
                 return Executed::Waits;
             }
-            self.note_keys(session, command, args, self.effects_seen > effects);
+            self.note_keys(session, command, args, self.running.effects_seen > effects);
         }
-        let failed = result.is_err() || reply.buf.get(start) == Some(&b'-') && self.holes.len() == holes;
+        let failed =
+            result.is_err() || reply.buf.get(start) == Some(&b'-') && self.running.holes.len() == holes;
         if failed {
             self.fail(result, start, holes, reply);
         }
-        let tick = (self.ticks)();
-        let mut spent = tick.saturating_sub(std::mem::replace(&mut self.last_tick, tick));
-        if let Some(Hole { task: Task::Freeze { us }, .. }) = self.holes.get(holes..).and_then(<[Hole]>::last)
+        let tick = (self.driver.ticks)();
+        let mut spent = tick.saturating_sub(std::mem::replace(&mut self.running.last_tick, tick));
+        if let Some(Hole { task: Task::Freeze { us }, .. }) =
+            self.running.holes.get(holes..).and_then(<[Hole]>::last)
         {
             // DEBUG SLEEP takes its time when the handler is long through.
             spent += us * 1000;
         }
         self.count_call(session, command, args, spent);
-        if !self.monitors.is_empty() && !self.is_serving {
+        if !self.clients.monitors.is_empty() && !self.running.is_serving {
             self.feed_monitors(session, command, args);
         }
         if failed {
-            self.stats.by_command[command.index].failed += 1;
+            self.figures.stats.by_command[command.index].failed += 1;
         }
         Executed::Done
     }
@@ -68,11 +70,11 @@ impl Engine {
     /// Counts a call that took `ns`, and gives it to the slow log.
     #[inline(always)]
     fn count_call(&mut self, session: &Session, command: &Command, args: &[&[u8]], ns: u64) {
-        self.stats.commands += 1;
-        let stats = &mut self.stats.by_command[command.index];
+        self.figures.stats.commands += 1;
+        let stats = &mut self.figures.stats.by_command[command.index];
         stats.calls += 1;
         stats.ns += ns;
-        if self.config.latency_tracking {
+        if self.settings.config.latency_tracking {
             stats.latency.record(ns / 1000 * 1000);
         }
         self.log_if_slow(session, command, args, ns / 1000);
@@ -83,11 +85,11 @@ impl Engine {
     fn fail(&mut self, result: Handled, start: usize, holes: usize, reply: &mut Reply) {
         if let Err(error) = result {
             reply.buf.truncate(start);
-            self.holes.truncate(holes);
+            self.running.holes.truncate(holes);
             reply.error(&error.0);
         }
         if !std::mem::take(&mut self.scripts.error_is_counted) {
-            self.stats.count_error(error_code(&reply.buf[start + 1..]));
+            self.figures.stats.count_error(error_code(&reply.buf[start + 1..]));
         }
     }
 
@@ -96,7 +98,7 @@ impl Engine {
         self.remember_keys(session, command, args);
         if has_changed && matches!(command.spec.name, "flushall" | "flushdb" | "swapdb") {
             self.invalidate_all();
-            self.watch.make_all_ready();
+            self.clients.watch.make_all_ready();
         }
     }
 }

@@ -9,7 +9,7 @@ fn a_lock_behind_a_slow_command_gets_its_whole_time() {
     use std::sync::atomic::Ordering::Relaxed;
     static NOW_NS: AtomicU64 = AtomicU64::new(0);
     let mut h = Harness::new();
-    h.engine.ticks = || NOW_NS.load(Relaxed);
+    h.engine.driver.ticks = || NOW_NS.load(Relaxed);
     let mut batch = h.engine.begin(h.client, h.now_ms).unwrap();
     let mut reply = super::Reply::new(batch.session().protocol);
     NOW_NS.store(1_400_000_000, Relaxed);

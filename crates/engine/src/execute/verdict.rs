@@ -106,11 +106,11 @@ impl Engine {
             && !session.tx.open
             && !session.in_pubsub()
             && session.debugger.is_none()
-            && !self.has_key_observers
+            && !self.running.has_key_observers
             // A WATCH in this very batch has not set `has_key_observers`.
-            && self.watch.is_empty()
-            && !self.holds.any()
-            && !self.pauses.any()
+            && self.clients.watch.is_empty()
+            && !self.clients.holds.any()
+            && !self.clients.pauses.any()
             && !self.scripts.is_busy()
     }
 }

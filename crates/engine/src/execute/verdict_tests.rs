@@ -147,7 +147,7 @@ fn outcome(lines: &[&str], others: &str, room: Option<usize>) -> [String; 6] {
         ),
         String::from_utf8_lossy(h.engine.effects.bytes()).into_owned(),
         format!("{:?}", h.engine.take_outputs()),
-        format!("{:?}", h.engine.stats),
+        format!("{:?}", h.engine.figures.stats),
     ]
 }
 
@@ -186,9 +186,9 @@ proptest! {
 fn each_command_of_a_pipeline_has_its_own_time() {
     thread_local!(static NS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) });
     let mut h = Harness::new();
-    h.engine.ticks = || NS.replace(NS.get() + 30_000_000);
+    h.engine.driver.ticks = || NS.replace(NS.get() + 30_000_000);
     assert_eq!(run(&mut h, &["RPUSH l b"; 3], Some(usize::MAX)).1, [3]);
-    h.engine.ticks = || 0;
+    h.engine.driver.ticks = || 0;
     assert_eq!(h.run("SLOWLOG LEN"), ":3\r\n");
     assert!(h.run("INFO commandstats").contains("calls=3,usec=90000,"));
 }

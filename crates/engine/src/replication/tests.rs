@@ -12,9 +12,9 @@ const SAVED: &str = "5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a";
 fn a_master_introduces_itself_only_when_it_knows_what_it_holds() {
     let mut h = Harness::new();
     h.run("REPLCONF capa introduction");
-    h.engine.loading = Loading::Exclusive;
+    h.engine.dataset.loading = Loading::Exclusive;
     assert!(h.run("REPLCONF version 7.2.6").starts_with("-LOADING"));
-    h.engine.loading = Loading::No;
+    h.engine.dataset.loading = Loading::No;
     assert!(h.run("REPLCONF version 7.2.6").starts_with("+OK replid="));
 }
 
@@ -33,9 +33,9 @@ fn a_master_that_forgot_refuses_writes_until_somebody_decides() {
 /// A node that was started with an RDB file of a master at offset 99.
 fn restarted(guard: bool) -> Harness {
     let mut h = Harness::new();
-    h.engine.config.master_rejoin_guard = guard;
-    h.engine.facts.process.run_id = "c0ffee".into();
-    h.engine.now_ms = h.now_ms;
+    h.engine.settings.config.master_rejoin_guard = guard;
+    h.engine.figures.facts.process.run_id = "c0ffee".into();
+    h.engine.running.now_ms = h.now_ms;
     let replid = ReplId::parse(SAVED.as_bytes()).expect("forty characters");
     h.engine.restore_history(&Restored { replid, offset: 99, db: 3 });
     let key = |name: &str, expiry_ms| RdbKey {
@@ -94,7 +94,7 @@ fn a_node_that_is_configured_to_follow_is_a_replica_while_it_loads() {
     let master = MasterAddress { host: "10.0.0.1".into(), port: 6379 };
     h.engine = Engine::new(Config { replicaof: Some(master), ..Config::default() }, 1, || 0);
     h.client = h.engine.connect("127.0.0.1:50001", "127.0.0.1:6379", -1, h.now_ms);
-    h.engine.loading = Loading::Exclusive;
+    h.engine.dataset.loading = Loading::Exclusive;
     let is_replica = |h: &mut Harness, link: &str| {
         let info = h.run("INFO replication");
         assert!(info.contains("role:slave\r\nmaster_host:10.0.0.1\r\nmaster_port:6379\r\n"), "{info}");
@@ -110,7 +110,7 @@ fn a_node_that_is_configured_to_follow_is_a_replica_while_it_loads() {
     let info = h.run("INFO replication");
     assert!(info.contains("slave_repl_offset:1\r\n"), "it does not hold yet what the file does: {info}");
     assert!(h.engine.replication.poll_output(None).is_none(), "it connects when it has loaded");
-    h.engine.loading = Loading::No;
+    h.engine.dataset.loading = Loading::No;
     h.engine.follow_from_start();
     is_replica(&mut h, "$10\r\nconnecting\r\n");
     assert_eq!(shake_hands(&mut h), format!("PSYNC {SAVED} 100"));
@@ -122,7 +122,7 @@ fn a_node_that_loads_its_own_file_takes_the_role_that_it_is_told() {
     let replid = ReplId::parse(SAVED.as_bytes()).expect("forty characters");
     let restored = Restored { replid, offset: 99, db: 3 };
     let start = |h: &mut Harness| {
-        h.engine.loading = Loading::Exclusive;
+        h.engine.dataset.loading = Loading::Exclusive;
         h.engine.replication.load_from_start();
         h.engine.restore_history(&restored);
     };
@@ -130,24 +130,24 @@ fn a_node_that_loads_its_own_file_takes_the_role_that_it_is_told() {
     assert_eq!(h.run("REPLICAOF 10.0.0.1 6379"), "+OK\r\n");
     assert!(h.run("INFO replication").contains("role:slave\r\nmaster_host:10.0.0.1\r\n"));
     assert!(h.engine.replication.poll_output(None).is_none(), "it connects when it has loaded");
-    h.engine.loading = Loading::No;
+    h.engine.dataset.loading = Loading::No;
     h.engine.follow_from_start();
     assert_eq!(shake_hands(&mut h), format!("PSYNC {SAVED} 100"));
 
     // Loaded again, as a replica, it is promoted before it has read how far the file goes.
-    h.engine.loading = Loading::Exclusive;
+    h.engine.dataset.loading = Loading::Exclusive;
     h.engine.replication.load_from_start();
-    h.engine.config.master_rejoin_guard = true;
+    h.engine.settings.config.master_rejoin_guard = true;
     assert_eq!(h.run("SLAVEOF NO ONE"), "+OK\r\n");
     h.engine.restore_history(&restored);
     assert!(h.run("INFO replication").contains("role:master\r\n"));
     assert!(h.run("SET k v").starts_with("-LOADING"));
-    h.engine.loading = Loading::No;
+    h.engine.dataset.loading = Loading::No;
     h.engine.follow_from_start();
     assert_eq!(h.run("SET k v"), "+OK\r\n", "who was told to be the master needs no other word");
 
     // A master's snapshot is another matter: who loads one is busy with its link.
-    h.engine.loading = Loading::Exclusive;
+    h.engine.dataset.loading = Loading::Exclusive;
     assert!(h.run("REPLICAOF 10.0.0.1 6379").starts_with("-LOADING"));
 }
 
@@ -161,7 +161,7 @@ fn a_snapshot_that_cannot_be_loaded_leaves_nothing_to_save() {
     while h.engine.replication.handle_master_bytes(0, &mut bytes).is_some() {}
     h.engine.begin_loading(false, false);
     h.engine.end_loading(None);
-    assert_eq!((h.engine.keyspace.len(), h.engine.stats.dirty), (0, 0));
+    assert_eq!((h.engine.dataset.keyspace.len(), h.engine.figures.stats.dirty), (0, 0));
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn a_user_confirms_a_former_master_with_replicaof_no_one() {
     assert_eq!(h.run("REPLICAOF NO ONE"), "+OK\r\n");
     assert!(!waits(&mut h));
     let mut h = restarted(true);
-    h.engine.config.master_rejoin_guard = false;
+    h.engine.settings.config.master_rejoin_guard = false;
     h.engine.configure_replication();
     assert!(!waits(&mut h));
 }
@@ -217,7 +217,11 @@ fn a_former_master_that_waits_continues_under_the_name_that_others_know() {
     let mut h = restarted(true);
     h.run("PUBLISH __sentinel__:hello something");
     h.engine.settle_stream();
-    assert_eq!(h.engine.keyspace.table(3).len(), 2, "what has expired may be deleted by the master alone");
+    assert_eq!(
+        h.engine.dataset.keyspace.table(3).len(),
+        2,
+        "what has expired may be deleted by the master alone"
+    );
     assert_eq!(psync_of(&mut h), format!("PSYNC {SAVED} 100"));
     assert_eq!(h.engine.replication.stream_db(), 3, "the stream goes on where the file says");
     assert!(h.run("SET k v").starts_with("-READONLY You can't write against a read only replica."));
@@ -226,7 +230,11 @@ fn a_former_master_that_waits_continues_under_the_name_that_others_know() {
 #[test]
 fn a_restarted_master_that_has_changed_its_data_cannot_go_back() {
     let mut h = restarted(false);
-    assert_eq!(h.engine.keyspace.table(3).len(), 1, "the expired key is gone, and replicas will hear of it");
+    assert_eq!(
+        h.engine.dataset.keyspace.table(3).len(),
+        1,
+        "the expired key is gone, and replicas will hear of it"
+    );
     let own = h.engine.replication.feed.lineage().replid();
     let psync = psync_of(&mut h);
     assert!(psync.starts_with(&format!("PSYNC {own} ")), "{psync}");

@@ -139,7 +139,7 @@ impl Export {
 impl Engine {
     /// Begins to read the slots of a job. Returns how many keys they have.
     pub fn begin_export(&mut self, name: Name, slots: Arc<SlotSet>) -> u64 {
-        let keys = slots.iter().map(|slot| self.keyspace.table(0).slot_len(slot) as u64).sum();
+        let keys = slots.iter().map(|slot| self.dataset.keyspace.table(0).slot_len(slot) as u64).sum();
         let from = slots.iter().next().map(start_of);
         self.resharding
             .exports
@@ -149,12 +149,12 @@ impl Engine {
 
     /// One turn of a job: the writes since the last turn, and behind them further keys of about `most_bytes`.
     pub fn read_export(&mut self, name: Name, most_bytes: usize) -> (Vec<u8>, Batch) {
-        let mut batch = Batch { version: self.config.rdb_version, ..Batch::default() };
+        let mut batch = Batch { version: self.settings.config.rdb_version, ..Batch::default() };
         let Some(export) = self.resharding.exports.get_mut(&name) else { return (Vec::new(), batch) };
         while let Some(from) = export.from
             && batch.has_room(most_bytes)
         {
-            export.from = self.keyspace.walk_slot(from, |object| batch.add(object)).or_else(|| {
+            export.from = self.dataset.keyspace.walk_slot(from, |object| batch.add(object)).or_else(|| {
                 batch.end_slot();
                 export.next_start(slot_at(from) + 1)
             });
@@ -167,7 +167,7 @@ impl Engine {
             && let Some(key) = export.spoiled.pop_first()
         {
             encode_command(&mut batch.commands, &[&b"UNLINK"[..], &key]);
-            self.keyspace.find(0, &key).into_iter().for_each(|object| batch.add(object));
+            self.dataset.keyspace.find(0, &key).into_iter().for_each(|object| batch.add(object));
             batch.end_slot();
         }
         (std::mem::take(&mut export.writes), batch)
@@ -176,8 +176,9 @@ impl Engine {
     /// About how many bytes a job has still to send; nothing while its walker is under way.
     pub fn export_backlog(&self, name: Name) -> Option<usize> {
         let export = self.resharding.exports.get(&name).filter(|export| export.from.is_none())?;
-        let size =
-            |key: &[u8]| 1 + self.keyspace.find(0, key).map_or(0, |object| object.memory_usage(SIZE_SAMPLES));
+        let size = |key: &[u8]| {
+            1 + self.dataset.keyspace.find(0, key).map_or(0, |object| object.memory_usage(SIZE_SAMPLES))
+        };
         // The last turn has to take them all.
         (export.spoiled.len() < KEYS_PER_TURN as usize)
             .then(|| export.writes.len() + export.spoiled.iter().map(|key| size(key)).sum::<usize>())
@@ -193,8 +194,8 @@ impl Engine {
 
     fn sort_effect(&mut self, args: &[&[u8]]) {
         let Ok(command) = COMMANDS.resolve_of_master(args) else { return };
-        let (named, keys) = (command.spec.keys_of(args).unwrap_or_default(), self.keyspace.table(0));
-        let limit = self.config.client_output_buffer_limit.replica.hard_bytes;
+        let (named, keys) = (command.spec.keys_of(args).unwrap_or_default(), self.dataset.keyspace.table(0));
+        let limit = self.settings.config.client_output_buffer_limit.replica.hard_bytes;
         let mut overrun = Vec::new();
         for (name, export) in &mut self.resharding.exports {
             let sent: SmallVec<[&[u8]; 8]> =

@@ -56,7 +56,7 @@ impl Import {
             parser: RequestParser::new(),
             replayer: engine.replayer(),
             memory_bytes: 0,
-            evicted_before: engine.stats.evicted_keys,
+            evicted_before: engine.figures.stats.evicted_keys,
             libraries: BTreeSet::new(),
         }
     }
@@ -86,7 +86,7 @@ impl Engine {
         let slots = job.slots.clone();
         let stored = if !self.may_expire() {
             Err("The target takes no writes: it is paused, or no longer a master".into())
-        } else if let Some(text) = self.facts.persistence.file.refusal() {
+        } else if let Some(text) = self.figures.facts.persistence.file.refusal() {
             Err(text.to_string())
         } else if self.crowds_out(&import, &before) || !self.make_room() {
             Err("Ran out of memory (OOM) during slot import: raise maxmemory on the target, or move fewer slots".into())
@@ -107,8 +107,9 @@ impl Engine {
         let whole =
             import.memory_bytes as f64 * progress.keys_total as f64 / progress.keys_done.max(1) as f64;
         let others: usize = self.resharding.imports.values().map(|other| other.memory_bytes).sum();
-        let evicts = self.config.maxmemory > 0 && self.stats.evicted_keys != import.evicted_before;
-        evicts && whole + others as f64 > self.config.maxmemory as f64 / 2.0
+        let evicts =
+            self.settings.config.maxmemory > 0 && self.figures.stats.evicted_keys != import.evicted_before;
+        evicts && whole + others as f64 > self.settings.config.maxmemory as f64 / 2.0
     }
 
     pub(super) fn store(
@@ -121,23 +122,25 @@ impl Engine {
             true => import.rest = bytes,
             false => import.rest.extend_from_slice(&bytes),
         }
-        if import.rest.len() as u64 > self.config.client_query_buffer_limit {
+        if import.rest.len() as u64 > self.settings.config.client_query_buffer_limit {
             return Err("A value is larger than the target's client-query-buffer-limit".into());
         }
         // The source has published the events of these writes.
-        let events = std::mem::take(&mut self.config.notify_keyspace_events);
-        self.loading = Loading::Async;
-        let before = (self.memory_used)();
+        let events = std::mem::take(&mut self.settings.config.notify_keyspace_events);
+        self.dataset.loading = Loading::Async;
+        let before = (self.driver.memory_used)();
         let stored = self.store_commands(import, slots);
-        import.memory_bytes = (import.memory_bytes + (self.memory_used)()).saturating_sub(before);
-        (self.loading, self.config.notify_keyspace_events) = (Loading::No, events);
+        import.memory_bytes = (import.memory_bytes + (self.driver.memory_used)()).saturating_sub(before);
+        (self.dataset.loading, self.settings.config.notify_keyspace_events) = (Loading::No, events);
         stored
     }
 
     fn store_commands(&mut self, import: &mut Import, slots: &SlotSet) -> Result<(), String> {
         let Import { rest, parser, replayer, libraries, .. } = import;
-        let limits =
-            Limits { max_bulk_len: self.config.client_query_buffer_limit as usize, ..Limits::default() };
+        let limits = Limits {
+            max_bulk_len: self.settings.config.client_query_buffer_limit as usize,
+            ..Limits::default()
+        };
         let mut at = 0;
         loop {
             at += match parser.parse(&rest[at..], &limits).map_err(|error| error.to_string())? {
@@ -177,13 +180,13 @@ impl Engine {
         if let [b"MSET", pairs @ ..] = args
             && let (pairs @ [_, ..], []) = pairs.as_chunks()
         {
-            let access = self.new_access(self.now_ms);
+            let access = self.settings.new_access(self.running.now_ms);
             for [key, value] in pairs {
                 let mut object = Object::new_string(key, value, None);
                 object.set_lru(access);
-                self.keyspace.put_within(slots, object).then_some(()).ok_or(FOREIGN)?;
+                self.dataset.keyspace.put_within(slots, object).then_some(()).ok_or(FOREIGN)?;
             }
-            self.stats.dirty += pairs.len() as u64;
+            self.figures.stats.dirty += pairs.len() as u64;
             return Ok(());
         }
         let command = COMMANDS.resolve_of_master(args).map_err(|error| error.0)?;
@@ -201,7 +204,7 @@ impl Engine {
             return Err(FOREIGN.into());
         }
         use ReplayError::{Database, Failed, Unknown};
-        self.replay(replayer, args, self.now_ms)
+        self.replay(replayer, args, self.running.now_ms)
             .map_err(|(Unknown(error) | Database(error) | Failed(error))| error.0.into())
     }
 }

@@ -57,7 +57,7 @@ impl Engine {
                 format!("The target cannot load the source's function library '{name}' ({error}): give both the same libraries")
             })?;
             brought.insert(name);
-            self.stats.dirty += 1;
+            self.figures.stats.dirty += 1;
             self.effects.append(0, &[b"FUNCTION", b"LOAD", b"REPLACE", code]);
             self.effects.end_unit();
         }

@@ -94,7 +94,7 @@ impl Data for Engine {
 
     fn note(&mut self, records: &[Record]) -> Mark {
         self.resharding.stale = true;
-        self.stats.dirty += 1;
+        self.figures.stats.dirty += 1;
         self.effects.append(0, &records_command(Record::write_all(records).as_bytes()));
         self.effects.end_unit();
         self.replication.feed.request_acks();
@@ -102,13 +102,13 @@ impl Data for Engine {
     }
 
     fn is_kept(&self, mark: Mark, replicas: usize) -> bool {
-        let syncs = self.config.appendfsync == AppendFsync::Always
-            && self.facts.persistence.file.mode == FileMode::On;
+        let syncs = self.settings.config.appendfsync == AppendFsync::Always
+            && self.figures.facts.persistence.file.mode == FileMode::On;
         self.replication.feed.count_acks(mark) >= replicas && (!syncs || self.has_on_disk(mark))
     }
 
     fn first_with_keys(&self, slots: &SlotSet) -> Option<u16> {
-        slots.iter().find(|slot| self.keyspace.table(0).stored_len(*slot) > 0)
+        slots.iter().find(|slot| self.dataset.keyspace.table(0).stored_len(*slot) > 0)
     }
 }
 
@@ -120,8 +120,8 @@ impl Engine {
     ) -> Result<R, CommandError> {
         let bus = self.member()?.bus.clone();
         self.take_orders();
-        let timeout_ms = u64::from(self.config.repl_timeout_secs) * 1000;
-        let pause_timeout_ms = self.config.slot_migration_pause_timeout_ms;
+        let timeout_ms = u64::from(self.settings.config.repl_timeout_secs) * 1000;
+        let pause_timeout_ms = self.settings.config.slot_migration_pause_timeout_ms;
         let mut migrations = std::mem::take(&mut self.resharding.migrations);
         let (mut act, mut result) = (Some(act), None);
         bus.visit(&mut |bus, now| {
@@ -147,7 +147,7 @@ impl Engine {
             return;
         }
         let (now, is_master, is_loaded) =
-            (self.migration_time(), self.is_master(), self.loading == Loading::No);
+            (self.migration_time(), self.is_master(), self.dataset.loading == Loading::No);
         let Resharding { migrations, exports, imports, driven, .. } = &mut self.resharding;
         if is_master && is_loaded {
             migrations.inherit(now);
@@ -194,14 +194,14 @@ impl Engine {
         }
         let recorded = self.resharding.recorded();
         let is_foreign = |slot: &u16| !map.is_of_my_shard(*slot) && map.importing_from(*slot).is_none();
-        self.keyspace.hide(recorded.iter().filter(is_foreign).collect());
+        self.dataset.keyspace.hide(recorded.iter().filter(is_foreign).collect());
         self.route_by(map);
         self.hold_slots(held);
     }
 
     /// Notes for how long commands were held back.
     fn time_holds(&mut self) {
-        let now_ns = (self.ticks)();
+        let now_ns = (self.driver.ticks)();
         let Resharding { migrations, held_since_ns, .. } = &mut self.resharding;
         for job in migrations.history_mut() {
             if matches!(job.phase, Phase::Holding | Phase::InDoubt) {
@@ -214,7 +214,7 @@ impl Engine {
 
     /// The time as jobs note it.
     pub fn migration_time(&self) -> Now {
-        Now { ms: self.monotonic_ms(), unix_ms: self.now_ms as u64 }
+        Now { ms: self.monotonic_ms(), unix_ms: self.running.now_ms as u64 }
     }
 
     /// Gives a job up, unless its handover has begun.
@@ -250,8 +250,8 @@ impl Engine {
     /// Takes the records that came with data.
     pub fn load_records(&mut self, text: &[u8]) {
         match Record::parse_all(text) {
-            _ if !self.config.cluster_enabled => {}
-            Some(records) if self.incoming.is_some() => self.resharding.incoming = records,
+            _ if !self.settings.config.cluster_enabled => {}
+            Some(records) if self.dataset.incoming.is_some() => self.resharding.incoming = records,
             Some(records) => self.resharding.set_records(records),
             None => self.output(Output::Log("The data hold a note on slot migrations that cannot be read: run `redoubt-node cluster check`".into())),
         }

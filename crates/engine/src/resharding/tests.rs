@@ -13,7 +13,7 @@ use crate::testing::Harness;
 
 fn by_slot() -> Harness {
     let mut h = Harness::new();
-    h.engine.keyspace = Keyspace::with_layout(Layout::BySlot, 16, [1, 2, 3, 4]);
+    h.engine.dataset.keyspace = Keyspace::with_layout(Layout::BySlot, 16, [1, 2, 3, 4]);
     h
 }
 
@@ -58,7 +58,7 @@ fn the_copy_equals_the_slots_whatever_is_written_during_the_walk() {
         let mut import = Import::new(target.client, &target.engine);
         source.run("SETRANGE {a}long 200000 x");
         // By the target's clock every key has expired.
-        target.engine.now_ms = source.now_ms + 1_000_000;
+        target.engine.running.now_ms = source.now_ms + 1_000_000;
         for turn in 0..=100 {
             for _ in 0..rng.random_range(0..30) {
                 let line = WRITES.choose(&mut rng).unwrap().replace("$1", keys.choose(&mut rng).unwrap());
@@ -80,7 +80,7 @@ fn the_copy_equals_the_slots_whatever_is_written_during_the_walk() {
         assert_eq!(source.engine.export_backlog(name), Some(0));
         source.engine.delete_moved_keys(&slots_of(&["stays"]));
         target.now_ms = source.now_ms;
-        assert!(source.engine.keyspace.len() > 20);
+        assert!(source.engine.dataset.keyspace.len() > 20);
         for key in keys.iter().map(String::as_str).chain(["{a}long"]) {
             for line in [format!("DEBUG DIGEST-VALUE {key}"), format!("PEXPIRETIME {key}")] {
                 let expected = source.run(&line);
@@ -118,7 +118,7 @@ fn an_import_changes_nothing_outside_of_its_slots() {
 fn hidden_keys_are_not_listed_and_do_not_expire() {
     let mut h = by_slot();
     h.run("MSET own 1 {a}early 1");
-    h.engine.keyspace.hide(slots_of(&["a"]));
+    h.engine.dataset.keyspace.hide(slots_of(&["a"]));
     for line in ["SET {a}late 1 PX 5", "HSET {a}hash f 1", "HPEXPIRE {a}hash 5 FIELDS 1 f"] {
         h.run(line);
     }
@@ -127,7 +127,7 @@ fn hidden_keys_are_not_listed_and_do_not_expire() {
     assert_eq!(h.run("KEYS *"), "*1\r\n$3\r\nown\r\n");
     assert_eq!(h.run("RANDOMKEY"), "$3\r\nown\r\n");
     assert_eq!(h.engine.expire_step(0, 100).1, 0);
-    h.engine.keyspace.hide(SlotSet::default());
+    h.engine.dataset.keyspace.hide(SlotSet::default());
     assert_eq!(h.run("DBSIZE"), ":4\r\n");
     assert_eq!(h.engine.expire_step(0, 100).1, 2);
 }

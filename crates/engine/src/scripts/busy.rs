@@ -69,7 +69,7 @@ impl Run<'_> {
     /// Lets others in if that is due, by the engine's last look at its counter. Fails if the script was killed.
     #[inline]
     pub(super) fn check(&mut self) -> Result<(), Raise> {
-        if self.engine.last_tick >= self.lend_at_ns {
+        if self.engine.running.last_tick >= self.lend_at_ns {
             self.lend();
         }
         if self.is_killed {
@@ -81,13 +81,13 @@ impl Run<'_> {
 
     #[cold]
     pub(super) fn lend(&mut self) {
-        let duration_ms = self.engine.last_tick.saturating_sub(self.start_ns) / 1_000_000;
+        let duration_ms = self.engine.running.last_tick.saturating_sub(self.start_ns) / 1_000_000;
         // TIME goes on from here, so that a loop which waits for it ends. Keys still expire by the script's one instant.
         let told_ms = self.busy.as_ref().map_or(0, |busy| busy.duration_ms);
-        self.engine.us_of_ms += duration_ms.saturating_sub(told_ms) as i64 * 1000;
+        self.engine.running.us_of_ms += duration_ms.saturating_sub(told_ms) as i64 * 1000;
         let mut busy = self.busy.take().unwrap_or_else(|| self.become_busy(duration_ms));
         busy.duration_ms = duration_ms;
-        busy.unkillable = match (self.engine.applying, self.has_written) {
+        busy.unkillable = match (self.engine.running.applying, self.has_written) {
             (true, _) => Some(
                 "UNKILLABLE The busy script was sent by a master instance in the context of replication and cannot be killed.",
             ),
@@ -102,8 +102,8 @@ impl Run<'_> {
         if self.busy.as_ref().is_some_and(|busy| busy.is_killed) && !replace(&mut self.is_killed, true) {
             self.engine.scripts.log(Level::Warning, "Lua script killed by user with SCRIPT KILL.");
         }
-        self.engine.last_tick = (self.engine.ticks)();
-        self.lend_at_ns = self.engine.last_tick + SLICE_NS;
+        self.engine.running.last_tick = (self.engine.driver.ticks)();
+        self.lend_at_ns = self.engine.running.last_tick + SLICE_NS;
     }
 
     fn become_busy(&mut self, duration_ms: u64) -> Box<Busy> {
@@ -115,7 +115,7 @@ impl Run<'_> {
             ends_process: false,
             unkillable: None,
             is_killed: false,
-            is_loading: self.engine.loading == Loading::Exclusive,
+            is_loading: self.engine.dataset.loading == Loading::Exclusive,
         };
         let (kill, name) = (busy.kill_command(), self.name.escape_ascii());
         let line = format!(
@@ -142,10 +142,19 @@ impl Engine {
         let mut no_effects = Effects::default();
         no_effects.set_offset(self.effects.offset());
         let effects = replace(&mut self.effects, no_effects);
-        let time = (self.now_ms, self.us_of_ms);
-        let client = (self.current.take(), self.applying, self.no_touch, self.tracker.take());
-        let replies = (take(&mut self.holes), take(&mut self.own_pushes), take(&mut self.early_pushes));
-        let to_tell = (take(&mut self.dirty_watchers), self.has_key_observers);
+        let time = (self.running.now_ms, self.running.us_of_ms);
+        let client = (
+            self.running.current.take(),
+            self.running.applying,
+            self.running.no_touch,
+            self.running.tracker.take(),
+        );
+        let replies = (
+            take(&mut self.running.holes),
+            take(&mut self.running.own_pushes),
+            take(&mut self.running.early_pushes),
+        );
+        let to_tell = (take(&mut self.clients.dirty_watchers), self.running.has_key_observers);
         self.scripts.is_calling = false;
         let slot = self.replace_routed_slot(None);
         outside.lend(self);
@@ -153,9 +162,9 @@ impl Engine {
         self.scripts.is_calling = true;
         debug_assert_eq!(self.effects.offset(), effects.offset(), "nothing is written amid a script");
         self.effects = effects;
-        (self.now_ms, self.us_of_ms) = time;
-        (self.current, self.applying, self.no_touch, self.tracker) = client;
-        (self.holes, self.own_pushes, self.early_pushes) = replies;
-        (self.dirty_watchers, self.has_key_observers) = to_tell;
+        (self.running.now_ms, self.running.us_of_ms) = time;
+        (self.running.current, self.running.applying, self.running.no_touch, self.running.tracker) = client;
+        (self.running.holes, self.running.own_pushes, self.running.early_pushes) = replies;
+        (self.clients.dirty_watchers, self.running.has_key_observers) = to_tell;
     }
 }

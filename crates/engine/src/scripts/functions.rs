@@ -139,7 +139,8 @@ impl Libraries {
         let vm = self
             .vm
             .get_or_insert_with(|| Vm::new(Family::Functions, rand::RngCore::next_u64(&mut engine.rng)));
-        let deadline_ns = if engine.is_repeating() { u64::MAX } else { (engine.ticks)() + LOAD_NS };
+        let deadline_ns =
+            if engine.running.is_repeating() { u64::MAX } else { (engine.driver.ticks)() + LOAD_NS };
         let mut functions = BTreeMap::new();
         let loaded = vm.load(code, Load { engine, deadline_ns, functions: &mut functions });
         let is_empty = functions.is_empty();

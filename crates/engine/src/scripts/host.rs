@@ -66,10 +66,10 @@ impl Host<'_> {
     pub fn check(&mut self) -> Result<(), Raise> {
         match &mut self.job {
             Job::Run(run) => {
-                run.engine.last_tick = (run.engine.ticks)();
+                run.engine.running.last_tick = (run.engine.driver.ticks)();
                 run.check()
             }
-            Job::Load(load) if (load.engine.ticks)() > load.deadline_ns => {
+            Job::Load(load) if (load.engine.driver.ticks)() > load.deadline_ns => {
                 Err(Raise::Reply("ERR FUNCTION LOAD timeout"))
             }
             Job::Load(_) => Ok(()),

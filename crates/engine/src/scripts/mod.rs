@@ -5,7 +5,7 @@
 //! ```text
 //! Engine::gates         EVAL passes with the flags that its first line declares              flags.rs
 //! Engine::script_of     finds the compiled script by its text; SHA-1 only the first time     cache.rs
-//! Cx::run_script        the interpreter leaves the engine, so that the script can have both  run.rs
+//! Engine::run_script    the interpreter leaves the engine, so that the script can have both  run.rs
 //! Vm::run               KEYS and ARGV, then one protected call                               vm.rs, sandbox.rs
 //!   redis.call('set')   the arguments are slices of Lua's strings                            library/redis.rs
 //!   Run::command        a script's gates, then the handler, which writes into a buffer       run.rs
@@ -41,6 +41,7 @@ pub use functions::{LoadError, library_name};
 use redoubt_wire::log::Level;
 
 use super::Engine;
+use crate::parts::Running;
 
 /// The stack that a thread needs to run scripts, in bytes. Lua nests 200 calls of C functions, some with buffers of 8 KB.
 pub const STACK_BYTES: usize = 8 * 1024 * 1024;
@@ -101,12 +102,14 @@ impl Scripts {
 impl Engine {
     /// `lua-memory-limit` in bytes. What comes from our master or from a file has run before, and must run here too.
     fn lua_limit(&self) -> usize {
-        match self.config.lua_memory_limit {
-            limit if limit == 0 || self.is_repeating() => usize::MAX,
+        match self.settings.config.lua_memory_limit {
+            limit if limit == 0 || self.running.is_repeating() => usize::MAX,
             limit => limit as usize,
         }
     }
+}
 
+impl Running {
     fn is_repeating(&self) -> bool {
         self.applying || self.current.is_none()
     }

@@ -10,7 +10,7 @@ use super::flags::ScriptFlags;
 use super::vm::Vm;
 pub use super::vm::{Code, Family};
 use crate::commands::spec::{Flags, Group};
-use crate::commands::{COMMANDS, Command, Cx};
+use crate::commands::{COMMANDS, Command};
 use crate::effects::Reach;
 use crate::error::{CommandError, Handled};
 use crate::execute::Caller;
@@ -41,34 +41,33 @@ pub struct Run<'r> {
     pub(super) busy: Option<Box<super::Busy>>,
 }
 
-impl Cx<'_> {
-    /// Runs `code` for a call of EVAL or FCALL that names so many keys.
+impl Engine {
+    /// Runs `code` for a call of EVAL or FCALL that names so many keys. The script has a name, and its command may ask for reads only.
     pub(crate) fn run_script(
         &mut self,
-        name: &[u8],
-        code: Code,
+        session: &mut Session,
+        asks_read_only: bool,
+        (name, code): (&[u8], Code),
         args: &[&[u8]],
         keys: usize,
         reply: &mut Reply,
     ) -> Handled {
-        let (engine, session) = (&mut *self.engine, &mut *self.session);
-        let asks_read_only = self.command.has(Flags::READONLY);
-        if !engine.applying {
-            engine.admit_script(code.flags, asks_read_only)?;
+        if !self.running.applying {
+            self.admit_script(code.flags, asks_read_only)?;
         }
-        let (db, start_ns, offset) = (session.db, engine.last_tick, engine.effects.offset());
-        let lend_at_ns = match engine.config.busy_reply_threshold_ms {
+        let (db, start_ns, offset) = (session.db, self.running.last_tick, self.effects.offset());
+        let lend_at_ns = match self.settings.config.busy_reply_threshold_ms {
             0 => u64::MAX,
             ms => start_ns.saturating_add(ms.saturating_mul(1_000_000)),
         };
-        let mut vm = engine
+        let mut vm = self
             .scripts
             .vm(code.family)
             .take()
             .expect("it has compiled the code, and no script runs another");
-        engine.scripts.is_calling = true;
+        self.scripts.is_calling = true;
         let run = Run {
-            engine,
+            engine: self,
             session,
             code,
             name,
@@ -82,15 +81,15 @@ impl Cx<'_> {
         };
         let (keys, values) = args[3..].split_at(keys);
         let handled = vm.run(run, keys, values, reply);
-        *engine.scripts.vm(code.family) = Some(vm);
-        engine.scripts.is_calling = false;
-        engine.effects.reach = Reach::All;
+        *self.scripts.vm(code.family) = Some(vm);
+        self.scripts.is_calling = false;
+        self.effects.reach = Reach::All;
         // The time of its commands is the script's as well.
-        engine.last_tick = start_ns;
+        self.running.last_tick = start_ns;
         session.db = db;
-        if engine.effects.offset() != offset {
+        if self.effects.offset() != offset {
             // `redis.set_repl` may have ended the unit already.
-            session.write_offset = engine.effects.offset();
+            session.write_offset = self.effects.offset();
         }
         handled
     }
@@ -127,7 +126,7 @@ impl Engine {
 
     fn script_may_write(&self, needs_memory: bool) -> Handled {
         self.may_write()?;
-        let is_full = self.config.maxmemory > 0 && self.scripts.out_of_memory;
+        let is_full = self.settings.config.maxmemory > 0 && self.scripts.out_of_memory;
         if needs_memory && is_full { Err(error::OUT_OF_MEMORY) } else { Ok(()) }
     }
 }
@@ -136,20 +135,23 @@ impl Run<'_> {
     /// Carries out a command of the script's. `reply` holds its reply alone afterwards.
     pub(super) fn command(&mut self, args: &[&[u8]], reply: &mut Reply) {
         reply.buf.clear();
-        let resolved =
-            if self.engine.applying { COMMANDS.resolve_of_master(args) } else { COMMANDS.resolve(args) };
+        let resolved = if self.engine.running.applying {
+            COMMANDS.resolve_of_master(args)
+        } else {
+            COMMANDS.resolve(args)
+        };
         let Ok(command) = resolved else {
             let unknown = CommandError::new("ERR Unknown Redis command called from script");
             return self.engine.refuse(self.session, None, unknown, reply);
         };
         if let Err(error) = self.gates(command, args) {
-            self.engine.stats.by_command[command.index].rejected += 1;
+            self.engine.figures.stats.by_command[command.index].rejected += 1;
             return self.engine.refuse(self.session, None, error, reply);
         }
         self.has_written |= command.has(Flags::WRITE);
-        let holes = self.engine.holes.len();
+        let holes = self.engine.running.holes.len();
         self.engine.call(self.session, command, args, reply, Caller::Script);
-        if self.engine.holes.len() > holes {
+        if self.engine.running.holes.len() > holes {
             self.fill_holes(holes, reply);
         }
     }
@@ -163,7 +165,7 @@ impl Run<'_> {
         if command.has(Flags::NOSCRIPT) && (!engine.scripts.may_call_all || nests()) {
             return Err(CommandError::new(NOT_ALLOWED));
         }
-        if engine.applying {
+        if engine.running.applying {
             return Ok(());
         }
         if engine.refuses_stale_data() && !command.has(Flags::STALE) {
@@ -193,7 +195,7 @@ impl Run<'_> {
     #[cold]
     fn fill_holes(&mut self, from: usize, reply: &mut Reply) {
         self.session.blocked = false;
-        for hole in self.engine.holes.split_off(from) {
+        for hole in self.engine.running.holes.split_off(from) {
             match (hole.task, &self.engine.scripts.outside) {
                 (Task::Freeze { us }, Some(outside)) => {
                     outside.sleep(us);

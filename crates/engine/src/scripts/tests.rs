@@ -99,7 +99,7 @@ fn set_repl_chooses_who_gets_a_write_but_not_who_gets_an_expiry() {
 #[test]
 fn a_script_that_has_written_is_not_stopped_by_maxmemory() {
     let mut h = Harness::new();
-    h.engine.memory_used = || 1 << 30;
+    h.engine.driver.memory_used = || 1 << 30;
     h.run("CONFIG SET maxmemory 1");
     assert!(eval(&mut h, "return redis.call('set', 'k', 1)").starts_with("-OOM "));
     assert!(eval(&mut h, "#!lua\nreturn 1").starts_with("-OOM "));

@@ -92,7 +92,7 @@ impl Copier {
             self.report(engine)?;
             let most_bytes = if self.progress.paused { 0 } else { self.piece_bytes() };
             let read = engine.read_export(name, most_bytes);
-            Sent::Ok((read, engine.export_backlog(name).is_some(), engine.stats.commands))
+            Sent::Ok((read, engine.export_backlog(name).is_some(), engine.figures.stats.commands))
         })?;
         self.count(batch.keys, is_through);
         self.send(link, &writes)?;
@@ -228,7 +228,7 @@ impl Copier {
         let all = &mut engine.resharding.migrations;
         let copies =
             all.jobs().iter().filter(|job| job.phase == Phase::Copying && !job.progress.paused).count();
-        let limit = engine.config.slot_migration_rate_limit;
+        let limit = engine.settings.config.slot_migration_rate_limit;
         let rate = (limit > 0).then(|| limit.div_ceil(copies.max(1) as u64));
         let job = all.job(self.sync.name).filter(|job| job.outcome.is_none());
         let job = job.ok_or_else(|| Answer::Refused("The migration has ended".into()))?;

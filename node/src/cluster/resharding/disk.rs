@@ -21,7 +21,7 @@ impl Saver {
     /// Why the migration has to end.
     pub fn turn(&mut self, shared: &Shared) -> Result<bool, String> {
         let core = shared.lock();
-        let (config, persistence) = (&core.engine.config, &core.engine.facts.persistence);
+        let (config, persistence) = (&core.engine.settings.config, &core.engine.figures.facts.persistence);
         if config.appendonly {
             return match persistence.file.mode {
                 FileMode::On if !persistence.file.stale => {
@@ -39,7 +39,7 @@ impl Saver {
         {
             return Ok(true);
         }
-        if core.engine.facts.process.shutdown.is_some() {
+        if core.engine.figures.facts.process.shutdown.is_some() {
             return Err("The target is shutting down".into());
         }
         drop(core);
@@ -58,7 +58,7 @@ impl Shared {
     /// # Errors
     /// Why the migration has to end.
     pub(crate) fn sync_imports(&self) -> Result<(), String> {
-        let is_in_force = || self.lock().engine.facts.persistence.file.mode == FileMode::On;
+        let is_in_force = || self.lock().engine.figures.facts.persistence.file.mode == FileMode::On;
         match is_in_force() && !self.sync_file(false) {
             true => Err("The target cannot sync its append-only file: see its log and its disk".into()),
             false => Ok(()),

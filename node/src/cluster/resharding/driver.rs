@@ -93,7 +93,7 @@ impl Driver {
             }
         }
         let engine = &mut self.shared.lock().engine;
-        engine.resharding.migrations.trim(engine.config.slot_migration_log_max_len as usize);
+        engine.resharding.migrations.trim(engine.settings.config.slot_migration_log_max_len as usize);
     }
 
     /// What to do next, the job as it is then, and this node's id.

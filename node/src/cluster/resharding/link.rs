@@ -39,7 +39,7 @@ impl Link {
     /// Connects, and logs in with `login`, or else as a replica would.
     pub fn open(shared: &Arc<Shared>, name: Name, to: NodeId, login: Option<&[Secret]>) -> Sent<Link> {
         let core = shared.lock();
-        let config = &core.engine.config;
+        let config = &core.engine.settings.config;
         let login: Vec<Vec<u8>> = match (login, &config.masterauth) {
             (Some(words), _) => words.iter().map(|word| word.0.clone()).collect(),
             (None, Some(password)) => config

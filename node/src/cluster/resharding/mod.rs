@@ -32,7 +32,7 @@ fn decide<R>(engine: &mut Engine, act: impl FnOnce(&mut Migrations, &mut Host<'_
 
 /// How long an answer is put off at most: the other node is to hear the reason before it gives up.
 fn answer_timeout(engine: &Engine) -> Duration {
-    Duration::from_secs(engine.config.repl_timeout_secs.into()) / 2
+    Duration::from_secs(engine.settings.config.repl_timeout_secs.into()) / 2
 }
 
 fn write(answer: &Answer, reply: &mut Reply) {
@@ -46,7 +46,7 @@ impl Shared {
     /// One turn with the engine. What it has written is on its way to file and replicas when this returns.
     fn migration_turn<R>(&self, act: impl FnOnce(&mut Engine) -> R) -> R {
         let mut core = self.lock();
-        core.engine.now_ms = clock::unix_ms();
+        core.engine.running.now_ms = clock::unix_ms();
         core.engine.take_orders();
         let result = act(&mut core.engine);
         let delivered = self.deliver(&mut core);
@@ -65,7 +65,7 @@ impl Shared {
         reply: &mut Reply,
     ) {
         let (Request { verb, name, .. }, since) = (request.clone(), Instant::now());
-        if verb == Verb::Sync && self.lock().engine.config.appendonly {
+        if verb == Verb::Sync && self.lock().engine.settings.config.appendonly {
             // Old keys must not depend on the next second of power, as new writes may.
             let shared = self.clone();
             if let Err(why) = blocking(move || shared.sync_imports()).await {
@@ -77,7 +77,9 @@ impl Shared {
             let acknowledged = self.acknowledged.notified();
             let answer = self.migration_turn(|engine| {
                 // The system reports a failed sync once, and the file's own thread may have been the one to hear it.
-                if let Some(why) = engine.facts.persistence.file.refusal().filter(|_| verb == Verb::Take) {
+                if let Some(why) =
+                    engine.figures.facts.persistence.file.refusal().filter(|_| verb == Verb::Take)
+                {
                     engine.fail_migration(name, &why);
                 }
                 let answer = decide(engine, |all, host| all.answer(host, &mut pending));

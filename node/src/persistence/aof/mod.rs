@@ -291,7 +291,7 @@ impl Shared {
         }
         // Who reads what another has written must not be told of it earlier than that client.
         let end = feed.stream().end();
-        if core.engine.config.appendfsync != AppendFsync::Always {
+        if core.engine.settings.config.appendfsync != AppendFsync::Always {
             if !self.aof.is_held_up(end) {
                 return None;
             }
@@ -303,8 +303,8 @@ impl Shared {
     /// Brings the file into line with the configuration and with what became of the dataset. Called after each batch.
     pub(crate) fn follow_file(&self, core: &mut Core) {
         let engine = &mut core.engine;
-        let file = &engine.facts.persistence.file;
-        if !engine.config.appendonly && file.mode == FileMode::Off && !file.rewrite_claimed {
+        let file = &engine.figures.facts.persistence.file;
+        if !engine.settings.config.appendonly && file.mode == FileMode::Off && !file.rewrite_claimed {
             return;
         }
         if self.aof.thread.get().is_none() {
@@ -313,8 +313,8 @@ impl Shared {
         }
         self.take_directives(core);
         let engine = &mut core.engine;
-        let (appendonly, loads) = (engine.config.appendonly, engine.loading != Loading::No);
-        let file = &mut engine.facts.persistence.file;
+        let (appendonly, loads) = (engine.settings.config.appendonly, engine.dataset.loading != Loading::No);
+        let file = &mut engine.figures.facts.persistence.file;
         match file.mode {
             FileMode::Off if appendonly && !loads => {
                 file.stale = false;
@@ -326,7 +326,7 @@ impl Shared {
             FileMode::Starting | FileMode::On if !appendonly || file.stale => self.stop_file(core),
             _ => {}
         }
-        if std::mem::take(&mut core.engine.facts.persistence.file.rewrite_claimed) {
+        if std::mem::take(&mut core.engine.figures.facts.persistence.file.rewrite_claimed) {
             let now_ms = clock::unix_ms();
             let _ = core.take_snapshot_point(Purpose::Rewrite, now_ms);
             notice!("Background append only file rewriting started by pid {}", std::process::id());
@@ -336,7 +336,7 @@ impl Shared {
     }
 
     fn take_directives(&self, core: &Core) {
-        let config = &core.engine.config;
+        let config = &core.engine.settings.config;
         let aof = &self.aof;
         aof.stamps.store(config.aof_timestamp_enabled, Ordering::Relaxed);
         aof.spared.store(config.no_appendfsync_on_rewrite && core.is_cut(), Ordering::Relaxed);
@@ -350,7 +350,7 @@ impl Shared {
     /// The file is to hold what the node does from now on: it begins with a base of the present dataset.
     fn start_file(&self, core: &mut Core) {
         let keys = core.engine.keyspace().len() as u64;
-        let persistence = &mut core.engine.facts.persistence;
+        let persistence = &mut core.engine.figures.facts.persistence;
         persistence.file.mode = FileMode::Starting;
         if !persistence.claim_rewrite(clock::unix_ms(), keys) {
             persistence.file.rewrite_waits = true;
@@ -370,19 +370,19 @@ impl Shared {
 
     /// The directory of the node's files has changed: the file goes on there, with a new base.
     pub(crate) fn move_file(&self, core: &mut Core) {
-        let config = &core.engine.config;
+        let config = &core.engine.settings.config;
         if self.aof.is_open() && *self.aof.folder.lock() != config.dir.join(&config.appenddirname) {
-            core.engine.facts.persistence.file.stale = true;
+            core.engine.figures.facts.persistence.file.stale = true;
         }
     }
 
     /// What follows in the stream is not written any more. The file stays as it is.
     fn stop_file(&self, core: &mut Core) {
-        if core.engine.facts.persistence.file.mode == FileMode::On {
-            let manifest = manifest_name(&core.engine.config.appendfilename);
+        if core.engine.figures.facts.persistence.file.mode == FileMode::On {
+            let manifest = manifest_name(&core.engine.settings.config.appendfilename);
             self.aside.note_own(&self.aof.folder.lock().join(manifest));
         }
-        let persistence = &mut core.engine.facts.persistence;
+        let persistence = &mut core.engine.figures.facts.persistence;
         persistence.file.mode = FileMode::Off;
         persistence.file.rewrite_waits = false;
         if persistence.cuts_for(Purpose::Rewrite) && core.call_off_save() {
@@ -406,7 +406,7 @@ impl Shared {
 impl Core {
     /// The replication offset up to which the file is on disk; `None` without a file that is in force.
     pub(crate) fn fsynced(&self) -> Option<u64> {
-        let file = &self.engine.facts.persistence.file;
+        let file = &self.engine.figures.facts.persistence.file;
         (file.mode == FileMode::On).then(|| file.figures.synced_offset.load(Ordering::Acquire))
     }
 

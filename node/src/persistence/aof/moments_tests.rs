@@ -48,7 +48,7 @@ impl Node {
     }
 
     fn set_appendonly(&self, on: bool) {
-        self.stage.shared.lock().engine.config.appendonly = on;
+        self.stage.shared.lock().engine.settings.config.appendonly = on;
         self.run("PING");
     }
 
@@ -68,9 +68,9 @@ impl Node {
     /// What a node answers that is started from the files as they are.
     fn restarted(&self, line: &str) -> String {
         let stage = Stage::new(Config { dir: self.dir.path().into(), ..Config::default() });
-        stage.shared.lock().engine.loading = Loading::Exclusive;
+        stage.shared.lock().engine.dataset.loading = Loading::Exclusive;
         stage.shared.load_append_only_file(false).expect("it is whole");
-        stage.shared.lock().engine.loading = Loading::No;
+        stage.shared.lock().engine.dataset.loading = Loading::No;
         stage.run(line)
     }
 }
@@ -199,7 +199,7 @@ fn writes_on_a_replica_keep_their_database_across_a_cut() {
 fn replicas_do_not_wait_for_a_rewrite_that_keeps_failing() {
     let node = Node::new(AppendFsync::EverySec);
     {
-        let file = &mut node.stage.shared.lock().engine.facts.persistence.file;
+        let file = &mut node.stage.shared.lock().engine.figures.facts.persistence.file;
         (file.rewrite_waits, file.rewrite_failures) = (true, 3);
     }
     node.run("PING");
@@ -216,7 +216,7 @@ fn a_file_that_is_turned_on_during_the_start_does_not_continue_an_old_one() {
     node.step();
     let next = Stage::new(Config { dir: node.dir.path().into(), ..Config::default() });
     next.shared.load_dataset(Dataset::None).expect("there is nothing to load");
-    next.shared.lock().engine.config.appendonly = true;
+    next.shared.lock().engine.settings.config.appendonly = true;
     next.shared.open_file_at_start().expect("the folder can be written");
     assert_eq!(node.restarted("EXISTS old"), ":0\r\n");
 }
@@ -233,7 +233,7 @@ fn a_thread_that_waits_for_its_second_is_not_woken_by_each_write() {
 fn rewrites_that_keep_failing_pause_ever_longer_and_lose_nothing() {
     let mut node = Node::new(AppendFsync::EverySec);
     let shared = node.stage.shared.clone();
-    shared.lock().engine.config.auto_aof_rewrite_min_size = 1;
+    shared.lock().engine.settings.config.auto_aof_rewrite_min_size = 1;
     node.run(&format!("SET grown {}", "x".repeat(1_000)));
     // A folder in the place of the base's temporary file.
     let obstacle = node.dir.path().join(format!("appendonlydir/temp-{}.rdb", std::process::id()));

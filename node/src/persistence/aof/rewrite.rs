@@ -64,7 +64,7 @@ pub(super) fn start(shared: &Arc<Shared>) {
     let started = std::thread::Builder::new().name("aof-rewrite".into()).spawn(move || run(&of_thread));
     if let Err(error) = started {
         warning!("Can't rewrite append only file in background: {error}");
-        let mode = shared.lock().engine.facts.persistence.file.mode;
+        let mode = shared.lock().engine.figures.facts.persistence.file.mode;
         end(shared, mode, Instant::now(), Err(Failed::Cancelled));
     }
 }
@@ -75,10 +75,10 @@ pub(super) fn run(shared: &Shared) -> bool {
     let begun = Instant::now();
     let (config, mode, cancel) = {
         let mut core = shared.lock();
-        let file = &mut core.engine.facts.persistence.file;
+        let file = &mut core.engine.figures.facts.persistence.file;
         file.rewrites += 1;
         let mode = file.mode;
-        (core.engine.config.clone(), mode, core.snapshot_points.cancel())
+        (core.engine.settings.config.clone(), mode, core.snapshot_points.cancel())
     };
     let result = rewrite(shared, &config, mode, &cancel);
     end(shared, mode, begun, result)
@@ -89,7 +89,7 @@ fn end(shared: &Shared, mode: FileMode, begun: Instant, result: Result<(), Faile
     let mut core = shared.lock();
     core.release_snapshot_point();
     let is_written = core.engine.replication.feed.is_filed();
-    let file = &mut core.engine.facts.persistence.file;
+    let file = &mut core.engine.figures.facts.persistence.file;
     file.last_rewrite_secs = Some(begun.elapsed().as_secs());
     // Another directive may have come meanwhile, and another again.
     let starting = (mode, file.mode) == (FileMode::Starting, FileMode::Starting);
@@ -116,7 +116,7 @@ fn end(shared: &Shared, mode: FileMode, begun: Instant, result: Result<(), Faile
             }
         }
     }
-    core.engine.now_ms = clock::unix_ms();
+    core.engine.running.now_ms = clock::unix_ms();
     let _ = shared.deliver(&mut core);
     // WAITAOF may have waited for this base.
     shared.acknowledged.notify_waiters();
@@ -132,7 +132,7 @@ fn rewrite(shared: &Shared, config: &Config, mode: FileMode, cancel: &Cancel) ->
             "The manifest {} is gone: the append-only file begins anew",
             folder.manifest_path().display()
         );
-        shared.lock().engine.facts.persistence.file.stale = true;
+        shared.lock().engine.figures.facts.persistence.file.stale = true;
         return Err(Failed::Cancelled);
     }
     // Until data that were given up are on disk, the files that this replaces are their only copy there.
@@ -330,7 +330,7 @@ impl Shared {
 
     /// What follows goes into `file`; nothing was written before.
     fn open_increment(&self, core: &mut Core, file: File, folder: &Path) {
-        if core.engine.facts.persistence.file.mode != FileMode::Starting {
+        if core.engine.figures.facts.persistence.file.mode != FileMode::Starting {
             return;
         }
         let beginning = core.beginning();
@@ -344,13 +344,13 @@ impl Shared {
 
     /// Begins a rewrite that waits for the cut, or that is due since the file has grown.
     pub fn rewrite_if_due(&self, core: &mut Core, now_ms: i64) {
-        if core.is_cut() || core.engine.loading != redoubt_engine::load::Loading::No {
+        if core.is_cut() || core.engine.dataset.loading != redoubt_engine::load::Loading::No {
             return;
         }
         let keys = core.engine.keyspace().len() as u64;
-        let percentage = u64::from(core.engine.config.auto_aof_rewrite_percentage);
-        let min_size = core.engine.config.auto_aof_rewrite_min_size;
-        let persistence = &mut core.engine.facts.persistence;
+        let percentage = u64::from(core.engine.settings.config.auto_aof_rewrite_percentage);
+        let min_size = core.engine.settings.config.auto_aof_rewrite_min_size;
+        let persistence = &mut core.engine.figures.facts.persistence;
         let file = &persistence.file;
         let size = file.figures.size.load(Ordering::Relaxed);
         let base = file.figures.base_size.load(Ordering::Relaxed).max(1);

@@ -19,12 +19,12 @@ impl Shared {
     /// # Errors
     /// The file cannot be written: the node must not take writes that it would not keep.
     pub fn open_file_at_start(&self) -> Result<(), String> {
-        let config = self.lock().engine.config.clone();
+        let config = self.lock().engine.settings.config.clone();
         if !config.appendonly {
             return Ok(());
         }
         let mut folder = config.aof_folder().map_err(|error| error.to_string())?;
-        let is_stale = std::mem::take(&mut self.lock().engine.facts.persistence.file.stale);
+        let is_stale = std::mem::take(&mut self.lock().engine.figures.facts.persistence.file.stale);
         if is_stale || folder.manifest().is_empty() {
             return self.begin_file_at_start();
         }
@@ -65,7 +65,7 @@ impl Shared {
         self.aof.is_held(writer.written(), core.engine.replication.feed.lineage().offset());
         self.aof.open(writer, folder.path(), others);
         self.aof.figures.base_size.store(base, Ordering::Relaxed);
-        core.engine.facts.persistence.file.mode = FileMode::On;
+        core.engine.figures.facts.persistence.file.mode = FileMode::On;
         core.engine.settle_stream();
         self.follow_file(&mut core);
         Ok(())
@@ -75,7 +75,7 @@ impl Shared {
     fn begin_file_at_start(&self) -> Result<(), String> {
         {
             let mut core = self.lock();
-            let persistence = &mut core.engine.facts.persistence;
+            let persistence = &mut core.engine.figures.facts.persistence;
             persistence.file.mode = FileMode::Starting;
             persistence.claim_rewrite(clock::unix_ms(), 0);
             persistence.file.rewrite_claimed = false;
@@ -96,7 +96,7 @@ impl Shared {
         }
         let (end, place) = {
             let core = self.visit();
-            let file = &core.engine.facts.persistence.file;
+            let file = &core.engine.figures.facts.persistence.file;
             let holds_dataset = file.mode == FileMode::On && !file.stale;
             (core.engine.replication.feed.stream().end(), core.beginning().place.filter(|_| holds_dataset))
         };

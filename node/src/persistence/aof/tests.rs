@@ -32,12 +32,12 @@ fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
 }
 
 fn mode(stage: &Stage) -> FileMode {
-    stage.shared.lock().engine.facts.persistence.file.mode
+    stage.shared.lock().engine.figures.facts.persistence.file.mode
 }
 
 /// The names of the files in force, and the last increment's text.
 pub(super) fn files(stage: &Stage) -> (Vec<String>, String) {
-    let config = stage.shared.lock().engine.config.clone();
+    let config = stage.shared.lock().engine.settings.config.clone();
     let folder = config.aof_folder().expect("the manifest is whole");
     let names = folder.manifest().parts().map(|part| part.name.to_string_lossy().into_owned()).collect();
     let last = folder.manifest().increments().last().expect("it is written");
@@ -120,14 +120,14 @@ async fn the_file_is_turned_on_and_off_while_the_node_runs() {
     run(&stage, "SET before 1");
     assert_eq!(mode(&stage), FileMode::Off);
     for round in 1..4 {
-        stage.shared.lock().engine.config.appendonly = true;
+        stage.shared.lock().engine.settings.config.appendonly = true;
         run(&stage, "SET while 1");
         wait_until("it is in force", || mode(&stage) == FileMode::On);
         run(&stage, &format!("SET round {round}"));
         let (names, text) = files(&stage);
         assert_eq!(names[0], format!("appendonly.aof.{round}.base.rdb"));
         assert!(text.ends_with(&format!("SET $5 round $1 {round} ")), "{text}");
-        stage.shared.lock().engine.config.appendonly = false;
+        stage.shared.lock().engine.settings.config.appendonly = false;
         run(&stage, "PING");
         run(&stage, "SET off 1");
         wait_until("it is closed", || !stage.shared.aof.is_open());
@@ -141,7 +141,7 @@ async fn a_dataset_that_was_replaced_gets_a_new_base() {
     let dir = tempfile::tempdir().expect("a folder");
     let stage = node(dir.path(), |_| {});
     run(&stage, "SET old 1");
-    stage.shared.lock().engine.facts.persistence.file.stale = true;
+    stage.shared.lock().engine.figures.facts.persistence.file.stale = true;
     run(&stage, "SET new 1");
     wait_until("it is stopped", || mode(&stage) != FileMode::On || files(&stage).0[0].contains(".2.base"));
     run(&stage, "PING");
@@ -174,7 +174,7 @@ async fn waitaof_waits_for_this_nodes_own_disk() {
 async fn a_disk_that_is_full_refuses_writes_until_it_has_room() {
     let dir = tempfile::tempdir().expect("a folder");
     let stage = node(dir.path(), |_| {});
-    let refusal = || stage.shared.lock().engine.facts.persistence.file.refusal();
+    let refusal = || stage.shared.lock().engine.figures.facts.persistence.file.refusal();
     run(&stage, "SET a 1");
     // A file that cannot be written: it was opened to be read.
     let good = {
@@ -199,8 +199,8 @@ async fn a_file_moves_with_the_directory() {
     {
         let mut core = stage.shared.lock();
         stage.shared.move_file(&mut core);
-        assert!(!core.engine.facts.persistence.file.stale, "it is there already");
-        core.engine.config.dir = other.path().to_path_buf();
+        assert!(!core.engine.figures.facts.persistence.file.stale, "it is there already");
+        core.engine.settings.config.dir = other.path().to_path_buf();
         stage.shared.move_file(&mut core);
     }
     wait_until("it is in force there", || {
@@ -219,11 +219,11 @@ async fn a_file_that_is_turned_off_does_not_wait_for_a_full_disk() {
     let bad = Arc::new(File::open(path).expect("it is there"));
     stage.shared.aof.writer.lock().as_mut().expect("it is open").exchange_file(bad);
     run(&stage, "SET b 1");
-    stage.shared.lock().engine.config.appendonly = false;
+    stage.shared.lock().engine.settings.config.appendonly = false;
     run(&stage, "PING");
     wait_until("it is closed", || !stage.shared.aof.is_open());
     assert!(run(&stage, "INFO persistence").contains("aof_last_write_status:ok\r\n"));
-    stage.shared.lock().engine.config.appendonly = true;
+    stage.shared.lock().engine.settings.config.appendonly = true;
     run(&stage, "PING");
     wait_until("it is in force again", || mode(&stage) == FileMode::On);
     assert_eq!(files(&stage).0, ["appendonly.aof.2.base.rdb", "appendonly.aof.2.incr.aof"]);

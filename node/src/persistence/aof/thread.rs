@@ -139,7 +139,7 @@ pub(super) fn sync_failed(shared: &Shared, written: u64, error: &std::io::Error,
     );
     shared.aof.suspect.fetch_max(written, Ordering::AcqRel);
     shared.aof.set_error(&shared.aof.sync_error, Some(error));
-    shared.visit().engine.facts.persistence.file.rewrite_waits = true;
+    shared.visit().engine.figures.facts.persistence.file.rewrite_waits = true;
 }
 
 /// Ends the process, since it can't keep what it promised.

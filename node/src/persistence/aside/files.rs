@@ -186,15 +186,15 @@ impl Shared {
         replace: impl FnOnce() -> Result<T, E>,
     ) -> Result<T, E> {
         self.prepare_to_replace_files();
-        if self.lock().engine.config.set_aside_replaced_data {
+        if self.lock().engine.settings.config.set_aside_replaced_data {
             self.aside.keep_foreign_snapshot(path);
         }
         let replaced = replace();
         self.aside.note_own(path);
         let covering = {
             let engine = &self.lock().engine;
-            let is_on = engine.facts.persistence.file.mode == FileMode::On;
-            is_on.then(|| engine.config.dir.join(&engine.config.appenddirname))
+            let is_on = engine.figures.facts.persistence.file.mode == FileMode::On;
+            is_on.then(|| engine.settings.config.dir.join(&engine.settings.config.appenddirname))
         };
         if let (Some(folder), Ok(_)) = (covering, &replaced) {
             // A failure costs a needless warning at the next start.

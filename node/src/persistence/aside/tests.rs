@@ -17,9 +17,9 @@ fn start(dir: &Path, change: impl FnOnce(&mut Config)) -> Stage {
     change(&mut config);
     let dataset = Dataset::find(&config).expect("the files can be seen");
     let stage = Stage::new(config);
-    stage.shared.lock().engine.loading = Loading::Exclusive;
+    stage.shared.lock().engine.dataset.loading = Loading::Exclusive;
     stage.shared.load_dataset(dataset).expect("they are whole");
-    stage.shared.lock().engine.loading = Loading::No;
+    stage.shared.lock().engine.dataset.loading = Loading::No;
     stage
 }
 
@@ -217,16 +217,16 @@ async fn an_append_only_file_that_was_not_loaded_is_kept_when_another_is_begun()
         aof::start_thread(stage.shared.clone()).unwrap();
         // The second time the files are its own.
         for _ in 0..2 {
-            stage.shared.lock().engine.config.appendonly = turns_it_on;
+            stage.shared.lock().engine.settings.config.appendonly = turns_it_on;
             stage.run(if turns_it_on { "PING" } else { "BGREWRITEAOF" });
             wait_until("the rewrite ends", || !stage.shared.lock().is_cut());
-            stage.shared.lock().engine.config.appendonly = false;
+            stage.shared.lock().engine.settings.config.appendonly = false;
             stage.run("PING");
         }
         let kept = kept(dir.path(), "appendonlydir.unloaded-");
         assert_eq!(kept.len(), 1, "{kept:?}");
         assert_eq!(read(&dir.path().join(&kept[0])), before);
-        assert!(stage.shared.lock().engine.config.aof_folder().unwrap().strays().is_empty());
+        assert!(stage.shared.lock().engine.settings.config.aof_folder().unwrap().strays().is_empty());
     }
 }
 
@@ -237,7 +237,7 @@ async fn files_that_are_kept_do_not_grow_with_the_nodes_own() {
     let stage = start(dir.path(), |config| config.appendonly = true);
     stage.shared.open_file_at_start().unwrap();
     stage.shared.save(false).unwrap();
-    let config = stage.shared.lock().engine.config.clone();
+    let config = stage.shared.lock().engine.settings.config.clone();
     let kept = keep_files(&config, "restore");
     stage.run("INCR n");
     stage.shared.sync_file(true);

@@ -140,7 +140,7 @@ impl Shared {
         let started = Instant::now();
         let (config, replayer) = {
             let core = self.lock();
-            (core.engine.config.clone(), core.engine.replayer())
+            (core.engine.settings.config.clone(), core.engine.replayer())
         };
         let mut folder = config.aof_folder()?;
         if at_start {
@@ -240,7 +240,7 @@ impl Load<'_> {
             let core = self.shared.lock();
             // Each file selects its databases itself.
             self.replayer = core.engine.replayer();
-            (core.engine.config.proto_max_bulk_len, core.engine.config.aof_load_truncated)
+            (core.engine.settings.config.proto_max_bulk_len, core.engine.settings.config.aof_load_truncated)
         };
         let mut scanner = Scanner::new(start, argument_max).after(self.place);
         let manifest = self.folder.manifest_path();
@@ -297,7 +297,7 @@ impl Load<'_> {
     fn turn(&mut self, scanner: &mut Scanner, path: &Path) -> Result<bool, Stop> {
         let mut core = self.shared.lock();
         let now_ms = clock::unix_ms();
-        let delay_us = core.engine.config.key_load_delay_us;
+        let delay_us = core.engine.settings.config.key_load_delay_us;
         let most = if delay_us == 0 { COMMANDS_PER_TURN } else { 1 };
         let mut more = true;
         for _ in 0..most {
@@ -314,7 +314,7 @@ impl Load<'_> {
             match core.engine.replay(&mut self.replayer, &args, now_ms) {
                 Ok(()) => {}
                 Err(ReplayError::Failed(error))
-                    if core.engine.config.propagation_error_behavior != PropagationErrors::Panic =>
+                    if core.engine.settings.config.propagation_error_behavior != PropagationErrors::Panic =>
                 {
                     self.failures += 1;
                     if self.failures <= FAILURES_SHOWN {

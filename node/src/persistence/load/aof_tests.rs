@@ -49,9 +49,9 @@ impl Disk {
     fn start(&self) -> Result<Stage, String> {
         let dataset = Dataset::find(&self.config).map_err(|error| error.to_string())?;
         let stage = Stage::new(self.config.clone());
-        stage.shared.lock().engine.loading = Loading::Exclusive;
+        stage.shared.lock().engine.dataset.loading = Loading::Exclusive;
         stage.shared.load_dataset(dataset).map_err(|error| error.to_string())?;
-        stage.shared.lock().engine.loading = Loading::No;
+        stage.shared.lock().engine.dataset.loading = Loading::No;
         Ok(stage)
     }
 }

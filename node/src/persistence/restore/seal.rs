@@ -102,7 +102,7 @@ impl Seal {
 impl Core {
     /// The process ends, and has written its last snapshot. Only a node that others could overrule needs a seal.
     pub(crate) fn seal_snapshot(&self) {
-        let (config, replication) = (&self.engine.config, &self.engine.replication);
+        let (config, replication) = (&self.engine.settings.config, &self.engine.replication);
         let has_peers = replication.link().is_some()
             || replication.feed.backlog().is_some()
             || replication.feed.insync.is_on();

@@ -34,7 +34,7 @@ impl Attempt<'_> {
             if !core.engine.is_master() {
                 return Ok(());
             }
-            core.engine.now_ms = clock::unix_ms();
+            core.engine.running.now_ms = clock::unix_ms();
             core.engine.begin_leaving();
         }
         if !options.now {
@@ -44,7 +44,7 @@ impl Attempt<'_> {
         self.shared.lock().engine.ask_for_successor(None);
         if let Err(why) = outcome? {
             warning!("Shutting down as the master, without a failover: {why}");
-            if self.shared.lock().engine.pauses.get(Reason::Leaving).is_some() {
+            if self.shared.lock().engine.clients.pauses.get(Reason::Leaving).is_some() {
                 warning!(
                     "A handover had begun, and a replica may be the master by now. This node takes no more writes."
                 );
@@ -100,7 +100,7 @@ impl Attempt<'_> {
                 if !engine.is_master() {
                     return Ok(Ok(()));
                 }
-                let is_under_way = engine.pauses.is_for_handover(clock::unix_ms());
+                let is_under_way = engine.clients.pauses.is_for_handover(clock::unix_ms());
                 // In a pause a replica may be missing only because it is being promoted.
                 match engine.lacks_successor().filter(|_| asked == 0 || !is_under_way) {
                     Some(why) if asked == 0 || possible_at.elapsed() >= NOBODY_LEFT => {
@@ -144,11 +144,11 @@ fn candidate_timeout(engine: &Engine) -> Duration {
     // Sentinels are gone for a moment after each change of this node's role, and after its start.
     let is_supervised = engine.cluster.is_some()
         || engine.replication.has_sentinels()
-        || !engine.pubsub.subscribers(HELLO_CHANNEL).is_empty();
+        || !engine.clients.pubsub.subscribers(HELLO_CHANNEL).is_empty();
     // Only a node that has had replicas, or has been one, has a backlog.
     let expects_replica = engine.is_master() && is_supervised && feed.backlog().is_some();
-    let timeout = Duration::from_secs(engine.config.shutdown_timeout_secs.into());
-    if !expects_replica || engine.pauses.get(Reason::Leaving).is_some() {
+    let timeout = Duration::from_secs(engine.settings.config.shutdown_timeout_secs.into());
+    if !expects_replica || engine.clients.pauses.get(Reason::Leaving).is_some() {
         Duration::ZERO
     } else if feed.replica_count() > feed.count_acks(0) {
         // A replica is in a full synchronisation.

@@ -52,7 +52,7 @@ impl Shared {
             .wakes_link
             .store(core.insync.durable_from.is_some() && !core.engine.is_master(), Ordering::Release);
         let mut fed = false;
-        core.engine.replication.feed.update_insync((core.engine.boot_ms)());
+        core.engine.replication.feed.update_insync((core.engine.driver.boot_ms)());
         while let Some(output) = core.engine.replication.feed.insync.poll_output() {
             if !matches!(output, Output::Kept(_)) {
                 // The machine's timer may be due sooner now.
@@ -78,13 +78,13 @@ impl Shared {
                     let now_ms = engine.monotonic_ms();
                     engine.replication.feed.append_bare(now_ms, &beat);
                     engine.settle_stream();
-                    engine.replication.feed.update_insync((engine.boot_ms)());
+                    engine.replication.feed.update_insync((engine.driver.boot_ms)());
                     fed = true;
                 }
                 Output::Beat(_) => {}
                 Output::Wake => drop(engine.publish(HELLO_CHANNEL, WAKE.as_bytes())),
                 Output::Adopt(settings) => {
-                    engine.config.set_insync(settings);
+                    engine.settings.config.set_insync(settings);
                     let Settings { target, min, max_unacknowledged_ms } = settings;
                     notice!(
                         "The in-sync set's directives are now: target-sync-replicas {target}, min-sync-replicas {min}, max-unacknowledged-ms {max_unacknowledged_ms}. CONFIG SET on the master changes them."
@@ -103,7 +103,7 @@ impl Shared {
     /// The hold for an answer about keys that was made outside of a batch, and is complete now.
     pub(crate) fn hold_late_answer(&self) -> Option<Hold> {
         let mut core = self.lock();
-        core.engine.saw_keys = true;
+        core.engine.running.saw_keys = true;
         let hold = self.deliver(&mut core).hold;
         drop(core);
         self.flush_replicas();
@@ -116,11 +116,11 @@ impl Core {
     #[inline]
     pub(crate) fn take_hold(&mut self) -> Option<Hold> {
         let engine = &mut self.engine;
-        if !std::mem::take(&mut engine.saw_keys) {
+        if !std::mem::take(&mut engine.running.saw_keys) {
             return None;
         }
         let place =
-            engine.replication.feed.insync.place_of_reply((engine.boot_ms)(), engine.effects.offset());
+            engine.replication.feed.insync.place_of_reply((engine.driver.boot_ms)(), engine.effects.offset());
         if place == u64::MAX || engine.replication.feed.insync.may_serve().is_err() {
             // The node has ceased to serve meanwhile.
             let over = Arc::new(Term::default());
@@ -132,7 +132,7 @@ impl Core {
 
     /// What this replica can vouch for. One that must not become the master, or may differ from it, vouches for nothing.
     pub(crate) fn receipt(&self) -> Option<Receipt> {
-        let (config, replication) = (&self.engine.config, &self.engine.replication);
+        let (config, replication) = (&self.engine.settings.config, &self.engine.replication);
         let mut receipt = replication.feed.insync.receipt(replication.feed.lineage().offset())?;
         if self.insync.durable_from.is_some() {
             receipt.offset = receipt.offset.min(self.fsynced().unwrap_or(0));
@@ -140,7 +140,13 @@ impl Core {
         let is_fit = config.replica_priority > 0
             && (!outlives_kill(config) || self.insync.admitted == Some(receipt.copy))
             && replication.link()?.failed_commands() == 0
-            && self.engine.facts.process.shutdown.is_none_or(|phase| phase == ShutdownPhase::Requested);
+            && self
+                .engine
+                .figures
+                .facts
+                .process
+                .shutdown
+                .is_none_or(|phase| phase == ShutdownPhase::Requested);
         is_fit.then_some(receipt)
     }
 
@@ -154,18 +160,18 @@ impl Core {
         if engine.replication.feed.insync.is_waiting() {
             notice!(
                 "This master refuses commands about keys until the Sentinels tell it its in-sync set. It knows of one from its directives, or from the file {}.insync.",
-                engine.config.dbfilename
+                engine.settings.config.dbfilename
             );
         }
-        self.insync.file = Some(MemoryFile::new(&engine.config, memory));
+        self.insync.file = Some(MemoryFile::new(&engine.settings.config, memory));
         self.remember_insync();
     }
 
     /// Keeps the file true.
     fn remember_insync(&mut self) {
         let InSync { file: Some(file), durable_from, admitted, .. } = &mut self.insync else { return };
-        let (config, feed) = (&self.engine.config, &mut self.engine.replication.feed);
-        let aof = &self.engine.facts.persistence.file;
+        let (config, feed) = (&self.engine.settings.config, &mut self.engine.replication.feed);
+        let aof = &self.engine.figures.facts.persistence.file;
         let is_durable =
             feed.insync.is_on() && outlives_kill(config) && (aof.mode, aof.stale) == (FileMode::On, false);
         *durable_from = is_durable.then(|| durable_from.unwrap_or_else(|| feed.stream().end()));
@@ -182,11 +188,12 @@ impl Core {
     /// The process ends. Its data are in the append-only file if that is `synced`, and in the snapshot if it has `saved`.
     pub(crate) fn leave_insync(&mut self, synced: bool, saved: bool) {
         let Some(file) = self.insync.file.take() else { return };
-        let (aof, insync) = (&self.engine.facts.persistence.file, &self.engine.replication.feed.insync);
+        let (aof, insync) =
+            (&self.engine.figures.facts.persistence.file, &self.engine.replication.feed.insync);
         let holder = match aof.mode {
             _ if !insync.is_on() => None,
-            FileMode::On if synced && !aof.stale => Holder::closed(&self.engine.config),
-            _ => Holder::snapshot(&self.engine.config).filter(|_| saved),
+            FileMode::On if synced && !aof.stale => Holder::closed(&self.engine.settings.config),
+            _ => Holder::snapshot(&self.engine.settings.config).filter(|_| saved),
         };
         file.set_now(Memory { terms: insync.terms(), claim: holder.map(|holder| (insync.copy(), holder)) });
     }

@@ -5,8 +5,8 @@ use redoubt_wire::acl::answers;
 use redoubt_wire::resp::reply::Protocol;
 
 use super::*;
-use crate::commands::Command;
 use crate::commands::spec::Flags;
+use crate::commands::{COMMANDS, Command};
 use crate::execute::Executed;
 use crate::request::{Output, Unblock};
 use crate::session::ClientId;
@@ -178,7 +178,7 @@ fn the_clients_of_a_deleted_user_are_closed() {
     assert_eq!(h.run("ACL DELUSER u default"), "-ERR The 'default' user cannot be removed\r\n");
     assert_eq!(h.run_as(u, "ACL DELUSER u nobody u"), ":1\r\n");
     assert_eq!(closed(&mut h), [other]);
-    let session = h.engine.clients.get(u).unwrap();
+    let session = h.engine.clients.sessions.get(u).unwrap();
     assert!(session.close_asap && !session.authenticated && session.user().is_open());
 }
 
@@ -187,13 +187,13 @@ fn an_acl_file_is_the_outsides() {
     let mut h = Harness::new();
     assert_eq!(h.run("ACL LOAD"), format!("-{}\r\n", answers::NO_FILE));
     assert_eq!(h.run("ACL SAVE"), format!("-{}\r\n", answers::NO_FILE));
-    h.engine.config.aclfile = Some("users.acl".into());
+    h.engine.settings.config.aclfile = Some("users.acl".into());
     h.run("ACL SETUSER u on >p +@all");
     assert_eq!(h.run("ACL SAVE"), "");
     let holes = h.engine.take_holes();
     let Task::AclSave { file } = &holes[0].task else { panic!("{holes:?}") };
     assert_eq!(file.to_str(), Some("users.acl"));
-    let text = h.engine.acl.users().to_file();
+    let text = h.engine.clients.acl.users().to_file();
     assert!(text.starts_with(b"user default on nopass") && text.ends_with(b"resetchannels +@all\n"));
     assert_eq!(h.engine.user_lines(), Vec::<Vec<u8>>::new(), "the users stand in the ACL file");
 
@@ -205,11 +205,11 @@ fn an_acl_file_is_the_outsides() {
         h.engine.load_users(u, b"user u frob", "users.acl").unwrap_err().starts_with("users.acl:1: Syntax")
     );
     assert!(closed(&mut h).is_empty());
-    assert!(!h.engine.clients.get(u).unwrap().close_asap);
+    assert!(!h.engine.clients.sessions.get(u).unwrap().close_asap);
     h.engine.load_users(u, b"user default on nopass +@all -get\nuser u on >p +@all", "users.acl").unwrap();
-    assert!(h.engine.clients.get(u).unwrap().close_asap, "even though the user is there again");
+    assert!(h.engine.clients.sessions.get(u).unwrap().close_asap, "even though the user is there again");
     assert!(h.run_as(default, "GET k").starts_with("-NOPERM"));
-    assert!(!h.engine.clients.get(default).unwrap().close_asap);
+    assert!(!h.engine.clients.sessions.get(default).unwrap().close_asap);
 }
 
 #[test]
@@ -227,9 +227,9 @@ fn requirepass_and_the_default_users_password_are_one() {
     // What the outside could not follow is taken back as a whole.
     h.run("CONFIG SET requirepass p dir .");
     let Task::ConfigApply { previous, .. } = h.engine.take_holes().remove(0).task else { panic!() };
-    assert!(!h.engine.acl.users().default_user().is_open());
+    assert!(!h.engine.clients.acl.users().default_user().is_open());
     h.engine.adopt(*previous, None);
-    assert!(h.engine.acl.users().default_user().is_open());
+    assert!(h.engine.clients.acl.users().default_user().is_open());
 }
 
 #[test]
@@ -277,7 +277,7 @@ fn clients_are_shown_and_closed_by_user() {
     assert_eq!(h.run("CLIENT KILL USER u"), ":1\r\n");
     assert_eq!(closed(&mut h), [u]);
     let master = h.connect();
-    h.engine.clients.get_mut(master).unwrap().become_master();
+    h.engine.clients.sessions.get_mut(master).unwrap().become_master();
     h.run("ACL SETUSER default -set");
     assert!(h.run("CLIENT LIST").contains(" user=(superuser) "));
     assert_eq!(h.run("CLIENT KILL USER default"), ":0\r\n");
@@ -400,7 +400,7 @@ proptest! {
         let (mut h, u) = with_user(&format!("{} +multi +discard", rules.join(" ")));
         some_data(&mut h);
         h.run_as(u, "HELLO 3");
-        let user = h.engine.acl.users().get(b"u").unwrap().clone();
+        let user = h.engine.clients.acl.users().get(b"u").unwrap().clone();
         // Other gates come first, and what ends a transaction would leave none.
         let runs = |row: &Command| !row.has(Flags::NO_MULTI) && !["multi", "exec", "discard"].contains(&row.spec.name);
         for row in tried().into_iter().filter(|row| runs(row)) {
@@ -408,7 +408,7 @@ proptest! {
             if in_multi {
                 prop_assert_eq!(h.run_as(u, "MULTI"), "+OK\r\n");
             }
-            let ran = |h: &Harness| h.engine.stats.by_command[row.index].calls;
+            let ran = |h: &Harness| h.engine.figures.stats.by_command[row.index].calls;
             let (ran_before, digest) = (ran(&h), h.run("DEBUG DIGEST"));
             let reply = run(&mut h, u, &call);
             let denied = reply.starts_with(b"-NOPERM");
@@ -418,7 +418,7 @@ proptest! {
                 prop_assert_eq!(h.run("DEBUG DIGEST"), digest);
             }
             if in_multi {
-                prop_assert_eq!(h.engine.clients.get(u).unwrap().tx.aborted, denied, "{:?}", row);
+                prop_assert_eq!(h.engine.clients.sessions.get(u).unwrap().tx.aborted, denied, "{:?}", row);
                 h.run_as(u, "DISCARD");
             }
         }

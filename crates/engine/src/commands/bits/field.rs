@@ -208,7 +208,7 @@ pub fn bitfield(cx: &mut Cx<'_>, args: &[&[u8]], read_only: bool, reply: &mut Re
         cx.effect(args);
     } else if grows {
         // All that was to be stored failed. Redis tells nobody of the zeros; its replicas do not get them.
-        cx.engine.commit_unseen();
+        cx.commit_unseen();
         cx.effect(args);
     }
     Ok(())

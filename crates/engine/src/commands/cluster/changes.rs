@@ -13,11 +13,10 @@ use crate::request::Task;
 
 /// Has the state machine carry `command` out.
 pub(super) fn order(cx: &mut Cx<'_>, command: Command, reply: &mut Reply) -> Handled {
-    let answer =
-        match cx.engine.with_cluster(|cluster, now| cluster.command(now, command))?.map_err(refusal)? {
-            Done::Ok => "OK".into(),
-            Done::Epoch { epoch, bumped } => format!("{} {epoch}", if bumped { "BUMPED" } else { "STILL" }),
-        };
+    let answer = match cx.with_cluster(|cluster, now| cluster.command(now, command))?.map_err(refusal)? {
+        Done::Ok => "OK".into(),
+        Done::Epoch { epoch, bumped } => format!("{} {epoch}", if bumped { "BUMPED" } else { "STILL" }),
+    };
     cx.pend(Task::SaveCluster { answer }, reply);
     Ok(())
 }
@@ -42,7 +41,7 @@ pub(super) fn add_or_delete(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) 
     if name.starts_with("add") {
         return order(cx, Command::AddSlots(slots), reply);
     }
-    let map = &cx.engine.member()?.map;
+    let map = &cx.member()?.map;
     // What others own is not worth a wait for the disk: their next heartbeat claims it again.
     let carry_out = if slots.iter().any(|slot| map.is_mine(slot)) { order } else { order_without_waiting };
     carry_out(cx, Command::DelSlots(slots), reply)
@@ -62,7 +61,7 @@ pub(super) fn failover(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Ha
 
 /// FLUSHSLOTS.
 pub(super) fn flush_slots(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    order(cx, Command::FlushSlots { holds_keys: !cx.engine.keyspace.is_empty() }, reply)
+    order(cx, Command::FlushSlots { holds_keys: !cx.keyspace().is_empty() }, reply)
 }
 
 /// FORGET node.
@@ -85,13 +84,9 @@ pub(super) fn meet(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handle
 
 /// REPLICATE node.
 pub(super) fn replicate(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    order(
-        cx,
-        Command::Replicate { master: node(args[2])?, holds_keys: !cx.engine.keyspace.is_empty() },
-        reply,
-    )?;
-    let now_ms = cx.engine.monotonic_ms();
-    cx.engine.replication.end_hold(now_ms, "CLUSTER REPLICATE has named it");
+    order(cx, Command::Replicate { master: node(args[2])?, holds_keys: !cx.keyspace().is_empty() }, reply)?;
+    let now_ms = cx.monotonic_ms();
+    cx.replication_mut().end_hold(now_ms, "CLUSTER REPLICATE has named it");
     Ok(())
 }
 
@@ -103,8 +98,8 @@ pub(super) fn reset(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handl
         [_] => return Err(SYNTAX),
         _ => return Err(unknown_form(args)),
     };
-    order(cx, Command::Reset { hard, holds_keys: !cx.engine.keyspace.is_empty() }, reply)?;
-    cx.engine.replication.feed.confirm("it was reset");
+    order(cx, Command::Reset { hard, holds_keys: !cx.keyspace().is_empty() }, reply)?;
+    cx.replication_mut().feed.confirm("it was reset");
     Ok(())
 }
 
@@ -124,12 +119,12 @@ pub(super) fn set_slot(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Ha
         [word, id] if is(word, "migrating") => SlotChange::Migrating(other(id)?),
         [word, id] if is(word, "importing") => SlotChange::Importing(other(id)?),
         [word, id] if is(word, "node") => {
-            SlotChange::Node { owner: node(id)?, holds_keys: cx.engine.keyspace.table(0).slot_len(slot) > 0 }
+            SlotChange::Node { owner: node(id)?, holds_keys: cx.keyspace().table(0).slot_len(slot) > 0 }
         }
         [word] if is(word, "stable") => SlotChange::Stable,
         _ => return Err(refusal("Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP")),
     };
-    let me = cx.engine.member()?.map.me().map(|me| me.id);
+    let me = cx.member()?.map.me().map(|me| me.id);
     let command = Command::SetSlot { slot, change };
     // After a restart a node keeps keys of another shard's slot only if `nodes.conf` records the import.
     let imports = matches!(change, SlotChange::Importing(_));
@@ -141,7 +136,7 @@ pub(super) fn set_slot(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Ha
 }
 
 fn order_without_waiting(cx: &mut Cx<'_>, command: Command, reply: &mut Reply) -> Handled {
-    cx.engine.with_cluster(|cluster, now| cluster.command(now, command))?.map_err(refusal)?;
+    cx.with_cluster(|cluster, now| cluster.command(now, command))?.map_err(refusal)?;
     reply.ok();
     Ok(())
 }

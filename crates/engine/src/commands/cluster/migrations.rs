@@ -16,7 +16,7 @@ use crate::resharding::import::Piece;
 
 /// MIGRATESLOTS (SLOTSRANGE first last … NODE id [AUTH user password]) …
 pub(super) fn migrate_slots(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.member()?;
+    cx.member()?;
     let (mut orders, mut logins, mut all, mut rest) =
         (Vec::new(), Vec::new(), SlotSet::default(), &args[2..]);
     while let [word, behind @ ..] = rest {
@@ -44,9 +44,8 @@ pub(super) fn migrate_slots(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) 
         };
         logins.push(login);
     }
-    let names = cx.engine.with_migrations(|all, host| all.export(host, orders))?.map_err(refusal)?;
-    cx.engine
-        .resharding
+    let names = cx.with_migrations(|all, host| all.export(host, orders))?.map_err(refusal)?;
+    cx.resharding_mut()
         .logins
         .extend(names.into_iter().zip(logins).filter_map(|(name, login)| Some((name, login?))));
     reply.ok();
@@ -78,7 +77,7 @@ fn ranges(words: &[&[u8]]) -> Result<SlotSet, CommandError> {
 
 /// CANCELSLOTMIGRATIONS: all that leave this node.
 pub(super) fn cancel_exports(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let cancelled = cx.engine.with_migrations(|all, host| {
+    let cancelled = cx.with_migrations(|all, host| {
         all.history_mut()
             .filter(|job| job.side == Side::Source)
             .fold(false, |any, job| job.cancel(host.now) | any)
@@ -93,14 +92,12 @@ pub(super) fn list(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handl
 
 /// MIGRATION IMPORT first last …, and MIGRATION (STATUS | CANCEL | PAUSE | RESUME) (ID name | ALL).
 pub(super) fn migration(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.member()?;
+    cx.member()?;
     let verb = args[2].to_ascii_lowercase();
     let name = match (&verb[..], &args[3..]) {
         (b"import", words) if !words.is_empty() && words.len().is_multiple_of(2) => {
             let slots = ranges(words)?;
-            reply.bulk(
-                cx.engine.with_migrations(|all, host| all.import(host, slots))?.map_err(refusal)?.as_bytes(),
-            );
+            reply.bulk(cx.with_migrations(|all, host| all.import(host, slots))?.map_err(refusal)?.as_bytes());
             return Ok(());
         }
         (b"status", []) => None,
@@ -116,7 +113,7 @@ pub(super) fn migration(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> H
         b"pause" | b"resume" => Some(verb == b"pause"),
         _ => return Err(refusal("unknown argument")),
     };
-    let changed = cx.engine.with_migrations(|all, host| {
+    let changed = cx.with_migrations(|all, host| {
         let change = |job: &mut Job| match pauses {
             None => Ok(i64::from(job.cancel(host.now))),
             Some(_) if job.side == Side::Target && name.is_some() => {
@@ -132,7 +129,7 @@ pub(super) fn migration(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> H
 
 /// HANDOVER: a request of the other node, or a piece of its data.
 pub(super) fn handover(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.member()?;
+    cx.member()?;
     let task = match args[2..] {
         [b"DATA", name, done, total, eta_ms, bytes] => {
             let number = |word| args::int(word).map(|number| u64::try_from(number).ok());
@@ -152,11 +149,11 @@ pub(super) fn handover(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Ha
 
 /// Refuses to move a slot key by key while a migration moves it, or has keys of it to delete.
 pub(super) fn check_unmoved(cx: &Cx<'_>, slot: u16) -> Handled {
-    let keys = cx.engine.keyspace.table(0);
+    let keys = cx.keyspace().table(0);
     let is_busy = |job: &&Job| {
         job.slots.contains(slot) && (!job.phase.is_decided() || keys.stored_len(slot) > keys.slot_len(slot))
     };
-    match cx.engine.resharding.migrations.jobs().iter().find(is_busy).map(|job| job.side) {
+    match cx.resharding().migrations.jobs().iter().find(is_busy).map(|job| job.side) {
         Some(Side::Source) => Err(refusal("Slot export in progress.")),
         Some(Side::Target) => Err(refusal("Slot import in progress.")),
         None => Ok(()),
@@ -185,9 +182,8 @@ fn show(
     face: fn(&Job, [NodeId; 2]) -> Fields,
     reply: &mut Reply,
 ) -> Handled {
-    let me = cx.engine.member()?.visit(|cluster, _| cluster.id());
-    let mut jobs: Vec<&Job> =
-        cx.engine.resharding.migrations.history().filter(|job| is_chosen(job)).collect();
+    let me = cx.member()?.visit(|cluster, _| cluster.id());
+    let mut jobs: Vec<&Job> = cx.resharding().migrations.history().filter(|job| is_chosen(job)).collect();
     jobs.sort_by_key(|job| job.created.ms);
     reply.array(jobs.len());
     for job in jobs.into_iter().rev() {

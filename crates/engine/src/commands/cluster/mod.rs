@@ -33,7 +33,7 @@ pub const ROWS: &[Row] = &[
     (&table::CLUSTER_GETKEYSINSLOT, views::list_keys),
     (&table::CLUSTER_GETSLOTMIGRATIONS, migrations::list),
     (&table::CLUSTER_HANDOVER, migrations::handover),
-    (&table::CLUSTER_HELP, |cx, args, reply| cx.engine.member().and_then(|_| help(args, HELP, reply))),
+    (&table::CLUSTER_HELP, |cx, args, reply| cx.member().and_then(|_| help(args, HELP, reply))),
     (&table::CLUSTER_INFO, views::info),
     (&table::CLUSTER_KEYSLOT, views::slot_of_key),
     (&table::CLUSTER_LINKS, views::links),
@@ -124,7 +124,7 @@ const HELP: &[&str] = &[
 
 /// ASKING, READONLY and READWRITE.
 fn choose_routing(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.member()?;
+    cx.member()?;
     match cx.command.spec.name {
         "asking" => cx.session.asking = true,
         name => cx.session.reads_replicas = name == "readonly",
@@ -141,7 +141,7 @@ pub(super) fn kill_links(cx: &mut Cx<'_>, direction: &[u8], id: &[u8], reply: &m
         return Err(about("Unknown direction", direction));
     }
     let (id, chosen) = (node(id)?, |conn| if let ConnId::Out(_) = conn { to } else { from });
-    cx.engine.member()?.visit(|cluster, _| cluster.close_links(&id, chosen)).map_err(refusal)?;
+    cx.member()?.visit(|cluster, _| cluster.close_links(&id, chosen)).map_err(refusal)?;
     reply.ok();
     Ok(())
 }

@@ -9,25 +9,25 @@ use crate::error::Handled;
 
 /// COUNT-FAILURE-REPORTS node.
 pub(super) fn failure_reports(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let (member, id) = (cx.engine.member()?, node(args[2])?);
+    let (member, id) = (cx.member()?, node(args[2])?);
     reply.integer(member.visit(|cluster, _| cluster.failure_reports(&id)).map_err(refusal)? as i64);
     Ok(())
 }
 
 /// COUNTKEYSINSLOT slot.
 pub(super) fn count_keys(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.member()?;
+    cx.member()?;
     let slot = as_slot(args::int(args[2])?).ok_or_else(|| refusal("Invalid slot"))?;
-    reply.integer(cx.engine.keyspace.table(0).slot_len(slot) as i64);
+    reply.integer(cx.keyspace().table(0).slot_len(slot) as i64);
     Ok(())
 }
 
 /// GETKEYSINSLOT slot count.
 pub(super) fn list_keys(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.member()?;
+    cx.member()?;
     let wanted = as_slot(args::int(args[2])?).zip(usize::try_from(args::int(args[3])?).ok());
     let (slot, count) = wanted.ok_or_else(|| refusal("Invalid slot or number of keys"))?;
-    let keys = cx.engine.keyspace.table(0).slot_keys(slot, count);
+    let keys = cx.keyspace().table(0).slot_keys(slot, count);
     reply.array(keys.len());
     keys.iter().for_each(|key| reply.bulk(key));
     Ok(())
@@ -35,7 +35,7 @@ pub(super) fn list_keys(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> H
 
 /// INFO.
 pub(super) fn info(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let member = cx.engine.member()?;
+    let member = cx.member()?;
     let over_limit = member.bus.links().over_limit;
     reply.verbatim("txt", member.visit(|cluster, _| cluster.describe_state(over_limit)).as_bytes());
     Ok(())
@@ -43,12 +43,12 @@ pub(super) fn info(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handl
 
 /// KEYSLOT key.
 pub(super) fn slot_of_key(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.member().map(|_| reply.integer(key_slot(args[2]).into()))
+    cx.member().map(|_| reply.integer(key_slot(args[2]).into()))
 }
 
 /// LINKS.
 pub(super) fn links(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let member = cx.engine.member()?;
+    let member = cx.member()?;
     let waiting = member.bus.links().waiting;
     member.visit(|cluster, _| cluster.reply_links(|conn| waiting.get(&conn).copied().unwrap_or(0), reply));
     Ok(())
@@ -56,26 +56,26 @@ pub(super) fn links(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Hand
 
 /// MYID.
 pub(super) fn my_id(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.member()?.visit(|cluster, _| reply.bulk(cluster.id().as_bytes()));
+    cx.member()?.visit(|cluster, _| reply.bulk(cluster.id().as_bytes()));
     Ok(())
 }
 
 /// MYSHARDID.
 pub(super) fn my_shard(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.member()?.visit(|cluster, _| reply.bulk(cluster.shard().as_bytes()));
+    cx.member()?.visit(|cluster, _| reply.bulk(cluster.shard().as_bytes()));
     Ok(())
 }
 
 /// NODES.
 pub(super) fn nodes(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let tls = cx.engine.audience().tls;
-    reply.verbatim("txt", cx.engine.member()?.visit(|cluster, _| cluster.describe_nodes(tls)).as_bytes());
+    let tls = cx.settings().audience().tls;
+    reply.verbatim("txt", cx.member()?.visit(|cluster, _| cluster.describe_nodes(tls)).as_bytes());
     Ok(())
 }
 
 /// REPLICAS and SLAVES node.
 pub(super) fn replicas(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let (member, id, tls) = (cx.engine.member()?, node(args[2])?, cx.engine.audience().tls);
+    let (member, id, tls) = (cx.member()?, node(args[2])?, cx.settings().audience().tls);
     let lines = member.visit(|cluster, _| cluster.describe_replicas(&id, tls)).map_err(refusal)?;
     reply.array(lines.len());
     lines.iter().for_each(|line| reply.bulk(line.as_bytes()));
@@ -84,12 +84,12 @@ pub(super) fn replicas(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Ha
 
 /// SHARDS.
 pub(super) fn shards(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.member()?.visit(|cluster, _| cluster.reply_shards(cx.engine.audience().endpoints, reply));
+    cx.member()?.visit(|cluster, _| cluster.reply_shards(cx.settings().audience().endpoints, reply));
     Ok(())
 }
 
 /// SLOTS.
 pub(super) fn slots(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.engine.member()?.visit(|cluster, _| cluster.reply_slots(cx.engine.audience(), reply));
+    cx.member()?.visit(|cluster, _| cluster.reply_slots(cx.settings().audience(), reply));
     Ok(())
 }

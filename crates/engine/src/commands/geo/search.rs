@@ -226,7 +226,7 @@ impl<'a> Query<'a> {
 
 /// Carries out a search of any form.
 fn search(cx: &mut Cx<'_>, args: &[&[u8]], form: Form, may_store: bool, reply: &mut Reply) -> Handled {
-    let limits = cx.engine.sorted_set_limits();
+    let limits = cx.settings().sorted_set_limits();
     let (source, words) =
         if form == Form::SearchStore { (args[2], &args[3..]) } else { (args[1], &args[2..]) };
     let set = cx.read(source).map(as_sorted_set).transpose()?;

@@ -49,13 +49,13 @@ fn time(cx: &Cx<'_>, arg: &[u8], unit: Expire) -> Result<i64, CommandError> {
     if number < 0 {
         return Err(CommandError::new("ERR invalid expire time, must be >= 0"));
     }
-    let at_ms = unit.at_ms(number, cx.now_ms()).filter(|at_ms| *at_ms <= LATEST_MS || cx.engine.applying);
+    let at_ms = unit.at_ms(number, cx.now_ms()).filter(|at_ms| *at_ms <= LATEST_MS || cx.is_replayed());
     at_ms.ok_or_else(|| invalid_expire(&cx.command.full_name))
 }
 
 /// Fails if `key` holds another type, which is told before any fault of the arguments.
 fn expect_hash(cx: &Cx<'_>, key: &[u8]) -> Handled {
-    match cx.engine.live_kind(cx.db(), key) {
+    match cx.live_kind(key) {
         None | Some(Kind::Hash) => Ok(()),
         Some(_) => Err(WRONG_TYPE),
     }
@@ -92,7 +92,7 @@ fn set_expiry(
     mut tell: impl FnMut(i64),
 ) -> Handled {
     let conditions = Conditions::parse(condition)?;
-    let deletes = at_ms <= cx.now_ms() && cx.engine.may_expire();
+    let deletes = at_ms <= cx.now_ms() && cx.may_expire();
     let mut changed = Vec::new();
     let is_empty = change(cx, key, |hash, limits| {
         for &field in fields {
@@ -116,7 +116,7 @@ fn set_expiry(
         return Ok(());
     }
     if deletes {
-        cx.engine.stats.expired_fields += changed.len() as u64;
+        cx.count_expired_fields(changed.len());
         cx.commit_many(key, KeyspaceEvents::HASH, "hdel", changed.len());
         changed.iter().for_each(|field| cx.effect(&[b"HDEL", key, field]));
         cx.delete_if_empty(key, is_empty);
@@ -377,12 +377,12 @@ mod tests {
         for command in ["COPY h copy", "RENAME h other", "MOVE other 1", "SWAPDB 1 2"] {
             h.run(command);
         }
-        h.engine.now_ms += 20;
+        h.engine.running.now_ms += 20;
         for db in [0, 2] {
             let steps = (0..100).take_while(|_| h.engine.expire_step(db, 64).1 > 0).count();
             assert_eq!(steps, 8);
         }
-        assert!(h.engine.keyspace.is_empty() && !h.engine.keyspace.has_expiring_fields());
+        assert!(h.engine.dataset.keyspace.is_empty() && !h.engine.dataset.keyspace.has_expiring_fields());
     }
 
     #[test]
@@ -391,7 +391,7 @@ mod tests {
             let mut h = aged();
             assert!(h.run("INFO keyspace").contains(",subexpiry=1"));
             h.run(command);
-            assert!(!h.engine.keyspace.has_expiring_fields(), "{command}");
+            assert!(!h.engine.dataset.keyspace.has_expiring_fields(), "{command}");
         }
     }
 }

@@ -178,7 +178,7 @@ fn what_waits_replicates_as_what_does_not() {
 fn a_move_counts_as_one_change_and_spoils_both_watches() {
     let mut h = Harness::new();
     h.run("RPUSH a 1");
-    let before = h.engine.stats.dirty;
+    let before = h.engine.figures.stats.dirty;
     let watcher = h.connect();
     for key in ["a", "b"] {
         h.run_as(watcher, &format!("WATCH {key}"));
@@ -187,5 +187,5 @@ fn a_move_counts_as_one_change_and_spoils_both_watches() {
         assert_eq!(h.run_as(watcher, "EXEC"), "*-1\r\n", "{key}");
         h.run("LMOVE b a LEFT LEFT");
     }
-    assert_eq!(h.engine.stats.dirty, before + 4);
+    assert_eq!(h.engine.figures.stats.dirty, before + 4);
 }

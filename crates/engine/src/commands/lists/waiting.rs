@@ -21,7 +21,7 @@ pub(super) fn bpop(cx: &mut Cx<'_>, args: &[&[u8]], end: End, reply: &mut Reply)
     let last = args.len() - 1;
     let keys = &args[1..last];
     let deadline_ms = deadline_in_seconds(args[last], cx.now_ms())?;
-    let limits = cx.engine.list_limits();
+    let limits = cx.settings().list_limits();
     for &key in keys {
         let Some(mut object) = cx.open(key) else { continue };
         let list = as_list_mut(&mut object)?;

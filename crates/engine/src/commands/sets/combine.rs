@@ -103,13 +103,13 @@ fn answer(
 
 /// SUNION key …
 pub(super) fn sunion(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let limits = cx.engine.set_limits();
+    let limits = cx.settings().set_limits();
     answer(cx, &args[1..], move |sets, reply| write_members(&union(sets, &limits), reply), reply)
 }
 
 /// SDIFF key …
 pub(super) fn sdiff(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let limits = cx.engine.set_limits();
+    let limits = cx.settings().set_limits();
     answer(cx, &args[1..], move |sets, reply| write_members(&difference(sets, &limits), reply), reply)
 }
 
@@ -177,18 +177,18 @@ fn store(cx: &mut Cx<'_>, args: &[&[u8]], result: Set, event: &str, reply: &mut 
 
 /// SUNIONSTORE destination key …
 pub(super) fn sunionstore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let result = union(&sets(cx, &args[2..])?, &cx.engine.set_limits());
+    let result = union(&sets(cx, &args[2..])?, &cx.settings().set_limits());
     store(cx, args, result, "sunionstore", reply)
 }
 
 /// SDIFFSTORE destination key …
 pub(super) fn sdiffstore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let result = difference(&sets(cx, &args[2..])?, &cx.engine.set_limits());
+    let result = difference(&sets(cx, &args[2..])?, &cx.settings().set_limits());
     store(cx, args, result, "sdiffstore", reply)
 }
 
 /// SINTERSTORE destination key …
 pub(super) fn sinterstore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let result = intersection(&sets(cx, &args[2..])?, &cx.engine.set_limits());
+    let result = intersection(&sets(cx, &args[2..])?, &cx.settings().set_limits());
     store(cx, args, result, "sinterstore", reply)
 }

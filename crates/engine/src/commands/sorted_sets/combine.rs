@@ -173,7 +173,7 @@ fn members_of<'c>(cx: &'c mut Cx<'_>, keys: &[&[u8]]) -> Result<Vec<Members<'c>>
         Members::of(object)?;
         live.push(object.is_some());
     }
-    let (keyspace, db) = (&cx.engine.keyspace, cx.session.db);
+    let (keyspace, db) = (cx.keyspace(), cx.session.db);
     let find = |(key, live): (&&[u8], bool)| Members::of(keyspace.find(db, key).filter(|_| live));
     keys.iter().zip(live).map(find).collect()
 }
@@ -240,7 +240,7 @@ fn answer(cx: &mut Cx<'_>, args: &[&[u8]], operation: Operation, reply: &mut Rep
 /// ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE destination numkeys key … [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX].
 fn store(cx: &mut Cx<'_>, args: &[&[u8]], operation: Operation, reply: &mut Reply) -> Handled {
     let call = Call::read(&args[2..], &cx.command.full_name)?;
-    let limits = cx.engine.sorted_set_limits();
+    let limits = cx.settings().sorted_set_limits();
     let members = members_of(cx, call.keys)?;
     let options = call.options(operation, true)?;
     let combined = combine(operation, members, &options);

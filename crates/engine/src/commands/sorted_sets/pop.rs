@@ -122,7 +122,7 @@ pub(super) fn zpop(cx: &mut Cx<'_>, args: &[&[u8]], end: End, reply: &mut Reply)
         }
         _ => return Err(SYNTAX),
     };
-    let popped = cx.engine.pop_members(cx.session.db, args[1], end, count)?;
+    let popped = cx.pop_members(args[1], end, count)?;
     let popped = popped.unwrap_or(Popped(Vec::new()));
     if count.is_some() && reply.resp3() {
         reply.array(popped.0.len());
@@ -141,7 +141,7 @@ pub(super) fn zpop(cx: &mut Cx<'_>, args: &[&[u8]], end: End, reply: &mut Reply)
 pub(super) fn zmpop(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let request = PopMany::parse(&args[1..], End::from_word)?;
     for key in request.keys {
-        if let Some(popped) = cx.engine.pop_members(cx.session.db, key, request.end, Some(request.count))? {
+        if let Some(popped) = cx.pop_members(key, request.end, Some(request.count))? {
             popped.reply_nested(key, reply);
             return Ok(());
         }

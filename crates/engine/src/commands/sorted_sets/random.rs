@@ -18,7 +18,7 @@ use crate::typed::as_sorted_set;
 
 /// ZRANDMEMBER key [count [WITHSCORES]].
 pub(super) fn zrandmember(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let mut rng = Xoshiro256PlusPlus::seed_from_u64(cx.engine.rng.random());
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(cx.rng().random());
     let Some(count) = args.get(2) else {
         match cx.read(args[1]).map(as_sorted_set).transpose()?.and_then(|set| set.random(&mut rng)) {
             Some((member, _)) => reply_entry(member, reply),

@@ -219,7 +219,7 @@ pub(super) fn zrevrangebylex(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply)
 /// ZRANGESTORE dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count].
 pub(super) fn zrangestore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let query = Query::read(&args[3..], None, true)?;
-    let limits = cx.engine.sorted_set_limits();
+    let limits = cx.settings().sorted_set_limits();
     let source = cx.read(args[2]).map(as_sorted_set).transpose()?;
     let stored = source.map(|source| {
         let ranks = query.ranks(source);

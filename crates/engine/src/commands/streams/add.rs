@@ -9,14 +9,14 @@ use smallvec::SmallVec;
 use super::super::Cx;
 use super::super::args::{self, is};
 use super::{INVALID_ID, parse_id};
-use crate::Engine;
 use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled, NO_SUCH_KEY, SYNTAX, wrong_arity};
+use crate::parts::Settings;
 use crate::typed::as_stream_mut;
 
-impl Engine {
+impl Settings {
     /// The directives that shape streams.
-    fn stream_limits(&self) -> NodeLimits {
+    pub(crate) fn stream_limits(&self) -> NodeLimits {
         NodeLimits { bytes: self.config.stream_node_max_bytes, entries: self.config.stream_node_max_entries }
     }
 }
@@ -135,12 +135,12 @@ impl Options {
                 _ if !adds => {
                     Err(CommandError::new("ERR syntax error, XTRIM must be called with a trimming strategy"))
                 }
-                Some(_) if !cx.engine.applying => Err(LIMIT_WITHOUT_TILDE),
+                Some(_) if !cx.is_replayed() => Err(LIMIT_WITHOUT_TILDE),
                 _ => Ok(()),
             };
         };
         // Our master's stream says what its trims have left.
-        if cx.engine.applying {
+        if cx.is_replayed() {
             return Ok(());
         }
         option.limit_at = limit.map(|(_, at)| at);
@@ -149,7 +149,7 @@ impl Options {
             Some(0) => None,
             Some(limit) => Some(limit),
             None if !option.trim.whole_nodes => None,
-            None => match cx.engine.config.stream_node_max_entries.saturating_mul(100) {
+            None => match cx.config().stream_node_max_entries.saturating_mul(100) {
                 0 => Some(10_000),
                 limit => Some(limit.min(1_000_000)),
             },
@@ -184,7 +184,7 @@ fn trim(log: &mut Log, trim: &Trim) -> Trimmed {
 fn discard(cx: &mut Cx<'_>, removed: Log) {
     if !removed.is_empty() {
         let stream = Stream::from(removed);
-        cx.engine.keyspace.discard(Object::new(b"", Value::Stream(Box::new(stream)), None));
+        cx.free(Object::new(b"", Value::Stream(Box::new(stream)), None));
     }
 }
 
@@ -222,7 +222,7 @@ pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if new_id == NewId::Given(StreamId::MIN) {
         return Err(CommandError::new("ERR The ID specified in XADD must be greater than 0-0"));
     }
-    let (limits, now_ms) = (cx.engine.stream_limits(), cx.now_ms());
+    let (limits, now_ms) = (cx.settings().stream_limits(), cx.now_ms());
     let mut trimmed = None;
     let mut add = |log: &mut Log| {
         if log.last_id == StreamId::MAX {
@@ -332,7 +332,7 @@ pub fn xsetid(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         }
     }
     // A master before Redis 7.2 lets the last ID go back over deleted entries.
-    let may_go_back = cx.engine.applying;
+    let may_go_back = cx.is_replayed();
     let mut object = cx.open(key).ok_or(NO_SUCH_KEY)?;
     let log = &mut as_stream_mut(&mut object)?.log;
     if last_id < log.max_deleted_id && !may_go_back {
@@ -350,7 +350,7 @@ pub fn xsetid(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         log.max_deleted_id = max_deleted_id;
     }
     drop(object);
-    cx.engine.commit_unseen();
+    cx.commit_unseen();
     cx.note(key, KeyspaceEvents::STREAM, "xsetid");
     cx.effect(args);
     reply.ok();

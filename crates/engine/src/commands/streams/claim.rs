@@ -124,7 +124,7 @@ pub fn xclaim(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let ids: Vec<StreamId> = args[5..].iter().map_while(|arg| parse_id(arg).ok()).collect();
     let now_ms = cx.now_ms();
     let options = Options::parse(min_idle_ms.max(0), &args[5 + ids.len()..], now_ms)?;
-    let replicated = cx.engine.applying;
+    let replicated = cx.is_replayed();
     let Some(mut object) = cx.open(key) else { return Err(no_group(key, name, "")) };
     let Some((log, group)) = as_stream_mut(&mut object)?.with_group(name) else {
         return Err(no_group(key, name, ""));

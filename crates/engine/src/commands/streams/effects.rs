@@ -52,7 +52,7 @@ impl GroupChanges {
         if self.is_empty() {
             return;
         }
-        cx.engine.commit_unseen();
+        cx.commit_unseen();
         // An entry that becomes pending creates its consumer.
         if self.created && !self.claimed.iter().any(|pending| **pending.consumer == *consumer) {
             cx.effect(&[b"XGROUP", b"CREATECONSUMER", key, group, consumer]);

@@ -113,13 +113,13 @@ pub fn create(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             return Err(CommandError::new("BUSYGROUP Consumer Group name already exists"));
         }
         drop(object);
-        cx.engine.commit_unseen();
+        cx.commit_unseen();
     } else {
         drop(object);
         let mut stream = Stream::new();
         stream.add_group(group);
         cx.put(Object::new(key, Value::Stream(Box::new(stream)), None));
-        cx.engine.commit_quietly(cx.session.db, key);
+        cx.commit_quietly(key);
     }
     cx.note(key, KeyspaceEvents::STREAM, "xgroup-create");
     cx.effect(&options.effect(args, &mut itoa::Buffer::new()));
@@ -142,7 +142,7 @@ fn change_group(
     let changed = change(group, log.last_id)?;
     drop(object);
     if changed {
-        cx.engine.commit_unseen();
+        cx.commit_unseen();
         cx.note(key, KeyspaceEvents::STREAM, event);
         cx.effect(args);
     }
@@ -196,15 +196,15 @@ pub fn destroy(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     drop(object);
     reply.integer(removed.is_some() as i64);
     if let Some(group) = removed {
-        cx.engine.commit_unseen();
+        cx.commit_unseen();
         cx.note(key, KeyspaceEvents::STREAM, "xgroup-destroy");
         // Who waits for the group has to hear that it is gone.
-        cx.engine.watch.make_ready(cx.session.db, key);
+        cx.wake_waiting(key);
         cx.effect(args);
         // What was pending may be freed elsewhere.
         let mut rest = Stream::new();
         rest.add_group(group);
-        cx.engine.keyspace.discard(Object::new(b"", Value::Stream(Box::new(rest)), None));
+        cx.free(Object::new(b"", Value::Stream(Box::new(rest)), None));
     }
     Ok(())
 }
@@ -226,7 +226,7 @@ pub fn xack(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         count = ids.into_iter().filter(|id| group.acknowledge(*id).is_some()).count();
     }
     if count > 0 {
-        cx.engine.commit_unseen();
+        cx.commit_unseen();
         cx.effect(args);
     }
     reply.integer(count as i64);

@@ -301,7 +301,7 @@ impl Reader<'_> {
 }
 
 fn refuse_block_in_script(cx: &Cx<'_>, options: &Options<'_>) -> Handled {
-    if cx.engine.scripts.is_calling && options.deadline_ms.is_some() {
+    if cx.in_script() && options.deadline_ms.is_some() {
         let name = cx.command.spec.name;
         return Err(CommandError::new(format!(
             "ERR {name} command is not allowed with BLOCK option from scripts"

@@ -93,7 +93,7 @@ fn a_replica_counts_what_groups_have_read_as_its_master_does() {
         let mut replica = with_entries(4);
         replica.run("XGROUP CREATE s g 0");
         let link = replica.connect();
-        replica.engine.clients.get_mut(link).unwrap().class = Class::Master;
+        replica.engine.clients.sessions.get_mut(link).unwrap().class = Class::Master;
         for command in commands {
             replica.run_as(link, command.trim());
         }
@@ -205,7 +205,7 @@ proptest! {
             let end = payload.len() - 10;
             payload[at.index(end)] = byte;
         }
-        h.engine.skip_checksums = true;
+        h.engine.settings.debug.skip_checksums = true;
         h.run_args(h.client, &[b"RESTORE", b"t", b"0", &payload]);
         for line in [
             "XINFO STREAM t FULL", "XREVRANGE t + -", "XADD t * f 1", "XADD t MAXLEN 5 * f 1", "XREADGROUP GROUP g d STREAMS t >",

@@ -112,18 +112,18 @@ impl Debugger {
 impl Engine {
     /// Whether a command that is refused waits instead. The debugger lends the engine out before `busy-reply-threshold` is reached.
     pub(crate) fn waits_for_debugger(&self) -> bool {
-        let threshold_ms = self.config.busy_reply_threshold_ms;
+        let threshold_ms = self.settings.config.busy_reply_threshold_ms;
         self.scripts.busy.as_ref().is_some_and(|busy| threshold_ms == 0 || busy.duration_ms < threshold_ms)
     }
 
     /// Runs the EVAL in a client's inbox under the debugger, and closes the client. Takes as long as the client likes.
     pub fn debug_script(&mut self, client: ClientId, now_ms: i64, send: Sender) {
-        let id = self.clients.next_id();
-        let Some(own) = self.clients.get_mut(client) else { return };
+        let id = self.clients.sessions.next_id();
+        let Some(own) = self.clients.sessions.get_mut(client) else { return };
         let Some(call) = own.debugger.as_mut().and_then(|inbox| inbox.waiting.pop_front()) else { return };
         let mut session = Session::new(id, &own.addr, own.laddr.clone(), -1, own.user().clone(), now_ms);
         (session.db, session.protocol, session.authenticated) = (own.db, own.protocol, true);
-        self.clients.put(Box::new(session));
+        self.clients.sessions.put(Box::new(session));
         self.scripts.debugger = Some(Box::new(Debugger {
             client,
             send,
@@ -152,9 +152,11 @@ impl Engine {
 impl Run<'_> {
     /// Waits for an order. There is none if the client is gone or silent, or the script was killed.
     fn next_order(&mut self, client: ClientId) -> Option<Words> {
-        let end_ns = (self.engine.ticks)() + IDLE_TIMEOUT_NS;
-        while !self.is_killed && self.engine.last_tick < end_ns {
-            if let Some(order) = self.engine.clients.get_mut(client)?.debugger.as_mut()?.waiting.pop_front() {
+        let end_ns = (self.engine.driver.ticks)() + IDLE_TIMEOUT_NS;
+        while !self.is_killed && self.engine.running.last_tick < end_ns {
+            if let Some(order) =
+                self.engine.clients.sessions.get_mut(client)?.debugger.as_mut()?.waiting.pop_front()
+            {
                 return Some(order);
             }
             self.engine.scripts.outside.as_ref()?.sleep(LOOK_EVERY_US);

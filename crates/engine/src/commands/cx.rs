@@ -1,0 +1,107 @@
+//! The context in which a handler runs: its only way to the engine.
+//!
+//! The field `engine` is private to this module and its children, so a handler can do only what a method here offers.
+//! A data command needs this file (time, settings, randomness) and `cx/keys.rs`. The other children serve the administrative
+//! families, each with the parts of the engine that its commands concern.
+
+mod clients;
+mod keys;
+mod replication;
+mod server;
+mod session_hosts;
+
+use rand_xoshiro::Xoshiro256PlusPlus;
+use redoubt_wire::resp::reply::Reply;
+
+use super::Command;
+use super::work::Work;
+use crate::Engine;
+use crate::config::Config;
+use crate::error::Handled;
+use crate::parts::Settings;
+use crate::request::{Hole, Task};
+use crate::session::Session;
+
+/// What a handler works with: the session that it serves, the row that called it, and methods that reach the engine.
+#[derive(Debug)]
+pub struct Cx<'e> {
+    engine: &'e mut Engine,
+    /// The session whose command runs.
+    pub session: &'e mut Session,
+    /// The row of the table.
+    pub command: &'static Command,
+    /// Nothing may wait, since the command is part of a step: [`Caller::may_wait`](super::execute::Caller::may_wait) of who called it.
+    pub in_exec: bool,
+}
+
+impl<'e> Cx<'e> {
+    /// The context of one call of `command`. The session is out of the engine's registry.
+    #[inline(always)]
+    pub(crate) fn new(
+        engine: &'e mut Engine,
+        session: &'e mut Session,
+        command: &'static Command,
+        in_exec: bool,
+    ) -> Self {
+        Cx { engine, session, command, in_exec }
+    }
+
+    /// The database that the session has selected.
+    pub fn db(&self) -> usize {
+        self.session.db
+    }
+
+    /// The time of this batch, in Unix ms.
+    pub fn now_ms(&self) -> i64 {
+        self.engine.running.now_ms
+    }
+
+    /// Unix time of the running command, in µs.
+    pub(crate) fn now_us(&self) -> i64 {
+        self.engine.running.now_us()
+    }
+
+    /// The directives in force.
+    #[inline]
+    pub(crate) fn config(&self) -> &Config {
+        &self.engine.settings.config
+    }
+
+    /// The directives with what follows from them, such as the limits of packed values.
+    #[inline]
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.engine.settings
+    }
+
+    /// The engine's generator: every random choice has to follow from its seed.
+    pub(crate) fn rng(&mut self) -> &mut Xoshiro256PlusPlus {
+        &mut self.engine.rng
+    }
+
+    /// Whether the command comes from our master's stream or from the append-only file. Limits for clients do not hold for it.
+    #[inline]
+    pub(crate) fn is_replayed(&self) -> bool {
+        self.engine.running.applying
+    }
+
+    /// Whether a script has called the command.
+    pub(crate) fn in_script(&self) -> bool {
+        self.engine.scripts.is_calling
+    }
+
+    /// Fails with `text` in a cluster.
+    pub(crate) fn not_in_cluster(&self, text: &str) -> Handled {
+        self.engine.not_in_cluster(text)
+    }
+
+    /// Leaves a hole in the reply, which `task` fills.
+    pub fn pend(&mut self, task: Task, reply: &Reply) {
+        self.session.blocked |= task.blocks();
+        self.engine.running.holes.push(Hole { at: reply.buf.len(), task });
+    }
+
+    /// Gives `work` one turn. Returns whether it needs another.
+    pub(crate) fn advance(&self, work: &mut Work) -> bool {
+        work.turn(self.engine)
+    }
+}

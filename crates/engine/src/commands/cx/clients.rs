@@ -1,0 +1,112 @@
+//! The context's methods for transactions, Pub/Sub, MONITOR and RESET.
+
+use super::Cx;
+use crate::commands::Command;
+use crate::error;
+use crate::execute::Caller;
+use crate::pubsub::PubSub;
+use crate::transaction::WatchedKey;
+use redoubt_wire::acl::Context;
+use redoubt_wire::resp::reply::Reply;
+use std::sync::Arc;
+
+impl Cx<'_> {
+    /// Watches `key` for the next transaction.
+    pub(crate) fn watch(&mut self, key: &[u8]) {
+        let (db, key): (_, Arc<[u8]>) = (self.session.db, Arc::from(key));
+        let was_expired = self.engine.past_expiry(db, &key);
+        if self.engine.clients.watch.watch(db, key.clone(), self.session.id, was_expired) {
+            let was_alive = self.engine.live_kind(db, &key).is_some();
+            self.session.tx.watch(WatchedKey { db, key, was_alive });
+        }
+    }
+
+    /// Marks the transactions of those whose watched keys changed.
+    pub(crate) fn tell_watchers(&mut self) {
+        self.engine.clients.tell_watchers(self.session);
+    }
+
+    /// Whether a watched key that was alive at WATCH has expired since.
+    pub(crate) fn watched_key_expired(&self) -> bool {
+        self.engine.watched_key_expired(self.session)
+    }
+
+    /// The session watches nothing any more.
+    pub(crate) fn unwatch_all(&mut self) {
+        self.engine.clients.unwatch_all(self.session);
+    }
+
+    /// Ends the session's transaction without running it.
+    pub(crate) fn discard_transaction(&mut self) {
+        self.engine.clients.discard(self.session);
+    }
+
+    /// Runs a command of EXEC's queue, if the user may still run it.
+    pub(crate) fn call_queued(&mut self, command: &'static Command, args: &[&[u8]], reply: &mut Reply) {
+        match self.engine.permit(self.session, command, args, Context::Multi) {
+            Ok(()) => {
+                self.engine.call(self.session, command, args, reply, Caller::Exec);
+            }
+            Err(denied) => {
+                let error = error::no_longer_permitted(denied.text_in_exec());
+                self.engine.figures.stats.count_error(error.code());
+                reply.error(&error.0);
+            }
+        }
+    }
+
+    /// The subscriptions to channels and patterns.
+    pub(crate) fn pubsub(&self) -> &PubSub {
+        &self.engine.clients.pubsub
+    }
+
+    /// The subscriptions to channels and patterns, to be changed.
+    pub(crate) fn pubsub_mut(&mut self) -> &mut PubSub {
+        &mut self.engine.clients.pubsub
+    }
+
+    /// The subscriptions to shard channels.
+    pub(crate) fn shard_pubsub(&self) -> &PubSub {
+        &self.engine.clients.shard_pubsub
+    }
+
+    /// The subscriptions to shard channels, to be changed.
+    pub(crate) fn shard_pubsub_mut(&mut self) -> &mut PubSub {
+        &mut self.engine.clients.shard_pubsub
+    }
+
+    /// Delivers a message to all who listen to `channel`; returns how many did.
+    pub(crate) fn publish(&mut self, channel: &[u8], message: &[u8]) -> usize {
+        self.engine.publish(channel, message)
+    }
+
+    /// Delivers a message to all who listen to the shard channel `channel`; returns how many do.
+    pub(crate) fn publish_in_shard(&mut self, channel: &[u8], message: &[u8]) -> usize {
+        self.engine.publish_in_shard(channel, message)
+    }
+
+    /// Forgets a session's subscriptions without telling it.
+    pub(crate) fn unsubscribe_all(&mut self) {
+        self.engine.clients.unsubscribe_all(self.session);
+    }
+
+    /// Whether the session is shown all commands from now on.
+    pub(crate) fn set_monitor(&mut self, on: bool) {
+        self.engine.clients.set_monitor(self.session, on);
+    }
+
+    /// Shows a command now.
+    pub(crate) fn show_to_monitors(&mut self, args: &[&[u8]]) {
+        self.engine.show_to_monitors(self.session, self.command, args);
+    }
+
+    /// The session is again what it was before its client logged in.
+    pub(crate) fn log_out(&mut self) {
+        self.engine.clients.log_out(self.session);
+    }
+
+    /// Turns CLIENT TRACKING off for the session.
+    pub(crate) fn end_tracking(&mut self) {
+        self.engine.set_tracking(self.session, None);
+    }
+}

@@ -1,0 +1,255 @@
+//! What a handler does with keys: finds, opens, stores and deletes objects, and makes a change known.
+//!
+//! All methods work on the session's database, except those that take another (`…_in`). `access.rs` has the rules.
+
+use super::Cx;
+use crate::access::Access;
+use crate::blocking::WaitForKeys;
+use crate::commands::sorted_sets::pop::{End, Popped};
+use crate::config::KeyspaceEvents;
+use crate::error::CommandError;
+use redoubt_keyspace::Keyspace;
+use redoubt_keyspace::object::{Kind, Object};
+use redoubt_keyspace::table::Opened;
+
+impl Cx<'_> {
+    /// The live object at `key`; counts as an access.
+    pub fn read(&mut self, key: &[u8]) -> Option<&Object> {
+        self.engine.read(self.session.db, key, Access::Read)
+    }
+
+    /// The live object at `key`; counts as hit or miss, but not as an access.
+    pub fn ask(&mut self, key: &[u8]) -> Option<&Object> {
+        self.engine.read(self.session.db, key, Access::Ask)
+    }
+
+    /// The live object at `key`, for OBJECT: a hit or a miss, and nothing else.
+    pub fn inspect(&mut self, key: &[u8]) -> Option<&Object> {
+        self.engine.read(self.session.db, key, Access::Inspect)
+    }
+
+    /// The live object at `key`; leaves no trace.
+    pub fn peek(&mut self, key: &[u8]) -> Option<&Object> {
+        self.engine.read(self.session.db, key, Access::Peek)
+    }
+
+    /// Whether there is a live object at `key`, asked before a write: no hit and no miss.
+    pub fn exists_for_write(&mut self, key: &[u8]) -> bool {
+        !self.engine.expire_before_write(self.session.db, key)
+            && self.engine.dataset.keyspace.find(self.session.db, key).is_some()
+    }
+
+    /// Opens the live object at `key` to be changed in place.
+    pub fn open(&mut self, key: &[u8]) -> Option<Opened<'_>> {
+        self.engine.open(self.session.db, key)
+    }
+
+    /// Puts `object` at its key.
+    pub fn put(&mut self, object: Object) {
+        self.engine.put(self.session.db, object);
+    }
+
+    /// Deletes the live object at `key`.
+    pub fn delete(&mut self, key: &[u8]) -> bool {
+        self.engine.delete(self.session.db, key)
+    }
+
+    /// `key` has really changed.
+    pub fn commit(&mut self, key: &[u8], class: KeyspaceEvents, event: &str) {
+        self.engine.commit(self.session.db, key, class, event);
+    }
+
+    /// So many `elements` of `key` have really changed, one at least.
+    pub fn commit_many(&mut self, key: &[u8], class: KeyspaceEvents, event: &str, elements: usize) {
+        self.engine.commit_many(self.session.db, key, class, event, elements);
+    }
+
+    /// A second key has changed with the one that is committed: the two count as one change.
+    pub fn commit_with(&mut self, key: &[u8], class: KeyspaceEvents, event: &str) {
+        self.engine.commit_with(self.session.db, key, class, event);
+    }
+
+    /// One more event of a change that was committed.
+    pub fn note(&mut self, key: &[u8], class: KeyspaceEvents, event: &str) {
+        self.engine.notify_event(self.session.db, key, class, event);
+    }
+
+    /// Appends an effect on the selected database.
+    pub fn effect(&mut self, args: &[&[u8]]) {
+        self.engine.effect(self.session.db, args);
+    }
+
+    /// As [`Cx::commit`], without an event.
+    pub(crate) fn commit_quietly(&mut self, key: &[u8]) {
+        self.engine.commit_quietly(self.session.db, key);
+    }
+
+    /// Counts a change that neither WATCH nor an event tells of: what consumer groups remember of their reading.
+    pub(crate) fn commit_unseen(&mut self) {
+        self.engine.commit_unseen();
+    }
+
+    /// Sets `key` to a string. `keep_ttl` keeps an expiry that is there; otherwise `expiry_ms` replaces it.
+    #[inline]
+    pub(crate) fn set_string(&mut self, key: &[u8], value: &[u8], expiry_ms: Option<i64>, keep_ttl: bool) {
+        self.engine.set_string(self.session.db, key, value, expiry_ms, keep_ttl);
+    }
+
+    /// Sets or takes away the expiry of the live object at `key`.
+    pub(crate) fn set_expiry(&mut self, key: &[u8], expiry_ms: Option<i64>) -> bool {
+        self.engine.set_expiry(self.session.db, key, expiry_ms)
+    }
+
+    /// Takes the live object at `key` out.
+    pub(crate) fn take(&mut self, key: &[u8]) -> Option<Object> {
+        self.engine.take(self.session.db, key)
+    }
+
+    /// What the live object at `key` holds.
+    pub(crate) fn live_kind(&self, key: &[u8]) -> Option<Kind> {
+        self.engine.live_kind(self.session.db, key)
+    }
+
+    /// Whether `key` is there and has expired. A master deletes it then.
+    pub(crate) fn expire_if_past(&mut self, key: &[u8]) -> bool {
+        self.engine.expire_if_past(self.session.db, key)
+    }
+
+    /// Whether this node decides itself when keys expire.
+    pub(crate) fn may_expire(&self) -> bool {
+        self.engine.may_expire()
+    }
+
+    /// Takes up to `count` members (`None`: one) from an end of the sorted set at `key`, with events and effect.
+    pub(crate) fn pop_members(
+        &mut self,
+        key: &[u8],
+        end: End,
+        count: Option<usize>,
+    ) -> Result<Option<Popped>, CommandError> {
+        self.engine.pop_members(self.session.db, key, end, count)
+    }
+
+    /// Whether there is a live object at `key`. This counts as an access, under CLIENT NO-TOUCH too.
+    pub(crate) fn touch(&mut self, key: &[u8]) -> bool {
+        let before = std::mem::replace(&mut self.engine.running.no_touch, false);
+        let is_there = self.read(key).is_some();
+        self.engine.running.no_touch = before;
+        is_there
+    }
+
+    /// The databases, to look at: nothing expires, and no access is counted.
+    #[inline]
+    pub(crate) fn keyspace(&self) -> &Keyspace {
+        &self.engine.dataset.keyspace
+    }
+
+    /// Starts loading the objects at `keys`, which this command will look up next.
+    pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        self.engine.dataset.keyspace.prefetch(self.session.db, keys);
+    }
+
+    /// A key drawn at random, which may have expired.
+    pub(crate) fn random_key(&mut self) -> Option<Vec<u8>> {
+        let object = self.engine.dataset.keyspace.table(self.session.db).random(&mut self.engine.rng)?;
+        Some(object.key().to_vec())
+    }
+
+    /// Sets the access field of the object at `key`.
+    pub(crate) fn set_access_field(&mut self, key: &[u8], field: u32) {
+        self.engine.dataset.keyspace.touch(self.session.db, key, field);
+    }
+
+    /// Milliseconds since the access that an LRU field holds.
+    pub(crate) fn idle_ms(&self, field: u32) -> u64 {
+        self.engine.running.idle_ms(field)
+    }
+
+    /// Frees an object that is in no database; a large one is freed by another thread.
+    pub(crate) fn free(&mut self, object: Object) {
+        self.engine.dataset.keyspace.discard(object);
+    }
+
+    /// The running command takes a field for expired if its time lies before this one.
+    pub(crate) fn field_clock_ms(&self) -> i64 {
+        self.engine.running.field_clock_ms()
+    }
+
+    /// Deletes the expired ones among `fields` of the hash at `key`, and the key with its last field.
+    pub(crate) fn expire_fields(&mut self, key: &[u8], fields: &[impl AsRef<[u8]>]) {
+        self.engine.expire_fields(self.session.db, key, fields);
+    }
+
+    /// Deletes one step's worth of the expired fields of the hash at `key`, and returns how many.
+    pub(crate) fn expire_earliest_fields(&mut self, key: &[u8]) -> usize {
+        self.engine.expire_earliest_fields(self.session.db, key)
+    }
+
+    /// Tells the timer that the earliest expiry among the fields of the hash at `key` has changed.
+    pub(crate) fn reschedule_fields(&mut self, key: &[u8]) {
+        self.engine.dataset.keyspace.reschedule(self.session.db, key);
+    }
+
+    /// Counts fields that were deleted since their new expiry lay in the past.
+    pub(crate) fn count_expired_fields(&mut self, fields: usize) {
+        self.engine.figures.stats.expired_fields += fields as u64;
+    }
+
+    /// Counts a payload of a client's RESTORE that was checked.
+    pub(crate) fn count_checked_payload(&mut self) {
+        self.engine.figures.stats.payloads_checked += 1;
+    }
+
+    /// Has the client wait for keys; the command then writes no reply and runs again, with `args`, when one of them has changed.
+    /// Returns false where the caller may not wait: the command answers as if its time were over.
+    #[must_use = "who may not wait has to be answered"]
+    pub fn wait_for_keys(&mut self, wait: &WaitForKeys<'_>, args: &[&[u8]]) -> bool {
+        if self.in_exec {
+            return false;
+        }
+        self.engine.begin_wait(self.session, self.command, wait, args);
+        true
+    }
+
+    /// Has the clients that wait for `key` run their commands again.
+    pub(crate) fn wake_waiting(&mut self, key: &[u8]) {
+        self.engine.clients.watch.make_ready(self.session.db, key);
+    }
+
+    /// Whether the client may read any key, for a call whose keys follow from data.
+    pub(crate) fn may_read_all_keys(&self, words: &[&[u8]]) -> bool {
+        self.engine.may_read_all_keys(self.session, self.command, words)
+    }
+
+    /// As [`Cx::peek`], in database `db`.
+    pub(crate) fn peek_in(&mut self, db: usize, key: &[u8]) -> Option<&Object> {
+        self.engine.read(db, key, Access::Peek)
+    }
+
+    /// As [`Cx::put`], in database `db`.
+    pub(crate) fn put_in(&mut self, db: usize, object: Object) {
+        self.engine.put(db, object);
+    }
+
+    /// As [`Cx::delete`], in database `db`.
+    pub(crate) fn delete_in(&mut self, db: usize, key: &[u8]) -> bool {
+        self.engine.delete(db, key)
+    }
+
+    /// As [`Cx::commit`], in database `db`.
+    pub(crate) fn commit_in(&mut self, db: usize, key: &[u8], class: KeyspaceEvents, event: &str) {
+        self.engine.commit(db, key, class, event);
+    }
+
+    /// Empties database `db`, and returns how many keys it held.
+    pub(crate) fn flush_db(&mut self, db: usize) -> usize {
+        self.engine.flush_db(db)
+    }
+
+    /// Exchanges two databases, and tells the clients that watch their keys.
+    pub(crate) fn swap_databases(&mut self, first: usize, second: usize) {
+        self.engine.touch_watched_in(first, Some(second));
+        self.engine.touch_watched_in(second, Some(first));
+        self.engine.dataset.keyspace.swap(first, second);
+    }
+}

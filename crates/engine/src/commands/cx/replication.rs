@@ -1,0 +1,173 @@
+//! The context's methods for the commands of replication and of the cluster, and for MIGRATE.
+
+use super::Cx;
+use crate::Role;
+use crate::cluster::Member;
+use crate::commands::migrate::{Courier, Parcel, Receipt};
+use crate::error::{CommandError, Handled};
+use crate::resharding::Resharding;
+use crate::session::Session;
+use crate::wait::{Have, Wait};
+use redoubt_cluster::migration::{Host, Migrations};
+use redoubt_cluster::{Cluster, Now};
+use redoubt_replication::failover::FailoverRequest;
+use redoubt_replication::role::Replication;
+use std::sync::Arc;
+
+impl Cx<'_> {
+    /// The state machine of replication.
+    pub(crate) fn replication(&self) -> &Replication {
+        &self.engine.replication
+    }
+
+    /// The state machine of replication, to be told something.
+    pub(crate) fn replication_mut(&mut self) -> &mut Replication {
+        &mut self.engine.replication
+    }
+
+    /// The state machine of replication together with the session, for what a replica says of itself.
+    pub(crate) fn replication_and_session(&mut self) -> (&mut Replication, &mut Session) {
+        (&mut self.engine.replication, self.session)
+    }
+
+    /// Master or replica, and of which master.
+    pub(crate) fn replication_role(&self) -> &Role {
+        &self.engine.role
+    }
+
+    /// The offset behind the last effect. Within a batch it is ahead of the stream.
+    pub(crate) fn effects_offset(&self) -> u64 {
+        self.engine.effects.offset()
+    }
+
+    /// Passes a command on to the replicas that changes no data.
+    pub(crate) fn replicate(&mut self, args: &[&[u8]]) {
+        self.engine.effects.append_bare(args);
+    }
+
+    /// How much of what `wait` asks for is there.
+    pub(crate) fn progress_of(&self, wait: &Wait) -> Have {
+        wait.have(self.engine)
+    }
+
+    /// Whether this node is a master.
+    pub(crate) fn is_master(&self) -> bool {
+        self.engine.is_master()
+    }
+
+    /// Monotonic time in ms: what replication counts in.
+    pub(crate) fn monotonic_ms(&self) -> u64 {
+        self.engine.monotonic_ms()
+    }
+
+    /// Follows a master from now on.
+    pub(crate) fn follow(&mut self, host: String, port: u16) {
+        self.engine.follow(host, port);
+    }
+
+    /// Makes this node a master. Returns whether it was a replica.
+    pub(crate) fn promote(&mut self) -> bool {
+        self.engine.promote()
+    }
+
+    /// The replication state machine has made this node a master.
+    pub(crate) fn promoted(&mut self) {
+        self.engine.promoted();
+    }
+
+    /// Acts on the `message` by which a Sentinel confirms a former master.
+    pub(crate) fn confirm_master(&mut self, message: &[u8]) {
+        self.engine.confirm_master(message);
+    }
+
+    /// Begins FAILOVER, or returns the text of its error.
+    pub(crate) fn start_failover(&mut self, request: FailoverRequest) -> Result<(), &'static str> {
+        self.engine.start_failover(request)
+    }
+
+    /// Aborts FAILOVER. Returns whether one was under way.
+    pub(crate) fn abort_failover(&mut self) -> bool {
+        self.engine.abort_failover()
+    }
+
+    /// Fails where only the Sentinels may make a master.
+    pub(crate) fn not_in_sync_mode(&self) -> Handled {
+        self.engine.not_in_sync_mode()
+    }
+
+    /// Carries out REPLICAOF INSYNC: a Sentinel's order, or FORGET. `client` describes the sender.
+    pub(crate) fn obey_insync(&mut self, text: &[u8], client: &str) -> Handled {
+        self.engine.obey_insync(text, client)
+    }
+
+    /// Why no replica can take over from this master, if that is known.
+    pub(crate) fn lacks_successor(&self) -> Option<&'static str> {
+        self.engine.lacks_successor()
+    }
+
+    /// Asks the Sentinels for a coordinated failover, for so many ms or no longer.
+    pub(crate) fn ask_for_successor(&mut self, for_ms: Option<u64>) {
+        self.engine.ask_for_successor(for_ms);
+    }
+
+    /// Whether a message to `channel` stays out of the stream.
+    pub(crate) fn passes_hello(&self, channel: &[u8]) -> bool {
+        self.engine.passes_hello(channel)
+    }
+
+    /// The node as a member, or the error of a command that needs a cluster.
+    pub(crate) fn member(&self) -> Result<&Member, CommandError> {
+        self.engine.member()
+    }
+
+    /// The node as a member of its cluster, to be changed.
+    pub(crate) fn member_mut(&mut self) -> Option<&mut Member> {
+        self.engine.cluster.as_deref_mut()
+    }
+
+    /// Calls `act` with the state machine, and obeys the orders that follow from it.
+    pub(crate) fn with_cluster<R>(
+        &mut self,
+        act: impl FnOnce(&mut Cluster, Now) -> R,
+    ) -> Result<R, CommandError> {
+        self.engine.with_cluster(act)
+    }
+
+    /// Calls `act` with the state machine of migrations, and has routing follow.
+    pub(crate) fn with_migrations<R>(
+        &mut self,
+        act: impl FnOnce(&mut Migrations, &mut Host<'_>) -> R,
+    ) -> Result<R, CommandError> {
+        self.engine.with_migrations(act)
+    }
+
+    /// Takes the records out of a command of our master's stream or of the append-only file, if it carries them.
+    pub(crate) fn take_records(&mut self, args: &[&[u8]]) {
+        self.engine.take_records(args);
+    }
+
+    /// The slots that move atomically.
+    pub(crate) fn resharding(&self) -> &Resharding {
+        &self.engine.resharding
+    }
+
+    /// The slots that move atomically, to be changed.
+    pub(crate) fn resharding_mut(&mut self) -> &mut Resharding {
+        &mut self.engine.resharding
+    }
+
+    /// What carries the keys of MIGRATE, if the driver has given the engine one.
+    pub(crate) fn courier(&self) -> Option<&Arc<dyn Courier>> {
+        self.engine.driver.courier.as_ref()
+    }
+
+    /// Holds writes to `keys` back until this client's MIGRATE has ended.
+    pub(crate) fn hold_keys<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) {
+        self.engine.clients.hold_keys(self.session.id, keys);
+    }
+
+    /// Deletes the keys that have arrived.
+    pub(crate) fn take_receipt(&mut self, parcel: &Parcel, receipt: Receipt) -> Handled {
+        self.engine.take_receipt(parcel, receipt)
+    }
+}

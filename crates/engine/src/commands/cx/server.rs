@@ -1,0 +1,177 @@
+//! The context's methods for the commands about the node itself: INFO, MEMORY, CONFIG, DEBUG, persistence, scripts and functions.
+
+use super::Cx;
+use crate::clients::Census;
+use crate::commands::spec::Flags;
+use crate::config::Config;
+use crate::error::{CommandError, Handled};
+use crate::facts::{Facts, Persistence, ShutdownPhase};
+use crate::key_index::KeyFigures;
+use crate::load::Loading;
+use crate::parts::DebugSwitches;
+use crate::request::Output;
+use crate::scripts::Scripts;
+use crate::scripts::cache::Sha;
+use crate::scripts::functions::{LoadError, Policy};
+use crate::scripts::run::Code;
+use crate::slowlog::SlowLog;
+use crate::stats::Stats;
+use redoubt_replication::info::ReplicationInfo;
+use redoubt_wire::acl::Denials;
+use redoubt_wire::resp::reply::Reply;
+
+impl Cx<'_> {
+    /// The counters of INFO.
+    pub(crate) fn stats(&self) -> &Stats {
+        &self.engine.figures.stats
+    }
+
+    /// What the driver knows of the process and its files.
+    pub(crate) fn facts(&self) -> &Facts {
+        &self.engine.figures.facts
+    }
+
+    /// The commands that took long.
+    pub(crate) fn slowlog(&self) -> &SlowLog {
+        &self.engine.figures.slowlog
+    }
+
+    /// The sums over all clients, this one included.
+    pub(crate) fn census(&self) -> Census {
+        self.engine.clients.sessions.census(self.session)
+    }
+
+    /// How often the rules of users have denied something.
+    pub(crate) fn denials(&self) -> &Denials {
+        self.engine.clients.acl.denials()
+    }
+
+    /// Whether a dataset is being read.
+    pub(crate) fn loading(&self) -> Loading {
+        self.engine.dataset.loading
+    }
+
+    /// Whether the last save has failed.
+    pub(crate) fn save_failed(&self) -> bool {
+        self.engine.dataset.save_failed
+    }
+
+    /// How many keys of a writable replica have an expiry of its own.
+    pub(crate) fn own_expiring_keys(&self) -> usize {
+        self.engine.dataset.own_expiring.len()
+    }
+
+    /// The mode, as INFO and HELLO name it.
+    pub(crate) fn mode(&self) -> &'static str {
+        self.engine.mode()
+    }
+
+    /// The second that LRU fields hold, as of this batch.
+    pub(crate) fn lru_clock(&self) -> u32 {
+        self.engine.running.lru_clock()
+    }
+
+    /// What INFO tells of clients that wait for keys or cache them.
+    pub(crate) fn key_figures(&self) -> KeyFigures {
+        self.engine.clients.key_figures()
+    }
+
+    /// The section of replication.
+    pub(crate) fn replication_info(&self) -> ReplicationInfo {
+        self.engine.replication_info()
+    }
+
+    /// For how long memory has been above `maxmemory` without a break, in ns.
+    pub(crate) fn over_limit_for_ns(&self) -> u64 {
+        self.engine.over_limit_for_ns()
+    }
+
+    /// Bytes in use that `maxmemory` does not bound.
+    pub(crate) fn not_counted_for_evict(&self) -> usize {
+        self.engine.not_counted_for_evict()
+    }
+
+    /// Asks the outside for something.
+    pub(crate) fn output(&mut self, output: Output) {
+        self.engine.output(output);
+    }
+
+    /// Puts `config` in force, and returns the one that was.
+    pub(crate) fn adopt_config(&mut self, config: Config) -> Config {
+        self.engine.adopt(config, Some(self.session))
+    }
+
+    /// Sets all statistics to zero.
+    pub(crate) fn reset_stats(&mut self) {
+        self.engine.figures.stats.reset();
+        self.engine.replication.feed.reset_stats();
+        if let Some(member) = &mut self.engine.cluster {
+            member.stats = Default::default();
+        }
+        self.engine.dataset.keyspace.freeing().reset();
+    }
+
+    /// Empties the slow log.
+    pub(crate) fn reset_slowlog(&mut self) {
+        self.engine.figures.slowlog.reset();
+    }
+
+    /// The switches of DEBUG, to be changed.
+    pub(crate) fn debug_switches(&mut self) -> &mut DebugSwitches {
+        &mut self.engine.settings.debug
+    }
+
+    /// The state of saves and rewrites, for a command that asks for one.
+    pub(crate) fn persistence_mut(&mut self) -> &mut Persistence {
+        &mut self.engine.figures.facts.persistence
+    }
+
+    /// Notes that a shutdown is asked for, unless one is under way.
+    pub(crate) fn note_shutdown_request(&mut self) {
+        self.engine.figures.facts.process.shutdown.get_or_insert(ShutdownPhase::Requested);
+    }
+
+    /// The scripts and functions.
+    pub(crate) fn scripts(&self) -> &Scripts {
+        &self.engine.scripts
+    }
+
+    /// The scripts and functions, to be changed.
+    pub(crate) fn scripts_mut(&mut self) -> &mut Scripts {
+        &mut self.engine.scripts
+    }
+
+    /// The script with this text, which is compiled if it is new. With `pin` it stays until SCRIPT FLUSH.
+    pub(crate) fn script_of(&mut self, body: &[u8], pin: bool) -> Result<(Sha, Code), CommandError> {
+        self.engine.script_of(body, pin)
+    }
+
+    /// Adds all libraries or none, and returns the name of the last one.
+    pub(crate) fn add_libraries(&mut self, sources: &[&[u8]], policy: Policy) -> Result<String, LoadError> {
+        self.engine.add_libraries(sources, policy)
+    }
+
+    /// Runs `code` for a call of EVAL or FCALL that names so many keys.
+    pub(crate) fn run_script(
+        &mut self,
+        name: &[u8],
+        code: Code,
+        args: &[&[u8]],
+        keys: usize,
+        reply: &mut Reply,
+    ) -> Handled {
+        self.engine.run_script(
+            self.session,
+            self.command.has(Flags::READONLY),
+            (name, code),
+            args,
+            keys,
+            reply,
+        )
+    }
+
+    /// Has another thread free `what`, which counts as so many objects.
+    pub(crate) fn free_later(&mut self, objects: usize, what: impl Send + 'static) {
+        self.engine.dataset.keyspace.free_later(objects, what);
+    }
+}

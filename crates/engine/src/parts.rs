@@ -1,0 +1,241 @@
+//! The parts of the [`Engine`](crate::Engine), by owner and lifetime.
+//!
+//! A method that concerns one part alone belongs to that part, and stands in the file of its subject. A field is `pub` only if a
+//! driver of the node needs it.
+
+use std::sync::Arc;
+
+use redoubt_keyspace::Keyspace;
+use redoubt_wire::resp::http;
+use redoubt_wire::resp::reply::Protocol;
+use redoubt_wire::session::tracking::Tracking;
+
+use crate::acl::Acl;
+use crate::clients::Sessions;
+use crate::commands::COMMANDS;
+use crate::commands::migrate::Courier;
+use crate::config::{Config, KeyspaceEvents};
+use crate::evict::Eviction;
+use crate::facts::Facts;
+use crate::holds::Holds;
+use crate::key_index::KeyIndex;
+use crate::load::Loading;
+use crate::own_expiry::OwnExpiring;
+use crate::pause::Pauses;
+use crate::pubsub::PubSub;
+use crate::request::Hole;
+use crate::session::{ClientId, Session};
+use crate::slowlog::SlowLog;
+use crate::stats::Stats;
+
+/// The keys, and the state of loading, expiry and eviction.
+#[derive(Debug)]
+pub struct Dataset {
+    /// The databases. Only this crate changes them, through `access.rs`.
+    pub(crate) keyspace: Keyspace,
+    /// A dataset that is loaded beside the other, whose place it will take.
+    pub(crate) incoming: Option<Keyspace>,
+    /// Whether a dataset is being read.
+    pub loading: Loading,
+    /// What the last look at the key index knew of `loading`: a dataset that was loaded since has changed all keys.
+    pub(crate) seen_loading: Loading,
+    /// The keys to which a writable replica has given an expiry of its own.
+    pub(crate) own_expiring: OwnExpiring,
+    /// The state of eviction for `maxmemory`.
+    pub(crate) eviction: Eviction,
+    /// The last save failed: with `stop-writes-on-bgsave-error` writes and PING answer MISCONF.
+    pub save_failed: bool,
+}
+
+impl Dataset {
+    pub(crate) fn new(keyspace: Keyspace) -> Self {
+        Dataset {
+            keyspace,
+            incoming: None,
+            loading: Loading::No,
+            seen_loading: Loading::No,
+            own_expiring: OwnExpiring::default(),
+            eviction: Eviction::default(),
+            save_failed: false,
+        }
+    }
+}
+
+/// The sessions, and all that refers to them: subscriptions, watched keys, pauses and users.
+#[derive(Debug)]
+pub struct Clients {
+    /// All sessions but the running one.
+    pub sessions: Sessions,
+    /// The subscriptions to channels and patterns.
+    pub pubsub: PubSub,
+    /// The subscriptions to shard channels.
+    pub(crate) shard_pubsub: PubSub,
+    /// The clients that have sent MONITOR, in that order.
+    pub(crate) monitors: Vec<ClientId>,
+    /// The clients that watch keys, wait for them, or have them cached.
+    pub(crate) watch: KeyIndex,
+    /// Clients whose watched keys changed since they were last told.
+    pub(crate) dirty_watchers: Vec<ClientId>,
+    /// What is held back, and until when.
+    pub pauses: Pauses,
+    /// What is held back while keys move to another node.
+    pub holds: Holds,
+    /// The users and their rules.
+    pub acl: Acl,
+    /// Which connections that spoke HTTP the log is told of.
+    pub(crate) http_warnings: http::Warnings,
+}
+
+impl Clients {
+    pub(crate) fn new(acl: Acl) -> Self {
+        Clients {
+            sessions: Sessions::default(),
+            pubsub: PubSub::default(),
+            shard_pubsub: PubSub::default(),
+            monitors: Vec::new(),
+            watch: KeyIndex::default(),
+            dirty_watchers: Vec::new(),
+            pauses: Pauses::default(),
+            holds: Holds::default(),
+            acl,
+            http_warnings: http::Warnings::default(),
+        }
+    }
+
+    /// Forgets a session's subscriptions without telling it.
+    pub(crate) fn unsubscribe_all(&mut self, session: &mut Session) {
+        for channel in std::mem::take(&mut session.channels) {
+            self.pubsub.unsubscribe(&channel, session.id);
+        }
+        for channel in std::mem::take(&mut session.shard_channels) {
+            self.shard_pubsub.unsubscribe(&channel, session.id);
+        }
+        for pattern in std::mem::take(&mut session.patterns) {
+            self.pubsub.punsubscribe(&pattern, session.id);
+        }
+    }
+}
+
+/// What the operator has set. Data commands only read it.
+#[derive(Debug)]
+pub struct Settings {
+    /// The directives in force.
+    pub config: Config,
+    /// What DEBUG has set.
+    pub debug: DebugSwitches,
+    /// Keys the hash of sets' members.
+    pub(crate) member_seed: u64,
+}
+
+impl Settings {
+    /// The keyspace events that are published.
+    pub(crate) fn events(&self) -> KeyspaceEvents {
+        self.config.notify_keyspace_events
+    }
+}
+
+/// The switches of the command DEBUG.
+#[derive(Debug)]
+pub struct DebugSwitches {
+    /// DEBUG SET-ACTIVE-EXPIRE: the active expiry cycle runs.
+    pub active_expire: bool,
+    /// DEBUG PAUSE-CRON: the timer's work is left undone.
+    pub cron_paused: bool,
+    /// DEBUG SET-SKIP-CHECKSUM-VALIDATION: payloads of RESTORE need no right checksum.
+    pub(crate) skip_checksums: bool,
+    /// DEBUG QUICKLIST-PACKED-THRESHOLD: from this length on a list's element has a node of its own.
+    pub(crate) list_packed_threshold: usize,
+}
+
+impl Default for DebugSwitches {
+    fn default() -> Self {
+        DebugSwitches {
+            active_expire: true,
+            cron_paused: false,
+            skip_checksums: false,
+            list_packed_threshold: redoubt_values::ListLimits::default().packed_threshold,
+        }
+    }
+}
+
+/// What INFO, SLOWLOG and LATENCY report.
+#[derive(Debug)]
+pub struct Figures {
+    /// Counters for INFO.
+    pub stats: Stats,
+    /// What the outside knows, for INFO.
+    pub facts: Facts,
+    /// Commands that took long.
+    pub(crate) slowlog: SlowLog,
+}
+
+impl Default for Figures {
+    fn default() -> Self {
+        Figures {
+            stats: Stats::new(COMMANDS.rows().len()),
+            facts: Facts::default(),
+            slowlog: SlowLog::default(),
+        }
+    }
+}
+
+/// The state of the batch and of the command that run now.
+#[derive(Debug, Default)]
+pub struct Running {
+    /// Unix time of the running command, in ms.
+    pub now_ms: i64,
+    /// What `now_ms` leaves out, in µs: less than a millisecond, except in a slow script.
+    pub(crate) us_of_ms: i64,
+    /// The monotonic time in ns at which the last command ended, or the batch began.
+    pub(crate) last_tick: u64,
+    /// There are clients to be told of keys, or the running one tracks what it reads: commands are looked at more closely.
+    pub(crate) has_key_observers: bool,
+    /// CLIENT TRACKING of the running client, if it is on.
+    pub(crate) tracker: Option<Arc<Tracking>>,
+    /// The running command waits for keys and has no reply yet.
+    pub(crate) has_begun_to_wait: bool,
+    /// The running command is one that has waited.
+    pub(crate) is_serving: bool,
+    /// The holes that the running batch has left in its replies.
+    pub(crate) holes: Vec<Hole>,
+    /// Pushes to the running client, which follow the reply of the running command.
+    pub(crate) own_pushes: Vec<u8>,
+    /// So many bytes of them are of keys that were evicted for the command, and go before its reply.
+    pub(crate) early_pushes: usize,
+    /// The running client and the protocol it speaks.
+    pub(crate) current: Option<(ClientId, Protocol)>,
+    /// The commands come from our master's stream: they always pass and leave no effects of
+    /// their own, since the stream's bytes go on as they are.
+    pub(crate) applying: bool,
+    /// The running command visits keys that it was not given (SCAN, RANDOMKEY): what expires on its
+    /// way are units of their own.
+    pub(crate) units_apart: bool,
+    /// The running client asked not to touch access fields.
+    pub(crate) no_touch: bool,
+    /// The commits so far, for the check that a command makes both commits and effects, or neither.
+    pub(crate) commits: usize,
+    /// The effects so far, for the same check.
+    pub(crate) effects_seen: usize,
+    /// Commands have run whose replies must wait for the in-sync set.
+    pub saw_keys: bool,
+}
+
+impl Running {
+    /// Unix time of the running command, in µs.
+    pub fn now_us(&self) -> i64 {
+        self.now_ms * 1000 + self.us_of_ms
+    }
+}
+
+/// What the driver lends the engine, which itself reads no clock and opens no connection.
+#[derive(Debug)]
+pub struct Driver {
+    /// Reads the clock of the in-sync set, in ms. It goes on while the machine is suspended.
+    pub boot_ms: fn() -> u64,
+    /// Tells how many bytes the process has allocated; `maxmemory` is held against it.
+    pub memory_used: fn() -> usize,
+    /// Reads a monotonic counter in ns; it only times commands.
+    pub(crate) ticks: fn() -> u64,
+    /// Carries the keys of MIGRATE; without one no target can be reached.
+    pub courier: Option<Arc<dyn Courier>>,
+}
