@@ -10,6 +10,17 @@
 //! [`standing`] finds the deployments of `up` again. [`report`] shows what a comparison measured.
 //! [`pages`] writes the manual pages of all programs.
 //! [`sim`] stands apart: it runs Sentinels without processes, on virtual time.
+//!
+//! In `compare`, each round is a child process, in network namespaces of its own if it needs hosts. `compare/stage.rs`
+//! gives both modes one interface, `compare/faults.rs` injects and heals faults, and `compare/events.rs` reads the
+//! servers' logs. `bench/loss.rs` and `bench/restarts.rs` consist of such rounds. Only `report/figures.rs` rounds a
+//! number.
+//!
+//! The simulator's deployments have 3 to 9 Sentinels and up to 20 masters. Sentinels crash just before or after their
+//! state reaches the disk, and nodes return empty, older, as clones or as strangers. `sim/checks.rs` lists the rules
+//! that hold meanwhile. After the faults, all Sentinels must agree within `Plan::agreement_bound`, which follows from
+//! their settings. In the scenario `in-sync` the nodes run the real `Member` and clients write at every node that
+//! considers itself the master; all replies must fit one history.
 
 // Its macros take the place of the standard library's, which panic when the reader of a pipe leaves.
 #[macro_use(eprint, eprintln, print, println)]

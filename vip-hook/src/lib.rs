@@ -5,6 +5,13 @@
 //! the kernel's lease, ARP and neighbour discovery), `agent` (sockets and timers between the two),
 //! and `cli` (what the user types, and what Sentinel calls). `control` is what the last two say to each
 //! other, `clock` the one clock, `output` the way to the terminal.
+//!
+//! The agent trusts no event. A script's call or a Sentinel's message only triggers a round of questions, and only the
+//! answers move an address. `agent/host.rs` is all that the agent needs from its host, so that tests can stand in for
+//! Linux.
+//!
+//! The simulator (`core/sim/`) runs three to five hosts whose clocks drift and jump. It also checks that no takeover
+//! goes back to an older epoch, and that the agent removes no address that it did not add.
 
 // First, since its macros are known from here on.
 #[macro_use]

@@ -17,6 +17,11 @@
 //! 5. With the votes of a majority the replica owns its master's slots, under the new epoch. It tells everybody when
 //!    that is on disk: `slots`, `disk`.
 //! 6. The old master returns, hears of the newer epoch, and becomes a replica: `slots`.
+//!
+//! Votes and claims of slots leave only when `nodes.conf` holds them. `strangers` keeps out other clusters, clones and
+//! forgotten nodes. `open_slots` carries open slots through a failover, and `standing` brings what replication knows of
+//! a replica's data into the election. `search` finds members again after all addresses have changed. `migration`
+//! decides who serves a slot that moves atomically.
 
 pub mod codec;
 pub mod id;

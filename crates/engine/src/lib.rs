@@ -4,6 +4,14 @@
 //! time of the batch, executes commands against it, and afterwards takes what has to reach the
 //! outside: the stream of effects, pushes to other clients, requests that only the outside can
 //! fulfil. Given the same inputs it gives the same outputs.
+//!
+//! Handlers are plain functions that never suspend. What has to wait is a hole in the reply buffer and a task for the
+//! driver (`request.rs`), which also works in the middle of an EXEC. A batch is bounded by its number of commands, so
+//! that no command has to check a deadline.
+//!
+//! A snapshot begins under the lock, where small values are encoded at once. Of a large value only the root is shared,
+//! and it is encoded outside of the lock (`snapshot.rs`). Expired fields of hashes are found through schedules, so the
+//! timer never searches for them (`field_expiry.rs`).
 
 use rand::rngs::StdRng;
 use rand_xoshiro::Xoshiro256PlusPlus;

@@ -3,6 +3,14 @@
 //! Every change of a stored object passes through this file, because a snapshot in progress
 //! must see the object as it was at the cut. The high half of the door (expiry, watches,
 //! events, effects) is the engine's; nothing outside of `engine` reaches a table.
+//!
+//! The table's buckets follow the design of Valkey's hash table: one cache line with seven pointers and a byte of each
+//! key's hash, and a chain when a bucket overflows. Unlike Valkey's, the table grows by linear hashing
+//! (`table/mod.rs`).
+//!
+//! A key's expiry is stored in its object, and a bit for each slot of a bucket finds the keys that have one. Only the
+//! keyspace sets an expiry, through the guard `ObjectMut`, which compares object and bit when it is dropped. Commands
+//! get the lighter guard `Opened`, which checks that only in debug builds.
 
 mod bit_tree;
 pub mod database;

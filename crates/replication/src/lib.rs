@@ -38,6 +38,24 @@
 //! - **Loading.** `load_starting` when the old data go (at `StartLoad` if parsed from the socket, at
 //!   `PayloadEnd` if from a file, with `replaces: false` for swapdb), then `load_succeeded` or `Input::LoadFailed`,
 //!   both after `PayloadEnd` or, if the loader fails earlier, at once.
+//!
+//! # Rules that span the modules
+//!
+//! A replica gets its reader of the stream at the snapshot point of its full synchronisation, so no later write is lost
+//! while the snapshot is on its way. If the snapshot has a connection of its own, the stream is sent meanwhile. The
+//! replica's driver buffers those bytes, and the state machine sees them only after the load. A replica that loads
+//! beside its dataset (`repl-diskless-load swapdb`) serves the old data meanwhile, if both belong to one history.
+//!
+//! A replica passes on exactly the bytes that it received, at the same offsets. It counts an offset as reached only
+//! between commands and outside of MULTI, where its data equal what its master had at that offset.
+//!
+//! A promotion or a restart begins a new history (`lineage.rs`). If the node is told to follow a master before anything
+//! was written to that history, and no other node knows of it, the node takes it back. It can then ask to continue
+//! under the id that its master knows.
+//!
+//! During FAILOVER and a shutdown the stream stands still until a replica has acknowledged all of it: writes are
+//! paused, no key expires, and no PING is sent. The data of a restarted master that waits to be confirmed (`guard.rs`)
+//! stand still too, and it serves no replica that could hold more than it does.
 mod acks;
 mod attach;
 pub mod backlog;

@@ -5,6 +5,9 @@
 //! Nothing here does network I/O. The parsers take bytes and return values or typed
 //! errors; they never panic on input and never allocate by a length that a peer
 //! merely claims.
+//!
+//! A Sentinel and a node differ in their commands and directives, so this crate knows the meaning of neither. Each
+//! program passes its own commands to `acl` as a catalog, and implements the traits of `session`.
 
 pub mod acl;
 pub mod bits;

@@ -1,4 +1,4 @@
-//! The report as text: the summary for the terminal, and the Markdown tables of `docs/comparison.md`.
+//! The report as text: the summary for the terminal, and the Markdown tables of a run's `comparison.md`.
 
 use std::collections::BTreeSet;
 
