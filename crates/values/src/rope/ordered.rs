@@ -3,18 +3,20 @@
 use super::{Child, Leaf, Node, Rope, child_near_end, unshared};
 
 impl<L: Leaf> Rope<L> {
-    /// The offset behind all leaves that are `before` something sought. Those must be the first ones: looks at a few
-    /// leaves on each level.
+    /// The offset behind all leaves that are `before` something sought. Those must be the first ones.
     pub fn partition(&self, before: impl Fn(&L) -> bool) -> usize {
-        let Some(root) = &self.root else { return 0 };
-        let (mut child, mut offset) = (root, 0);
+        self.last_before(before).map_or(0, |(begin, leaf)| begin + leaf.weight())
+    }
+
+    /// The last leaf that is `before` something sought, and the offset at which it begins. Checks a few leaves on each level.
+    pub fn last_before(&self, before: impl Fn(&L) -> bool) -> Option<(usize, &L)> {
+        let (mut child, mut offset) = (self.root.as_ref().filter(|root| before(root.first_leaf()))?, 0);
         loop {
             match &*child.node {
-                Node::Leaf(leaf) => return if before(leaf) { offset + leaf.weight() } else { offset },
+                Node::Leaf(leaf) => return Some((offset, leaf)),
                 Node::Branch(children) => {
-                    let passed = children.partition_point(|child| before(child.first_leaf()));
-                    // The end lies in the last subtree that begins with such a leaf.
-                    let Some(last) = passed.checked_sub(1) else { return offset };
+                    // The first child begins with such a leaf, or the search would not have come here.
+                    let last = children[1..].partition_point(|child| before(child.first_leaf()));
                     offset += children[..last].iter().map(|child| child.weight).sum::<usize>();
                     child = &children[last];
                 }

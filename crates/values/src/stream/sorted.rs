@@ -36,6 +36,17 @@ impl<T: Keyed> Leaf for Chunk<T> {
     }
 }
 
+/// Where a key is or belongs.
+struct Spot<'a, T> {
+    /// The rank of the first item of its chunk.
+    begin: usize,
+    /// The key's index in that chunk.
+    index: usize,
+    is_full: bool,
+    /// The item with the key, if there is one.
+    item: Option<&'a T>,
+}
+
 /// Items by their keys.
 #[derive(Clone, Debug)]
 pub struct Sorted<T> {
@@ -62,19 +73,18 @@ impl<T: Keyed> Sorted<T> {
         self.chunks.is_empty()
     }
 
-    /// How many items have a lower key.
-    fn rank(&self, key: &T::Key) -> usize {
-        let behind = self.chunks.partition(|chunk| chunk.0[0].key() <= key);
-        let Some((chunk, inner)) = behind.checked_sub(1).and_then(|last| self.chunks.locate(last)) else {
-            return 0;
-        };
-        behind - 1 - inner + chunk.0.partition_point(|item| item.key() < key)
+    /// Finds where a key is or belongs, in one descent. `None` if there is no item.
+    fn search(&self, key: &T::Key) -> Option<Spot<'_, T>> {
+        let found = self.chunks.last_before(|chunk| chunk.0[0].key() <= key);
+        let (begin, Chunk(items)) = found.or_else(|| Some((0, self.chunks.first()?)))?;
+        let index = items.partition_point(|item| item.key() < key);
+        let item = items.get(index).filter(|item| item.key() == key);
+        Some(Spot { begin, index, is_full: items.len() >= Self::CHUNK, item })
     }
 
     /// The rank of the item with this key, if there is one.
     fn rank_of(&self, key: &T::Key) -> Option<usize> {
-        let rank = self.rank(key);
-        self.at(rank).filter(|item| item.key() == key).map(|_| rank)
+        self.search(key).filter(|spot| spot.item.is_some()).map(|spot| spot.begin + spot.index)
     }
 
     fn at(&self, rank: usize) -> Option<&T> {
@@ -83,8 +93,7 @@ impl<T: Keyed> Sorted<T> {
 
     /// The item with this key.
     pub fn get(&self, key: impl Borrow<T::Key>) -> Option<&T> {
-        let key = key.borrow();
-        self.at(self.rank(key)).filter(|item| item.key() == key)
+        self.search(key.borrow())?.item
     }
 
     /// The item with this key, to be changed but for the key.
@@ -105,45 +114,37 @@ impl<T: Keyed> Sorted<T> {
 
     /// Puts an item in the place of the one with its key, which is returned, or between its neighbours.
     pub fn insert(&mut self, item: T) -> Option<T> {
-        let rank = self.rank(item.key());
-        if self.at(rank).is_some_and(|found| found.key() == item.key()) {
-            return self.chunks.update(rank, |chunk, inner| std::mem::replace(&mut chunk.0[inner], item));
-        }
-        self.insert_at(rank, item);
-        None
+        let (rank, item) = self.try_add(item).err()?;
+        self.chunks.update(rank, |chunk, inner| std::mem::replace(&mut chunk.0[inner], item))
     }
 
     /// Adds an item unless there is one with its key. Returns whether it was added.
     pub fn add(&mut self, item: T) -> bool {
-        let rank = self.rank(item.key());
-        let is_new = self.at(rank).is_none_or(|found| found.key() != item.key());
-        if is_new {
-            self.insert_at(rank, item);
-        }
-        is_new
+        self.try_add(item).is_ok()
     }
 
-    fn insert_at(&mut self, rank: usize, item: T) {
-        // The chunk of the item before it, so that what comes at the end goes into the last one.
-        let Some((chunk, inner)) = self.chunks.locate(rank.saturating_sub(1)) else {
-            return self.chunks.push_back(Chunk(vec![item]));
-        };
-        let (begin, full) = (rank.saturating_sub(1) - inner, chunk.0.len() >= Self::CHUNK);
-        if !full {
-            self.chunks.update(begin, |chunk, _| {
-                if chunk.0.len() == chunk.0.capacity() {
-                    chunk.0.reserve_exact(1 + chunk.0.len() / 2);
-                }
-                steps(chunk.0.len() + 1 - (rank - begin));
-                chunk.0.insert(rank - begin, item);
-            });
-        } else if rank == self.len() {
-            self.chunks.push_back(Chunk(vec![item]));
-        } else {
-            let behind = self.chunks.update(begin, |chunk, _| chunk.0.split_off(Self::CHUNK / 2));
-            self.chunks.insert(begin + Self::CHUNK / 2, Chunk(behind.unwrap_or_default()));
-            self.insert_at(rank, item);
+    /// Adds an item, or gives it back with the rank of the item that has its key.
+    fn try_add(&mut self, item: T) -> Result<(), (usize, T)> {
+        match self.search(item.key()) {
+            Some(Spot { begin, index, item: Some(_), .. }) => return Err((begin + index, item)),
+            Some(Spot { begin, index, is_full: false, .. }) => {
+                self.chunks.update(begin, |chunk, _| {
+                    if chunk.0.len() == chunk.0.capacity() {
+                        chunk.0.reserve_exact(1 + chunk.0.len() / 2);
+                    }
+                    steps(chunk.0.len() + 1 - index);
+                    chunk.0.insert(index, item);
+                });
+            }
+            Some(Spot { begin, index, .. }) if begin + index < self.len() => {
+                let behind = self.chunks.update(begin, |chunk, _| chunk.0.split_off(Self::CHUNK / 2));
+                self.chunks.insert(begin + Self::CHUNK / 2, Chunk(behind.unwrap_or_default()));
+                return self.try_add(item);
+            }
+            // Items that come in order leave full chunks behind.
+            _ => self.chunks.push_back(Chunk(vec![item])),
         }
+        Ok(())
     }
 
     /// Takes the item with this key out.
@@ -161,7 +162,7 @@ impl<T: Keyed> Sorted<T> {
 
     /// The items from this key on.
     pub fn iter_from(&self, key: impl Borrow<T::Key>) -> impl Iterator<Item = &T> {
-        let rank = self.rank(key.borrow());
+        let rank = self.search(key.borrow()).map_or(0, |spot| spot.begin + spot.index);
         let leaves = self.chunks.leaves_from(rank);
         leaves.flat_map(move |(begin, chunk)| &chunk.0[rank.saturating_sub(begin)..])
     }
