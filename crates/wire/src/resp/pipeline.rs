@@ -149,7 +149,7 @@ impl Pipeline {
 
     /// The requests that wait, in order; `buf` starts at the first one's first byte.
     #[inline(always)]
-    pub fn requests<'a>(&'a self, buf: &'a [u8]) -> impl Iterator<Item = Request<'a>> + Clone {
+    pub fn requests<'a>(&'a self, buf: &'a [u8]) -> impl Iterator<Item = Request<'a>> {
         let (bytes, gone, mut first) = (self.parser.bytes(buf), self.next.byte, self.next.span);
         self.ends[self.done..].iter().map(move |end| Request {
             spans: &self.spans[std::mem::replace(&mut first, end.span)..end.span],
