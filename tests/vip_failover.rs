@@ -12,7 +12,7 @@ use redoubt_lab::vip::site::{VIP, VIP6};
 use redoubt_lab::vip::{Fault, Mover, Shape, Site};
 
 const LIMIT: Duration = Duration::from_secs(40);
-/// After so long an agent that is dead, hung or cut off holds nothing: the lease, and the kernel's granularity.
+/// The time after which an agent that is dead, hung or cut off holds nothing: the lease, plus the kernel's granularity.
 const LEASE: Duration = Duration::from_millis(410);
 
 /// Runs a test of this name on the hosts of a deployment.
@@ -92,7 +92,7 @@ mod with_netns {
         });
     }
 
-    /// The kernel ends what an agent can no longer end.
+    /// The kernel ends the lease that a dead agent can no longer release.
     #[test]
     fn a_host_that_is_cut_off_while_its_agent_dies() {
         on_site("::a_host_that_is_cut_off_while_its_agent_dies", usual, async |site| {
@@ -166,8 +166,8 @@ mod with_netns {
     }
 }
 
-/// What is known from the field works under our Sentinels as it is: a shell script on every host that adds the address
-/// and announces it where the sixth argument is the host's own address, and removes it elsewhere.
+/// The commonly used recipe works unchanged under our Sentinels: a shell script on every host that adds the address and
+/// announces it where the sixth argument is the host's own address, and removes it elsewhere.
 #[test]
 fn with_netns_and_arping_the_known_recipe_moves_the_address() {
     let shape = || Shape { mover: Mover::Recipe, ..usual() };
@@ -176,7 +176,7 @@ fn with_netns_and_arping_the_known_recipe_moves_the_address() {
             let cost = site.round(fault).await.unwrap();
             println!("{cost:?}");
             assert!(cost.neighbour, "the script announced it");
-            // What the script says is logged when it ends, which the announcement takes a second to.
+            // The script's output is logged when it exits, and its announcement takes a second.
             let said = redoubt_lab::wait::until("the script's words are logged", LIMIT, async || {
                 let log = site.sentinel_log(cost.to).map_err(|error| error.to_string())?;
                 if log.contains("eth0 has 10.0.0.100/32") { Ok(()) } else { Err(log) }

@@ -14,6 +14,6 @@ fuzz_target!(|input: (u8, &[u8])| {
     let mut decoder = Decoder::new(ValueLimits::default());
     let first = decoder.decode(&bytes[..usize::from(cut).min(bytes.len())]);
     let pieces = if first == Ok(None) { decoder.decode(bytes) } else { first };
-    // Text, since a NaN is not equal to itself.
+    // Compare as text, since a NaN is not equal to itself.
     assert_eq!(format!("{whole:?}"), format!("{pieces:?}"));
 });

@@ -27,7 +27,7 @@ pub struct Binaries {
 }
 
 impl Binaries {
-    /// What was asked for, else what the environment says, else the programs beside our own.
+    /// Finds the programs: those given, else those named by the environment, else those beside our own executable.
     pub fn locate(node: Option<PathBuf>, sentinel: Option<PathBuf>) -> Result<Binaries> {
         Ok(Binaries {
             node: choose(node, NODE_ENV, NODE)?,
@@ -72,7 +72,7 @@ pub fn built(name: &str) -> Result<PathBuf> {
     Ok(own_dir()?.join(name))
 }
 
-/// What was asked for in its place, or itself, brought up to date as by [`Binaries::locate_and_build`].
+/// The hook program given, or else our own, brought up to date as by [`Binaries::locate_and_build`].
 pub fn vip_hook_built(asked: Option<PathBuf>) -> Result<PathBuf> {
     match asked {
         Some(path) => std::path::absolute(&path).map_err(LabError::file("resolve", &path)),
@@ -83,7 +83,7 @@ pub fn vip_hook_built(asked: Option<PathBuf>) -> Result<PathBuf> {
     }
 }
 
-/// Whether `program` is of this project; others are held to Redis's texts only.
+/// Whether `program` is a Redoubt program. Others are only expected to produce Redis's texts.
 pub fn is_ours(program: &Path) -> bool {
     program.file_name().is_some_and(|name| name.to_string_lossy().starts_with("redoubt"))
 }
@@ -105,8 +105,8 @@ fn choose(asked: Option<PathBuf>, env: &str, name: &str) -> Result<PathBuf> {
         Some(path) => path,
         None => return Ok(own_dir()?.join(name)),
     };
-    // Servers run in directories of their own; absolute, but with symbolic links as they are, since
-    // Redis decides by its name whether it is a Sentinel.
+    // Servers run in their own directories, so make the path absolute. Keep symbolic links, since Redis decides by its
+    // program name whether it is a Sentinel.
     std::path::absolute(&path).map_err(LabError::file("resolve", &path))
 }
 

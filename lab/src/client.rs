@@ -12,7 +12,7 @@ use redis::{
 
 use crate::error::{LabError, Result};
 
-/// How long a test's own questions may take; generous, since machines that run tests are busy.
+/// The timeout for a test's own commands; generous, since machines that run tests are busy.
 pub const PATIENT: Duration = Duration::from_secs(10);
 
 /// Connects to `addr`; connecting and every later answer may take `limit` at most.
@@ -30,13 +30,13 @@ pub fn connect_blocking(addr: SocketAddr, limit: Duration) -> RedisResult<Connec
 }
 
 fn client_of(addr: SocketAddr) -> RedisResult<Client> {
-    // Otherwise a request would wait for the kernel's acknowledgement of the one before.
+    // Without TCP_NODELAY a request would wait for the ACK of the previous one.
     let at_once = TcpSettings::default().set_nodelay(true);
     let server = format!("redis://{addr}/").into_connection_info()?.set_tcp_settings(at_once);
     Client::open(server)
 }
 
-/// Builds a command from words.
+/// Builds a command from its name and arguments.
 pub fn cmd(words: &[&str]) -> Cmd {
     let mut command = Cmd::new();
     for word in words {
@@ -59,23 +59,23 @@ pub fn info_fields(text: &str) -> HashMap<String, String> {
         .collect()
 }
 
-/// What a node says of its place in replication.
+/// A node's replication role, as it reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Role {
-    /// It takes writes.
+    /// The node is a master and takes writes.
     Master {
         /// How many replicas are online.
         online_replicas: usize,
-        /// Its replication offset in bytes.
+        /// The master's replication offset in bytes.
         offset: u64,
     },
-    /// It follows another.
+    /// The node replicates another.
     Replica {
         /// The port of its master.
         master_port: u16,
         /// Whether the link to its master is up, the initial transfer done.
         link_up: bool,
-        /// How much of the stream it has applied, in bytes.
+        /// The replication offset that the replica has applied, in bytes.
         offset: u64,
     },
 }
@@ -97,7 +97,7 @@ impl Role {
             "slave" => Ok(Role::Replica {
                 master_port: number("master_port")? as u16,
                 link_up: text("master_link_status")? == "up",
-                // Absent until the first synchronisation.
+                // This field is absent until the first synchronisation.
                 offset: number("slave_repl_offset").unwrap_or(0),
             }),
             other => Err(format!("INFO says role:{other}")),

@@ -124,7 +124,7 @@ pub async fn churn(addr: SocketAddr, count: usize, seed: u64) -> Result<()> {
             10 => format!("SADD churn:ints:{key} {value} {n}"),
             11 => format!("DEL churn:s:{key} churn:l:{key}"),
             12 => format!("PEXPIRE churn:i:{key} {}", 5_000_000 + value),
-            // Gone before the comparison, on both sides.
+            // These keys expire before the comparison, on both sides.
             13 => format!("SET churn:gone:{key} {value} PX 1"),
             14 => format!("GETDEL churn:f:{key}"),
             15 => format!("HINCRBY churn:h:{key} f{} {n}", value % 9),
@@ -186,7 +186,7 @@ pub fn difference(one: &Contents, other: &Contents) -> Option<String> {
     ))
 }
 
-/// Reads everything.
+/// Reads a server's whole contents.
 pub async fn contents(addr: SocketAddr) -> Result<Contents> {
     let failed = || LabError::redis(format!("reading the contents of {addr}"));
     let mut connection = open(addr).await?;

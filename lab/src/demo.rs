@@ -19,7 +19,7 @@ use crate::view::View;
 const REFRESH: Duration = Duration::from_millis(250);
 const ROLE_LIMIT: Duration = Duration::from_millis(200);
 
-/// The events of a failover that tell the story, in words. The others repeat it in more detail.
+/// The main events of a failover, each with its description. The others repeat them in more detail.
 const TOLD: [(&str, &str); 3] = [
     ("+sdown", "a Sentinel has no answer from the master any more"),
     ("+odown", "the Sentinels agree that the master is down"),
@@ -71,16 +71,16 @@ pub(crate) fn conclude(outage_ms: f64, detection_ms: u64, acknowledged: u64, los
     }
 }
 
-/// Tells how many writes were acknowledged so far.
+/// A function that returns the number of writes acknowledged so far.
 pub(crate) type Counter = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// Says each step of the failover once, when the first Sentinel tells of it.
+/// Prints each step of the failover once, when the first Sentinel publishes it.
 async fn tell_events(view: Arc<View>, subscription: Arc<Subscription>) {
     let (mut seen, mut steps) = (0, TOLD.to_vec());
     loop {
         for event in subscription.events(seen) {
             seen += 1;
-            // Replicas and Sentinels go down as well, but that is another story.
+            // Replicas and Sentinels go down as well, but only the master's events are shown.
             let about_master = event.message.starts_with("master ") || event.channel == "+promoted-slave";
             if let Some(at) = steps.iter().position(|(name, _)| about_master && *name == event.channel) {
                 let (name, words) = steps.remove(at);

@@ -16,7 +16,7 @@ use crate::wait;
 /// The name under which the Sentinels know the master.
 pub const MASTER_NAME: &str = "mymaster";
 
-/// How a deployment shall look.
+/// The layout and settings of a Sentinel deployment to start.
 #[derive(Debug, Clone)]
 pub struct Shape {
     /// The programs.
@@ -34,7 +34,7 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// The usual shape: two replicas, three Sentinels, one second.
+    /// The default shape: two replicas, three Sentinels, down-after of one second.
     pub fn usual(binaries: Binaries) -> Shape {
         Shape {
             binaries,
@@ -46,7 +46,7 @@ impl Shape {
         }
     }
 
-    /// How long detection takes by its settings.
+    /// The configured detection time for this fault.
     pub fn detection_ms(&self, fault: Fault) -> u64 {
         match fault {
             Fault::Coordinated => 0,
@@ -75,7 +75,7 @@ impl Deployment {
         Deployment::start_adapted(shape, scratch, |_, node| node, |_, sentinel| sentinel).await
     }
 
-    /// The same, with the last word on each node and each Sentinel, by its index.
+    /// Like `start`, but the caller can adjust the spec of each node and each Sentinel, by index.
     pub async fn start_adapted(
         shape: &Shape,
         scratch: Scratch,
@@ -97,7 +97,8 @@ impl Deployment {
         }
         let mut deployment = Deployment { nodes, sentinels: Vec::new(), scratch };
         let (master, replicas) = deployment.nodes.split_first().ok_or_else(no_nodes)?;
-        // A master with an in-sync set serves no replica before the Sentinels have spoken. They are told the replicas then.
+        // A master with an in-sync set serves no replica until it has heard from the Sentinels, so they get the
+        // replicas in their configuration.
         let (needs_sentinels, mut known) = (has_set(&master.info("replication").await?), Vec::new());
         for replica in replicas {
             if needs_sentinels {
@@ -138,8 +139,8 @@ impl Deployment {
             .ok_or_else(|| LabError::Other(format!("no node of the deployment has port {port}")))
     }
 
-    /// Waits until the deployment is whole: one master, the others following it with their links
-    /// up, every Sentinel naming it and seeing nothing wrong. Returns the master's index.
+    /// Waits until the deployment is healthy: one master, the others following it with their links up, every Sentinel
+    /// naming it and seeing nothing wrong. Returns the master's index.
     pub async fn settled(&self, limit: Duration) -> Result<usize> {
         let master = wait::calmly_until("the deployment has settled", limit, async || {
             let master = self.only_master().await?;
@@ -152,7 +153,7 @@ impl Deployment {
             Ok::<_, String>(master)
         })
         .await?;
-        // Ours are held to streaming from the moment a link is up.
+        // Redoubt's nodes are required to stream as soon as a link is up, so wait only for other programs.
         if !is_ours(self.nodes[master].program()) {
             self.streaming(&self.nodes[master], limit).await?;
         }
@@ -209,7 +210,7 @@ impl Deployment {
         let mut followed = Vec::new();
         for (index, node) in self.nodes.iter().enumerate() {
             match node.role().await.map_err(|error| error.to_string())? {
-                // On hosts of their own all nodes have the same port, so the master's count has to tell.
+                // On separate hosts all nodes have the same port, so rely on the master's count of replicas.
                 Role::Master { online_replicas, .. } if online_replicas + 1 >= self.nodes.len() => {
                     masters.push(index)
                 }
@@ -266,7 +267,7 @@ fn sentinel_spec(number: usize, program: &Path, shape: &Shape, master: &Server) 
     }
 }
 
-/// Whether INFO replication tells of an in-sync set.
+/// Whether INFO replication reports an in-sync set.
 fn has_set(fields: &HashMap<String, String>) -> bool {
     fields.get("insync_state").is_some_and(|state| state != "off")
 }

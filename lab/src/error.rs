@@ -1,4 +1,4 @@
-//! What can go wrong in the lab, each with the place and the way out.
+//! The lab's errors, each saying where it happened and what to do.
 //!
 //! A harness is read mostly when something failed, so an error carries what a person
 //! would look for next: the last lines of the server's log, or the state that was last
@@ -16,9 +16,9 @@ pub enum LabError {
     /// A system call failed.
     #[error("{what}: {source}")]
     Io {
-        /// What was attempted, with the path or address.
+        /// The operation that failed, with its path or address.
         what: String,
-        /// The system's answer.
+        /// The system's error.
         source: io::Error,
     },
     /// A server answered with an error, or not at all.
@@ -26,7 +26,7 @@ pub enum LabError {
     Redis {
         /// The command and the server it was sent to.
         what: String,
-        /// The client library's account.
+        /// The client library's error.
         source: redis::RedisError,
     },
     /// A server did not come up.
@@ -34,36 +34,36 @@ pub enum LabError {
     Start {
         /// The server's name in the deployment.
         name: String,
-        /// What was seen instead.
+        /// The reason why the start failed.
         why: String,
-        /// Its log file.
+        /// The server's log file.
         log: PathBuf,
         /// The last lines of that log, indented.
         tail: String,
     },
-    /// Somebody else listens on the port that was leased for a server.
+    /// Another process listens on the port that was leased for a server.
     #[error("port {port} is taken by another program")]
     PortTaken {
         /// The port in question.
         port: u16,
     },
-    /// A condition did not come about in time.
+    /// A wait for a condition timed out.
     #[error("gave up after {seconds:.1} s of waiting until {what}; last seen: {seen}")]
     Deadline {
         /// The condition, to be read after "until".
         what: String,
-        /// How long was waited.
+        /// The time spent waiting.
         seconds: f64,
-        /// What the last probe saw.
+        /// The state that the last probe saw.
         seen: String,
     },
-    /// The lab worked, and found fault with what it checked.
+    /// The lab worked, and found a defect in the system under test.
     #[error("{0}")]
     Finding(String),
     /// Ctrl-C, SIGTERM or SIGHUP.
     #[error("interrupted")]
     Interrupted,
-    /// Anything else, in words.
+    /// Any other failure, as a message.
     #[error("{0}")]
     Other(String),
 }

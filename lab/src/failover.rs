@@ -1,4 +1,4 @@
-//! One round: load, fault, new master, return of the old one, reckoning.
+//! One round: load, fault, new master, return of the old one, final check.
 //!
 //! The demo, the benchmark and the end-to-end tests all run this same round, so that
 //! what is shown, measured and asserted are the same figures.
@@ -17,12 +17,12 @@ use crate::subscription::{Event, Subscription};
 use crate::traffic::{Pace, Traffic};
 use crate::wait;
 
-/// Within this time a failover has to be over; several times what Redis needs.
+/// The timeout for a failover; several times what Redis needs.
 const FAILOVER_LIMIT: Duration = Duration::from_secs(40);
 /// Redis's Sentinel corrects a returning master only after eight seconds and its next INFO.
 const RETURN_LIMIT: Duration = Duration::from_secs(60);
 
-/// What happens to the master.
+/// The fault to inject into the master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Fault {
@@ -36,7 +36,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// The name in reports.
+    /// The fault's name in reports.
     pub fn name(self) -> &'static str {
         match self {
             Fault::Sigkill => "sigkill",
@@ -46,16 +46,16 @@ impl Fault {
     }
 }
 
-/// What one round measured.
+/// The measurements of one round.
 #[derive(Debug, Clone, Serialize)]
 pub struct Figures {
-    /// What was done to the master.
+    /// The fault that was injected into the master.
     pub fault: Fault,
     /// From the last write acknowledged by the old master to the first by the new one.
     pub outage_ms: f64,
-    /// The part of it that is set: `down-after-milliseconds`, or `down-on-refused` for a killed process.
+    /// The configured part of the outage: `down-after-milliseconds`, or `down-on-refused` for a killed process.
     pub detection_ms: u64,
-    /// The rest of it: what detection took beyond that, agreement, promotion, telling clients.
+    /// The rest of the outage: extra detection time, agreement, promotion, notifying clients.
     pub beyond_ms: f64,
     /// The longest that any one client had to wait between two acknowledgements.
     pub longest_pause_ms: f64,
@@ -65,7 +65,7 @@ pub struct Figures {
     pub switch_ms: Option<f64>,
     /// From the first Sentinel's `+switch-master` to the last one's; only if all published it.
     pub switch_spread_ms: Option<f64>,
-    /// Further failovers, for which there was no reason: `+switch-master` beyond the first of a Sentinel.
+    /// The number of needless failovers: each `+switch-master` after a Sentinel's first.
     pub spurious: usize,
     /// Writes acknowledged in the whole round.
     pub acknowledged: u64,
@@ -75,19 +75,19 @@ pub struct Figures {
     pub follows_after_ms: f64,
 }
 
-/// What the caller does about a round besides waiting for it.
+/// The fault and the load of a round.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
-    /// What happens to the master.
+    /// The fault to inject into the master.
     pub fault: Fault,
-    /// The writers.
+    /// The number of writers and their pace.
     pub pace: Pace,
-    /// How long they write before the fault, and again before the old master returns.
+    /// How long the writers run before the fault, and again before the old master returns.
     pub steady: Duration,
 }
 
-/// Runs one round on a settled deployment. `say` is told each step as it happens; `on_load` is given
-/// the load's counter.
+/// Runs one round on a settled deployment. `say` is called for each step as it happens; `on_load` is given the load's
+/// counter.
 pub async fn round(
     deployment: &mut Deployment,
     subscription: &Subscription,
@@ -118,7 +118,7 @@ pub async fn round(
     tokio::time::sleep(plan.steady).await;
 
     let returned_at = heal(deployment, old, plan.fault, say).await?;
-    // Usually the same; a failover without reason may have made it another.
+    // Usually this is still the promoted node, but a spurious failover may have changed the master.
     let new = follows_a_master(deployment, old).await?;
     let name = deployment.nodes[new].name().to_string();
     let follows_after_ms = millis(returned_at.elapsed());
@@ -152,7 +152,7 @@ pub async fn round(
     })
 }
 
-/// Does the harm; returns the instant just before it.
+/// Injects the fault. Returns the instant just before it.
 async fn inject(
     deployment: &mut Deployment,
     victim: usize,
@@ -181,7 +181,7 @@ async fn inject(
     Ok(at)
 }
 
-/// Waits until `replica` follows a master with its link up; which one.
+/// Waits until `replica` follows a master with its link up. Returns that master's index.
 async fn follows_a_master(deployment: &Deployment, replica: usize) -> Result<usize> {
     let replica = &deployment.nodes[replica];
     let what = format!("{} follows a master", replica.name());
@@ -254,7 +254,7 @@ fn first_of_each(events: &[Event], channel: &str, sentinels: usize) -> Vec<Optio
         .collect()
 }
 
-/// Failovers beyond the first, as the Sentinel that saw most of them counts.
+/// The number of failovers after the first, as counted by the Sentinel that saw the most.
 fn spurious(events: &[Event], sentinels: usize) -> usize {
     let of = |sentinel| {
         let switches = |event: &&Event| event.sentinel == sentinel && event.channel == "+switch-master";
@@ -274,7 +274,7 @@ fn millis(duration: Duration) -> f64 {
 }
 
 impl Figures {
-    /// In one line.
+    /// The figures in one line.
     pub fn summary(&self) -> String {
         format!(
             "outage {:.0} ms: {} ms set for detection, {:.0} ms beyond it; {} writes acknowledged, {} lost",

@@ -20,7 +20,7 @@ use nix::unistd::{Pid, getppid};
 
 use crate::error::{LabError, Result};
 
-/// The hidden verb of the command line.
+/// The hidden subcommand that runs the launcher.
 pub const VERB: &str = "run-child";
 
 /// How to start a server.
@@ -40,7 +40,7 @@ pub struct Launch {
 }
 
 impl Launch {
-    /// The command that starts the launcher with these wishes.
+    /// The command that starts the launcher with these settings.
     pub fn command(&self) -> Result<Command> {
         let mut command = Command::new(launcher()?);
         command.arg(VERB).arg("--parent").arg(self.parent.to_string());
@@ -51,7 +51,7 @@ impl Launch {
         Ok(command)
     }
 
-    /// Becomes the program. Returns only if that fails.
+    /// Replaces this process with the program. Returns only if that fails.
     pub fn run(self) -> LabError {
         if let Err(errno) = set_pdeathsig(Signal::SIGKILL) {
             return LabError::errno("cannot arm the parent-death signal")(errno);

@@ -22,7 +22,7 @@
 //! their settings. In the scenario `in-sync` the nodes run the real `Member` and clients write at every node that
 //! considers itself the master; all replies must fit one history.
 
-// Its macros take the place of the standard library's, which panic when the reader of a pipe leaves.
+// This crate's print macros replace the standard library's, which panic when the reader of a pipe exits.
 #[macro_use(eprint, eprintln, print, println)]
 extern crate redoubt_vip_hook;
 

@@ -1,6 +1,6 @@
 //! The command line of `redoubt-lab`.
 
-// As in the library.
+// This crate's print macros replace the standard library's, as in `lib.rs`.
 #[macro_use(eprintln, print, println)]
 extern crate redoubt_vip_hook;
 
@@ -147,7 +147,7 @@ fn main() -> ExitCode {
         eprintln!("redoubt-lab: {}", launch.run());
         return ExitCode::FAILURE;
     }
-    // It never yields, so handlers of signals in the runtime would keep it from ending.
+    // The bare loop never yields, so the runtime's signal handlers would keep it from exiting.
     if let Verb::RunBareLoop { args } = &cli.verb {
         bare_loop::run(args).unwrap_or_else(|error| eprintln!("redoubt-lab: {error}"));
         return ExitCode::FAILURE;
@@ -160,7 +160,7 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    // Whichever ends first, the others are dropped, and with them every server and directory.
+    // When the first branch ends, the others are dropped, and with them every server and directory.
     let outcome = runtime.block_on(async {
         tokio::select! {
             outcome = dispatch(cli.verb) => outcome,

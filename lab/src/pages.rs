@@ -13,7 +13,7 @@ use redoubt_vip_hook::cli::{self, help};
 
 use crate::error::{LabError, Result};
 
-/// Writes the pages of the lab, whose command line this is, and of the other programs into a folder as `/usr/share`.
+/// Writes the pages of all programs into a folder laid out like `/usr/share`. `lab` is the lab's command line.
 pub fn write(lab: Command, share: &Path) -> Result<()> {
     let folder = |name: &str| {
         let folder = share.join(name);
@@ -25,7 +25,7 @@ pub fn write(lab: Command, share: &Path) -> Result<()> {
         folder("zsh/site-functions")?,
         folder("fish/vendor_completions.d")?,
     );
-    // The shells would offer its hidden verbs as well.
+    // Leave out the lab's hidden subcommands, which the shells would offer too.
     let verbs: Vec<Command> = lab.get_subcommands().filter(|verb| !verb.is_hide_set()).cloned().collect();
     for offered in [program("redoubt-lab", "").subcommands(verbs), cli::command(), node(), sentinel()] {
         complete(Bash, &offered, &bash)?;

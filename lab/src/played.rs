@@ -1,4 +1,4 @@
-//! Data nodes that are only played: hundreds of them, on a port each, in this one process.
+//! Mock data nodes: hundreds of them, on a port each, in this one process.
 //!
 //! They answer what a Sentinel asks of a node: PING, INFO of the usual size, the hello channel, and take everything
 //! else with OK. They hold no data and cost next to nothing, so that what is measured is the Sentinel.
@@ -21,7 +21,7 @@ const INFO_BYTES: usize = 5_500;
 const LIMITS: ValueLimits =
     ValueLimits { max_blob_len: 64 << 10, max_line_len: 1 << 10, max_elements: 64, max_depth: 2 };
 
-/// A master with a replica, played until dropped.
+/// A mock master with a replica, running until dropped.
 #[derive(Debug)]
 pub struct PlayedPair {
     master: PortLease,
@@ -30,7 +30,7 @@ pub struct PlayedPair {
     _tasks: JoinSet<()>,
 }
 
-/// What the connections of one node share.
+/// The state that the connections of one node share.
 #[derive(Debug)]
 struct Node {
     info: String,
@@ -39,7 +39,7 @@ struct Node {
 }
 
 impl PlayedPair {
-    /// Starts to play them.
+    /// Starts the mock master and its replica.
     pub async fn start() -> Result<PlayedPair> {
         let (master, replica) = (PortLease::take()?, PortLease::take()?);
         let (hung, watched) = watch::channel(false);
@@ -71,7 +71,7 @@ impl PlayedPair {
         self.master.port()
     }
 
-    /// Lets the master hang, or go on.
+    /// Makes the master hang, or resume.
     pub fn set_hung(&self, hung: bool) {
         self.hung.send_replace(hung);
     }
@@ -92,7 +92,7 @@ async fn accept(listener: TcpListener, node: Arc<Node>) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
-            // A connection that cannot be accepted is tried again by its other end.
+            // If accepting fails, the client will connect again.
             accepted = listener.accept() => if let Ok((stream, _)) = accepted {
                 connections.spawn(serve(stream, node.clone()));
             },
@@ -101,7 +101,7 @@ async fn accept(listener: TcpListener, node: Arc<Node>) {
     }
 }
 
-/// Serves one connection until it ends; why it does is of no interest.
+/// Serves one connection until it ends, for whatever reason.
 async fn serve(stream: TcpStream, node: Arc<Node>) -> Option<()> {
     stream.set_nodelay(true).ok()?;
     let (mut reader, mut writer) = stream.into_split();

@@ -72,7 +72,7 @@ fn claim(port: u16) -> Option<UnixListener> {
 fn ephemeral_start() -> u16 {
     let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
     let start: u16 = range.split_whitespace().next().and_then(|first| first.parse().ok()).unwrap_or(32_768);
-    // A machine may let its ephemeral ports start very low; then the probe alone has to do.
+    // On a machine whose ephemeral ports start very low, rely on probing the port alone.
     if start > FIRST + 1_000 { start.min(32_768) } else { 32_768 }
 }
 

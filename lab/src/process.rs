@@ -19,18 +19,17 @@ pub struct Process {
     program: PathBuf,
 }
 
-/// How a program ended that was expected to.
+/// The result of a program that was expected to exit.
 #[derive(Debug)]
 pub struct Ended {
-    /// Its exit status, e.g. 1 when a server refuses to start.
+    /// The exit status, e.g. 1 when a server refuses to start.
     pub code: Option<i32>,
-    /// What it wrote to stdout and stderr.
+    /// The program's stdout and stderr.
     pub output: String,
 }
 
 impl Process {
-    /// Starts `program`, its output going to the file `log` (appended, so that a restart keeps the
-    /// account of the life before).
+    /// Starts `program` with its output appended to the file `log`, so that a restart keeps the previous run's log.
     pub fn spawn(
         program: &Path,
         args: &[String],
@@ -94,12 +93,12 @@ impl Process {
         }
     }
 
-    /// Its process id.
+    /// The child's process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// How it ended, if it has.
+    /// The child's exit status, if it has exited.
     pub fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
         self.child.try_wait().map_err(LabError::file("wait for", &self.program))
     }
@@ -113,7 +112,7 @@ impl Process {
         )))
     }
 
-    /// Kills it with SIGKILL and reaps it.
+    /// Kills the child with SIGKILL and reaps it.
     pub fn kill(&mut self) -> Result<()> {
         if self.exit_status()?.is_none() {
             self.signal(Signal::SIGKILL)?;
@@ -122,7 +121,7 @@ impl Process {
         Ok(())
     }
 
-    /// Waits until it has ended by itself.
+    /// Waits until the child has exited by itself.
     pub async fn ended(&mut self, limit: Duration) -> Result<ExitStatus> {
         let what = format!("{} (pid {}) ends", self.program.display(), self.pid());
         crate::wait::until(&what, limit, async || match self.exit_status() {
@@ -136,7 +135,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Errors have no taker here, and the one to expect is that it is gone already.
+        // Errors cannot be reported here, and the likely one is that the process is already gone.
         let _ = killpg(Pid::from_raw(self.pid() as i32), Signal::SIGKILL);
         let _ = self.child.kill();
         let _ = self.child.wait();

@@ -38,17 +38,17 @@ impl Scratch {
         Ok(Scratch { path: dir.path().to_path_buf(), dir: Some(dir), keep: false, keep_on_panic: true })
     }
 
-    /// A directory that is there already, and stays.
+    /// Uses an existing directory, which is never removed.
     pub fn at(path: &Path) -> Scratch {
         Scratch { path: path.into(), dir: None, keep: true, keep_on_panic: false }
     }
 
-    /// Where it is.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Whether it stays after the lab has ended.
+    /// Whether the directory is kept after the lab has exited.
     pub fn is_kept(&self) -> bool {
         self.keep
     }

@@ -17,12 +17,12 @@ use crate::process::{Process, describe};
 use crate::scratch::Scratch;
 use crate::wait;
 
-/// How long a server may take to answer PING; a loaded snapshot counts into it.
+/// How long a server may take to answer PING, including the time to load a snapshot.
 const START_LIMIT: Duration = Duration::from_secs(20);
 const PORT_ATTEMPTS: usize = 5;
 const TAIL_LINES: usize = 12;
 
-/// What a server shall be, before it has a port.
+/// The description of a server to start, before it has a port.
 #[derive(Debug, Clone)]
 pub struct ServerSpec {
     name: String,
@@ -36,16 +36,16 @@ pub struct ServerSpec {
 /// Where a server runs. By default: on a free port of this process's loopback.
 #[derive(Debug, Clone, Default)]
 pub struct Place {
-    /// Its address, on a host of its own. It listens on all addresses of that host.
+    /// The server's address, on a host of its own. It listens on all addresses of that host.
     pub addr: Option<SocketAddr>,
     /// The name by which other servers shall know that host.
     pub host_name: Option<String>,
-    /// The words before its program, as for `env`: variables, then a command such as `nsenter`.
+    /// The command prefix, as for `env`: variables, then a command such as `nsenter`.
     pub prefix: Vec<String>,
 }
 
 impl Place {
-    /// Starts a program there.
+    /// Starts a program at this place.
     pub fn spawn(
         &self,
         program: &Path,
@@ -62,12 +62,12 @@ impl Place {
     }
 }
 
-/// How a server is told its settings beyond port and directory.
+/// The way a server gets its settings, other than port and directory.
 #[derive(Debug, Clone)]
 enum Settings {
     /// Lines of a configuration file, which the server may rewrite.
     File(Vec<String>),
-    /// Words of the command line.
+    /// Command-line arguments.
     Options(Vec<String>),
 }
 
@@ -95,7 +95,7 @@ impl ServerSpec {
         }
     }
 
-    /// Says where it runs.
+    /// Sets where the server runs.
     pub fn at(self, place: Place) -> ServerSpec {
         ServerSpec { place, ..self }
     }
@@ -114,7 +114,7 @@ impl ServerSpec {
         self
     }
 
-    /// Puts a word before all arguments, for a program that is a server only by that verb.
+    /// Puts a subcommand before all arguments, for a program that needs one to act as a server.
     pub fn verb(self, verb: Option<&'static str>) -> ServerSpec {
         ServerSpec { verb, ..self }
     }
@@ -125,7 +125,7 @@ impl ServerSpec {
         self
     }
 
-    /// Starts it on a port of its own and waits until it answers.
+    /// Starts the server on its own port and waits until it answers.
     pub async fn start(self, scratch: &Scratch) -> Result<Server> {
         let dir = scratch.subdir(&self.name)?;
         let mut attempts = 0;
@@ -164,7 +164,7 @@ impl ServerSpec {
         texts.iter().any(|text| text.contains("cluster-enabled"))
     }
 
-    /// Writes the configuration file if there is one; returns the words of the command line.
+    /// Writes the configuration file if there is one. Returns the command-line arguments.
     fn arguments(&self, dir: &Path, port: u16) -> Result<Vec<String>> {
         let dir_text = dir.display().to_string();
         let bind = if self.place.addr.is_some() { "0.0.0.0" } else { "127.0.0.1" };
@@ -211,42 +211,42 @@ pub struct Server {
 }
 
 impl Server {
-    /// Its name in the deployment.
+    /// The server's name in the deployment.
     pub fn name(&self) -> &str {
         &self.spec.name
     }
 
-    /// The program that it runs.
+    /// The server's program.
     pub fn program(&self) -> &Path {
         &self.spec.program
     }
 
-    /// Its port.
+    /// The server's port.
     pub fn port(&self) -> u16 {
         self.addr.port()
     }
 
-    /// Its address.
+    /// The server's address.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// Its host as other servers are told it: a name or an IP address.
+    /// The host by which other servers know this one: a name or an IP address.
     pub fn host(&self) -> String {
         self.spec.place.host_name.clone().unwrap_or_else(|| self.addr.ip().to_string())
     }
 
-    /// Its host has got another address.
+    /// Records that the server's host has a new address.
     pub fn moved_to(&mut self, ip: IpAddr) {
         self.addr.set_ip(ip);
     }
 
-    /// Its working directory.
+    /// The server's working directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// What it has logged so far.
+    /// The server's log so far.
     pub fn log(&self) -> String {
         let bytes = std::fs::read(&self.log).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
@@ -257,7 +257,7 @@ impl Server {
         self.process.as_ref().map(Process::pid).ok_or_else(|| self.not_running())
     }
 
-    /// Sends one command over a connection of its own and waits patiently.
+    /// Sends one command over a new connection, with a generous timeout.
     pub async fn ask<T: FromRedisValue>(&self, words: &[&str]) -> Result<T> {
         client::ask(self.addr(), PATIENT, words).await
     }
@@ -267,13 +267,13 @@ impl Server {
         Ok(client::info_fields(&self.ask::<String>(&["INFO", section]).await?))
     }
 
-    /// What it says of its place in replication.
+    /// The server's replication role, as it reports it.
     pub async fn role(&self) -> Result<Role> {
         Role::from_info(&self.info("replication").await?)
             .map_err(|what| LabError::Other(format!("{}: {what}", self.name())))
     }
 
-    /// Waits until it follows `master` with its link up, the initial transfer done.
+    /// Waits until the server follows `master` with its link up, the initial transfer done.
     pub async fn follows(&self, master: &Server, limit: Duration) -> Result<()> {
         let what = format!("{} follows {}", self.name(), master.name());
         wait::until(&what, limit, async || match self.role().await {
@@ -284,7 +284,7 @@ impl Server {
         .await
     }
 
-    /// Waits until it has applied all that `master` has written so far.
+    /// Waits until the server has applied all that `master` has written so far.
     pub async fn catches_up(&self, master: &Server, limit: Duration) -> Result<()> {
         let (Role::Master { offset: written, .. } | Role::Replica { offset: written, .. }) =
             master.role().await?;
@@ -296,7 +296,7 @@ impl Server {
         .await
     }
 
-    /// Whether the lab has neither ended nor frozen it.
+    /// Whether the lab has neither ended nor frozen the server.
     pub fn is_up(&self) -> bool {
         self.process.is_some() && !self.frozen.load(Ordering::Relaxed)
     }
@@ -306,26 +306,26 @@ impl Server {
         if self.process.is_some() { self.thaw() } else { self.launch().await }
     }
 
-    /// Kills it with SIGKILL, as if the machine had lost power.
+    /// Kills the server with SIGKILL, as if the machine had lost power.
     pub fn kill(&mut self) -> Result<()> {
         self.process.as_mut().ok_or_else(|| LabError::Other("it was never started".into()))?.kill()?;
         self.process = None;
         Ok(())
     }
 
-    /// Stops it in its tracks with SIGSTOP; its connections stay open and silent.
+    /// Freezes the server with SIGSTOP; its connections stay open and silent.
     pub fn freeze(&self) -> Result<()> {
         self.frozen.store(true, Ordering::Relaxed);
         self.running()?.signal(Signal::SIGSTOP)
     }
 
-    /// Lets it go on after `freeze`.
+    /// Resumes the server after `freeze`.
     pub fn thaw(&self) -> Result<()> {
         self.frozen.store(false, Ordering::Relaxed);
         self.running()?.signal(Signal::SIGCONT)
     }
 
-    /// Asks it to end (SIGTERM) and waits until it has.
+    /// Sends the server SIGTERM and waits until it has exited.
     pub async fn terminate(&mut self) -> Result<()> {
         self.terminate_with_status().await.map(drop)
     }
@@ -336,14 +336,14 @@ impl Server {
         process.ended(PATIENT).await
     }
 
-    /// How it ended, if it did so by itself. From then on it is not up.
+    /// The server's exit status, if it exited by itself. From then on it does not count as up.
     pub(crate) fn reap(&mut self) -> Option<ExitStatus> {
         let status = self.process.as_mut()?.exit_status().ok()??;
         self.process = None;
         Some(status)
     }
 
-    /// Starts it again after its end, on the same port, with the same directory and files.
+    /// Restarts the server after it has exited, on the same port, with the same directory and files.
     pub async fn restart(&mut self) -> Result<()> {
         if self.process.is_some() {
             self.kill()?;
@@ -351,7 +351,7 @@ impl Server {
         self.launch().await
     }
 
-    /// Starts its process, and does not wait until it answers.
+    /// Starts the server's process, without waiting until it answers.
     pub(crate) fn spawn(&mut self) -> Result<()> {
         self.frozen.store(false, Ordering::Relaxed);
         self.process = Some(self.spec.place.spawn(
@@ -368,7 +368,7 @@ impl Server {
         let log_before = self.log().len();
         self.spawn()?;
         let what = format!("{} answers PING", self.name());
-        // The outer error is final, the inner one lets the waiting go on.
+        // The outer error is final; the inner one means keep waiting.
         let outcome = {
             let this = &mut *self;
             wait::until(&what, START_LIMIT, async || this.poll_ready(log_before).await).await
@@ -379,7 +379,7 @@ impl Server {
         }
     }
 
-    /// `Err` while it is on its way; `Ok` holds the verdict.
+    /// Returns `Err` while the server is still starting, and then `Ok` with the outcome of the start.
     async fn poll_ready(&mut self, log_before: usize) -> std::result::Result<Result<()>, String> {
         let process = self.process.as_mut().ok_or("it was never started")?;
         let (pid, status) = (process.pid(), process.exit_status());
@@ -430,7 +430,7 @@ impl Server {
     }
 }
 
-/// A path as one word of a configuration file.
+/// Formats a path as one argument in a configuration file.
 pub(crate) fn word(path: &Path) -> String {
     let text = path.display().to_string();
     if text.contains([' ', '"', '\'']) {

@@ -18,7 +18,7 @@ use crate::{client, wait};
 
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Something that a Sentinel published.
+/// An event that a Sentinel published.
 #[derive(Debug, Clone)]
 pub struct Event {
     /// When it reached us.
@@ -81,7 +81,7 @@ impl Subscription {
 
 async fn listen(shared: Arc<Shared>, sentinel: usize, addr: SocketAddr) {
     loop {
-        // A Sentinel that is down is not this task's concern: it tries until it is back.
+        // Errors are ignored: the task retries until the Sentinel is back.
         let _ = listen_once(&shared, sentinel, addr).await;
         tokio::time::sleep(RECONNECT_PAUSE).await;
     }

@@ -11,7 +11,7 @@ pub fn output_of(command: &mut Command, input: &str) -> Result<String> {
     let mut run = || {
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
-        // A tool that ends without reading says why.
+        // Ignore a write error: a tool that exits without reading reports its own reason.
         let _ = child.stdin.take().map(|mut stdin| stdin.write_all(input.as_bytes()));
         child.wait_with_output()
     };

@@ -7,7 +7,7 @@ use std::io::IsTerminal;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// A place to print to; shared by whoever has something to say.
+/// The terminal output, shared by all tasks that print.
 #[derive(Debug)]
 pub struct View {
     start: Instant,
@@ -28,7 +28,7 @@ impl Default for View {
 }
 
 impl View {
-    /// Prints to stdout.
+    /// Creates a view that prints to stdout.
     pub fn new() -> View {
         let terminal = std::io::stdout().is_terminal();
         let screen = Screen { terminal, state: Vec::new(), drawn: 0 };
@@ -56,7 +56,7 @@ impl View {
         screen.draw();
     }
 
-    /// Takes the state away, for the last lines.
+    /// Erases the state display, before the final lines.
     pub fn finish(&self) {
         let mut screen = self.screen();
         screen.erase();
@@ -71,7 +71,7 @@ impl View {
 impl Screen {
     fn erase(&mut self) {
         if self.drawn > 0 {
-            // Up to the first line of the state, then clear to the end of the screen.
+            // Move the cursor up to the first line of the state, then clear to the end of the screen.
             print!("\x1b[{}A\x1b[J", self.drawn);
             self.drawn = 0;
         }

@@ -1,4 +1,4 @@
-//! Waiting for a condition, with a deadline and an account of what was there instead.
+//! Waiting for a condition, with a deadline and a report of the last state seen.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ pub async fn until<T, E: Display>(
     probing(what, limit, PROBE_INTERVAL, probe).await
 }
 
-/// The same for a probe that asks many servers: the pause grows with the wait.
+/// Like `until`, for a probe that asks many servers: the pause between probes grows with the wait.
 pub async fn calmly_until<T, E: Display>(
     what: &str,
     limit: Duration,

@@ -1,4 +1,4 @@
-//! The clocks of the outside: wall time for expiry, a monotonic one for timing.
+//! The driver's clocks: wall time for expiry, a monotonic one for timing.
 
 use std::sync::LazyLock;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -13,8 +13,8 @@ pub fn unix_us() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_micros() as i64)
 }
 
-/// The cycle counter where the system vouches for it, else the system's monotonic clock, with the ns of 2^32 of its ticks; calibrated
-/// when first used.
+/// The cycle counter if the system says it is reliable, else the system's monotonic clock, with the ns of 2^32 of its
+/// ticks; calibrated when first used.
 static MONOTONIC: LazyLock<(quanta::Clock, u64)> = LazyLock::new(|| {
     let clock = quanta::Clock::new();
     let scale = clock.delta_as_nanos(0, 1 << 32);
@@ -33,13 +33,13 @@ pub fn monotonic_ms() -> u64 {
     monotonic_ns() / 1_000_000
 }
 
-/// Time since the machine was booted, in ms. Unlike the monotonic time it goes on while the machine is suspended.
+/// Time since the machine was booted, in ms. Unlike the monotonic time it keeps running while the machine is suspended.
 pub fn boot_ms() -> u64 {
     let time = nix::time::ClockId::CLOCK_BOOTTIME.now().expect("Linux has had this clock since 2.6.39");
     std::time::Duration::from(time).as_millis() as u64
 }
 
-/// Sleeps for at least `ns`. Returns how many it took.
+/// Sleeps for at least `ns`. Returns the ns that it really took.
 pub fn nap(ns: u64) -> u64 {
     let began = std::time::Instant::now();
     std::thread::sleep(std::time::Duration::from_nanos(ns));

@@ -10,7 +10,7 @@ use std::thread::{current, panicking};
 
 use redoubt_wire::warning;
 
-/// From now on the log has every panic of the process, with its place.
+/// From now on every panic of the process is logged, with its source position.
 pub fn log_panics() {
     let to_standard_error = take_hook();
     set_hook(Box::new(move |panic| {
@@ -25,7 +25,8 @@ pub fn log_panics() {
 #[derive(Debug)]
 pub struct Vital {
     what: &'static str,
-    /// The thread was unwinding already, as in a destructor that takes the lock: that panic was another's.
+    /// The thread was already unwinding, as in a destructor that takes the lock: that panic did not start in this
+    /// scope.
     unwinding: bool,
 }
 
@@ -61,7 +62,7 @@ mod tests {
 
     use super::*;
 
-    /// Set in the process that is to end.
+    /// The environment variable that is set in the child process that is to crash.
     const CHILD: &str = "REDOUBT_TEST_FAULT";
 
     #[test]

@@ -1,5 +1,5 @@
-//! What all threads of a node share: the engine behind its lock, and the way from its outputs
-//! to the connections they are for.
+//! The state that all threads of a node share: the engine behind its lock, and the routing of its outputs to the
+//! connections they are for.
 //!
 //! The lock is held for one batch of one client. Outputs are delivered while it is held, so
 //! that two batches cannot overtake each other on their way to a third client.
@@ -40,12 +40,12 @@ use crate::replication::insync::{Hold, InSync};
 /// At most this many connections own their buffer for input.
 pub(crate) const MOST_OWNERS: usize = 8;
 
-/// Shared by the workers, the control thread and the pool.
+/// The state shared by the workers, the control thread and the pool.
 #[derive(Debug)]
 pub struct Shared {
     core: Mutex<Core>,
     lock_priority: LockPriority,
-    /// Where the engine is lent by a script that takes long.
+    /// The second core, to which a slow script lends the engine.
     pub(crate) busy_script: BusyScript,
     /// The tasks that own the listeners.
     pub(crate) acceptors: Mutex<Vec<tokio::task::AbortHandle>>,
@@ -55,43 +55,43 @@ pub struct Shared {
     pub(crate) rewriting: Mutex<()>,
     /// The pid file that this node has written.
     pub pidfile: Option<PidFile>,
-    /// Who supervises the process.
+    /// The process's link to its supervisor.
     pub service: Service,
     /// Requests to the control thread.
     pub control: UnboundedSender<Control>,
-    /// Told when a pause ends before its time.
+    /// Notified when a pause ends early.
     pub unpaused: Notify,
     /// Wakes the task that drives replication.
     pub replication: Notify,
-    /// Told when a replica has acknowledged something, or the role has changed.
+    /// Notified when a replica has acknowledged something, or the role has changed.
     pub acknowledged: Notify,
-    /// Told when a slot migration needs a driver.
+    /// Notified when a slot migration needs a driver.
     pub migration_begun: Notify,
     /// The append-only file.
     pub aof: Aof,
-    /// What is kept of data and files that are replaced.
+    /// The state of data and files that are set aside before they are replaced.
     pub aside: Aside,
     /// The bus, in cluster mode.
     pub cluster: Option<Arc<ClusterBus>>,
-    /// Up to which place of the stream the append-only file is as durable as `appendfsync` asks for.
+    /// The stream position up to which the append-only file is as durable as `appendfsync` asks for.
     pub on_disk: Watermark,
-    /// The rights to own a buffer for input.
+    /// The permits for connections to own an input buffer.
     pub(crate) owners: Arc<Semaphore>,
-    /// What the feed last said of slowing writers, to be read without the engine's lock.
+    /// The feed's latest delay for writing clients, in ms, readable without the engine's lock.
     pub(crate) write_delay_ms: AtomicU64,
     /// The output sides of all replicas, to be written to without the engine's lock.
     pub(crate) writers: RwLock<Vec<Arc<ReplicaWriter>>>,
-    /// Garbage for the pool.
+    /// Sends garbage to the pool to be freed.
     pub trash: UnboundedSender<Vec<Trash>>,
 }
 
-/// What the lock guards.
+/// The state that the engine's lock guards.
 #[derive(Debug)]
 pub struct Core {
     /// The database.
     pub engine: Engine,
     pub(crate) outboxes: HashMap<ClientId, Arc<Outbox>, ahash::RandomState>,
-    /// Who waits for the one cut of the dataset.
+    /// The jobs that have or wait for the snapshot point.
     pub snapshot_points: SnapshotPoints,
     /// The driver's part in replication.
     pub(crate) feeding: Feeding,
@@ -104,7 +104,7 @@ pub struct Core {
 /// thread. A panic while it is held ends the process: see `fault.rs`.
 #[derive(Debug)]
 pub struct Locked<'a> {
-    // First, so that nobody gets the lock before the process has ended.
+    // This field is dropped first, so that after a panic nobody gets the lock before the process has ended.
     _vital: Vital,
     core: MutexGuard<'a, Core>,
 }
@@ -137,31 +137,31 @@ impl DerefMut for Locked<'_> {
 pub enum Control {
     /// SHUTDOWN, or a signal that means it.
     Shutdown {
-        /// How.
+        /// The options of the shutdown.
         options: Shutdown,
-        /// The timer decides when a signal acts, so that DEBUG PAUSE-CRON holds it up.
+        /// A signal asked for the shutdown. The timer decides when a signal acts, so that DEBUG PAUSE-CRON holds it up.
         by_signal: bool,
-        /// Gets the error reply, should the process go on.
+        /// Receives the error reply if the process keeps running.
         answer: oneshot::Sender<String>,
     },
     /// SHUTDOWN ABORT.
     AbortShutdown,
 }
 
-/// What became of the outputs of a batch, as far as the connection itself has to know.
+/// The results of delivering a batch's outputs, as far as the connection itself has to know them.
 #[must_use]
 #[derive(Debug, Default)]
 pub struct Delivered {
-    /// The stream has become longer: call [`Shared::flush_replicas`] before anybody learns of it.
+    /// The stream has grown: call [`Shared::flush_replicas`] before any client learns of the writes.
     pub fed: bool,
-    /// The replies of the batch may leave when [`Shared::on_disk`] has reached this place.
+    /// The replies of the batch may be sent when [`Shared::on_disk`] has reached this position.
     pub on_disk_at: Option<u64>,
-    /// They wait for the in-sync set as well.
+    /// The hold of the in-sync set that the batch's replies also wait for.
     pub hold: Option<Hold>,
 }
 
 impl Shared {
-    /// Shares `engine`.
+    /// Creates the shared state around `engine`.
     pub fn new(
         engine: Engine,
         config_file: Option<PathBuf>,
@@ -216,17 +216,18 @@ impl Shared {
         self.lock_priority.turn(|| self.lock(), |mut core| work(&mut core))
     }
 
-    /// Sends what the engine has for the outside on its way.
+    /// Delivers the engine's pending outputs.
     pub fn deliver(&self, core: &mut Core) -> Delivered {
         if core.engine.scripts.is_busy() {
             return Delivered::default();
         }
         core.engine.settle_failover();
         core.engine.redirect_idle_clients();
-        // Taking them serves clients that wait for keys, which the hold has to cover.
+        // Take the outputs before the hold: that serves blocked clients, whose replies the hold has to cover.
         let outputs = core.engine.has_outputs().then(|| core.engine.take_outputs());
         let hold = core.take_hold();
-        // Mail for clients goes last, when the stream has the batch and the place is known that the disk has to reach.
+        // Output for clients is routed last, when the stream has the batch and the position that the disk has to reach
+        // is known.
         let mut mail = outputs.unwrap_or_default();
         let is_mail = |output: &mut Output| {
             matches!(output, Output::Push { .. } | Output::Unblock { .. } | Output::Close { .. })
@@ -236,13 +237,13 @@ impl Shared {
         }
         for output in &mail {
             if let Output::Close { client, .. } = output {
-                // What the same batch wrote must not reach it any more.
+                // A replica that is being closed must not receive this batch's writes.
                 self.stop_feeding(core, *client);
             }
         }
         let trash = core.engine.take_trash();
         if !trash.is_empty() {
-            // With the pool gone the process is ending, and dropping here is as good.
+            // If the pool is gone the process is ending, and dropping the garbage here is just as good.
             let _ = self.trash.send(trash);
         }
         let delivered = self.feed_replicas(core);
@@ -252,7 +253,7 @@ impl Shared {
                 && let Some(outbox) = core.outboxes.get(client)
             {
                 outbox.hold_until(place);
-                // Not every caller goes on to flush.
+                // Wake the file's thread, since not every caller flushes afterwards.
                 self.aof.wake();
             }
             self.route(core, output, hold.as_ref());
@@ -261,7 +262,7 @@ impl Shared {
         Delivered { hold, ..delivered }
     }
 
-    /// What a client is sent waits for `hold`, as the replies of its batch do.
+    /// Routes one output. Bytes for a client wait for `hold`, as the replies of its batch do.
     pub(crate) fn route(&self, core: &mut Core, output: Output, hold: Option<&Hold>) {
         if let (Output::Push { client, .. } | Output::Unblock { client, .. }, Some(hold)) = (&output, hold)
             && let Some(outbox) = core.outboxes.get(client)
@@ -307,7 +308,7 @@ impl Shared {
             }
             Output::FlushedAll => {
                 core.call_off_snapshot();
-                // A crash must not bring back what was deleted as a whole.
+                // Schedule a save: a crash must not bring back the data that FLUSHALL deleted.
                 core.snapshot_points.save_waits |= !core.engine.settings.config.save.is_empty();
             }
             Output::SetAside(data) => self.set_aside(core, data),
@@ -318,7 +319,7 @@ impl Shared {
     }
 }
 
-/// Logs that a client is closed since it does not read what it is sent; `client` is its line of CLIENT LIST.
+/// Logs that a client is closed because it does not read its output; `client` is its line of CLIENT LIST.
 pub fn warn_of_output(client: &str) {
     warning!("Client {client} scheduled to be closed ASAP for overcoming of output buffer limits.");
 }

@@ -1,4 +1,4 @@
-//! A node without listeners, for tests of what serves its clients.
+//! A node without listeners, for tests of the code that serves its clients.
 
 use std::sync::Arc;
 
@@ -17,10 +17,10 @@ use super::shared::{Control, Shared};
 use crate::clock;
 use crate::connection::ClientHandle;
 
-/// What the connections of a node share, and the ends of its channels.
+/// A test node: the state that its connections share, and the ends of its channels.
 #[derive(Debug)]
 pub struct Stage {
-    /// As connections have it.
+    /// The shared state, as connections have it.
     pub shared: Arc<Shared>,
     _control: UnboundedReceiver<Control>,
     _trash: UnboundedReceiver<Vec<Trash>>,
@@ -37,7 +37,7 @@ impl Stage {
         Stage { shared, _control: requests, _trash: garbage }
     }
 
-    /// A connection that nobody serves yet, its client's number, and the client's end.
+    /// A connection that nobody serves yet, its client's id, and the client's end of the socket.
     pub fn connect(&self) -> (Connection<UnixStream>, ClientId, UnixStream) {
         let (ours, theirs) = UnixStream::pair().expect("a pair of sockets");
         let (id, outbox) = self.shared.lock().connect("/client:0", "/node:0", -1, clock::unix_ms());

@@ -47,7 +47,8 @@ const FIRST_LOOKUP: Duration = Duration::from_secs(2);
 
 /// Runs a Sentinel with these arguments (without the program's name) until it is told to end.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    // A first one asks a server for Sentinel mode, which this is. Later ones are directives.
+    // A leading `--sentinel` asks a server for Sentinel mode, which this program is always in. Later ones are
+    // directives.
     let args: Vec<OsString> = args.into_iter().skip_while(|arg| arg == "--sentinel").collect();
     match args.first().and_then(|a| a.to_str()) {
         Some("-h" | "--help") => return say(USAGE),
@@ -62,7 +63,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     match start(args) {
         Ok(code) => u8::try_from(code).map_or(ExitCode::FAILURE, ExitCode::from),
         Err(message) => {
-            // Whoever started the program may have closed what it would be told on.
+            // The parent process may have closed stderr.
             let _ = writeln!(io::stderr(), "{message}");
             ExitCode::FAILURE
         }
@@ -73,7 +74,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The exit code of a start that failed.
 const FAILED: i32 = 1;
 
-/// Prints a text that was asked for. A reader that has gone, as `head` goes, misses nothing.
+/// Prints a text that was asked for, and ignores a closed pipe, as with `head`.
 fn say(text: &str) -> ExitCode {
     let _ = writeln!(io::stdout(), "{text}");
     ExitCode::SUCCESS
@@ -90,7 +91,7 @@ fn start(args: Vec<OsString>) -> Result<i32, String> {
     let recovered = replace::recover(&file).map_err(|e| format!("{}: {e}", file.display()))?;
     let mut directives = command_line.load(&mut io::stdin().lock()).map_err(|e| e.to_string())?;
     leave_to_the_file(&mut directives, &named);
-    // Relative paths of scripts and of the log start from there.
+    // Change to `dir` first: relative paths of scripts and of the log start from there.
     for directive in directives.iter().filter(|d| d.name == "dir") {
         let dir = directive.args.first().map(|a| String::from_utf8_lossy(a).into_owned()).unwrap_or_default();
         std::env::set_current_dir(&dir)
@@ -197,7 +198,7 @@ async fn serve(
     let core = Core::new(config, resolved, rand::random(), Driver::first_now());
     let driver = Driver::new(core, settings, acl, facts, file, service, events);
     let code = driver.run(queue).await;
-    // Somebody else may have removed them.
+    // The files may already have been removed by somebody else.
     if let Some(path) = unixsocket {
         log::notice!("Removing the unix socket file.");
         drop(fs::remove_file(path));
@@ -232,7 +233,7 @@ fn left_over_scripts(file: &ScriptsFile) -> Vec<ScriptCall> {
     }
 }
 
-/// Has the system allow as many open files as the clients need, and our own; how many clients there can be.
+/// Raises the open-file limit for the clients and our own files. Returns how many clients fit.
 fn files_for(clients: usize, masters: usize) -> usize {
     /// The log, the state, scripts, what the runtime opens, and clients that are turned away.
     const OWN: u64 = 256;
@@ -270,8 +271,8 @@ fn watch_signals(events: &Events) -> Result<(), String> {
     Ok(())
 }
 
-/// Takes out what the command line or an included file says at every start and `file` itself remembers since the first:
-/// where a master is, which a failover changes, and what may be said once only.
+/// Removes the directives that the command line or an included file repeats at every start and `file` itself has held
+/// since the first: a master's address, which a failover changes, and those that may appear only once.
 fn leave_to_the_file(directives: &mut Vec<Directive>, file: &Path) {
     let lower = |word: &Vec<u8>| word.to_ascii_lowercase();
     let key = |d: &Directive| match (d.name.as_str(), d.args.as_slice()) {

@@ -29,7 +29,7 @@ fn configuration(addresses: &[IpAddr]) -> String {
     )
 }
 
-/// Waits for an answer after some time.
+/// Waits for an answer to a probe after `since`.
 async fn answered(prober: &Prober, since: Instant) {
     wait::until("the address is answered for", LIMIT, async || {
         prober.heard().iter().find(|heard| heard.asked > since).map(|_| ()).ok_or("it is not")
@@ -81,7 +81,7 @@ async fn bounds() {
     }
     assert_eq!(machine.run(&["ps", "-o", "user=", "-p", &pid]).trim(), "redoubt-vip");
 
-    // The Sentinel's user may speak to it, nobody may not.
+    // The Sentinel's user may use the agent's socket; the user `nobody` may not.
     let notify = [HOOK, "m", "leader", "start", "10.0.0.9", "6379", "10.0.0.1", "6379"];
     let says = machine
         .run(&[&["setpriv", "--reuid=redoubt", "--regid=redoubt", "--init-groups"][..], &notify].concat());
@@ -96,7 +96,7 @@ async fn bounds() {
     machine.shows(AGENT, "NRestarts", "1").await;
     answered(&prober, Instant::now() + LEASE).await;
 
-    // Hung: the kernel ends it by the lease, and the watchdog brings another one.
+    // When the agent hangs, the kernel ends its lease, and the watchdog starts another agent.
     let pid = machine.show(AGENT, "MainPID");
     machine.run(&["kill", "-STOP", &pid]);
     let lease_end = Instant::now() + LEASE;
@@ -108,7 +108,7 @@ async fn bounds() {
     machine.shows(AGENT, "NRestarts", "2").await;
     answered(&prober, lease_end).await;
 
-    // Reloaded with one more address: the one that stays is answered for without a gap.
+    // After a reload with one more address, the existing one is answered for without a gap.
     let start = Instant::now();
     fs::write(machine.path("/etc/redoubt/vip-hook.yaml"), configuration(&[VIP, SECOND_VIP])).unwrap();
     machine.run(&["systemctl", "reload", AGENT]);
@@ -116,7 +116,7 @@ async fn bounds() {
     answered(&prober, Instant::now()).await;
     assert_eq!(prober.unanswered_since(start), 0);
 
-    // A configuration that is none changes nothing, and shows.
+    // An invalid configuration changes nothing, and the error is shown.
     fs::write(machine.path("/etc/redoubt/vip-hook.yaml"), "sentinel: []\n").unwrap();
     machine.run(&["systemctl", "reload", AGENT]);
     wait::until("the status tells of the file", LIMIT, async || {
@@ -127,7 +127,7 @@ async fn bounds() {
     .unwrap();
     answered(&prober, Instant::now()).await;
 
-    // Ended: it lets go before it is gone.
+    // A stopped agent releases the address before it exits.
     machine.run(&["systemctl", "stop", AGENT]);
     let stopped = Instant::now();
     assert_eq!(
@@ -137,7 +137,7 @@ async fn bounds() {
     assert!(prober.is_silent_since(stopped));
     assert!(!net.host(0).ip(&["address", "show"]).unwrap().contains("10.0.0.10"));
 
-    // Whoever speaks to its socket has it started again.
+    // A connection to the agent's socket starts it again.
     fs::write(machine.path("/etc/redoubt/vip-hook.yaml"), configuration(&[VIP])).unwrap();
     machine.run(&[HOOK, "status"]);
     answered(&prober, stopped).await;
@@ -146,7 +146,7 @@ async fn bounds() {
     assert!(refused.is_err_and(|error| error.contains("/run/redoubt/vip-agent.sock")));
     assert_eq!(machine.show(AGENT, "SubState"), "dead");
 
-    // One that cannot start for its configuration is not started again and again.
+    // An agent that cannot start because of its configuration is not restarted in a loop.
     fs::write(machine.path("/etc/redoubt/vip-hook.yaml"), "sentinel: []\n").unwrap();
     assert!(machine.try_run(&["systemctl", "start", AGENT]).is_err());
     assert_eq!(

@@ -49,8 +49,8 @@ pub struct Booted {
 }
 
 impl Booted {
-    /// Boots in a host over the files under `root`, with each folder of `shared` to be seen at its place under
-    /// /usr/local. `Err` says what the machine does not allow; where it allows it, it has to work.
+    /// Boots in a host over the files under `root`, with each folder of `shared` visible at its path under /usr/local.
+    /// `Err` says what the machine does not allow; where it allows it, it has to work.
     pub async fn boot(
         host: &Host,
         root: &Path,
@@ -60,7 +60,7 @@ impl Booted {
         let group = control_group(&host.name)?;
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("systemd/boot");
         let output = fs::File::create(log).unwrap();
-        // The namespace of control groups begins where the process is that makes it.
+        // A cgroup namespace is rooted at its creator's cgroup, so move the process there first.
         let unshare = host
             .command("sh")
             .args(["-c", r#"echo $$ >"$0/cgroup.procs" && exec setpriv --pdeathsig KILL unshare "$@""#])
@@ -94,7 +94,7 @@ impl Booted {
         Ok(booted)
     }
 
-    /// Runs a command in it; its standard output.
+    /// Runs a command in the booted system, and returns its standard output.
     #[track_caller]
     pub fn run(&self, words: &[&str]) -> String {
         inside(self.init, words).unwrap_or_else(|error| {
@@ -103,12 +103,12 @@ impl Booted {
         })
     }
 
-    /// The same for one that may fail.
+    /// Like `run`, for a command that may fail.
     pub fn try_run(&self, words: &[&str]) -> Result<String, String> {
         inside(self.init, words)
     }
 
-    /// A command that runs in it.
+    /// A command that runs in the namespaces of `init`.
     pub fn command(&self, program: &str) -> Command {
         let mut command = enter(self.init);
         command.arg(program);
@@ -128,7 +128,7 @@ impl Booted {
         .unwrap();
     }
 
-    /// A path in it, as we see it.
+    /// A path in the booted system, as seen from outside.
     pub fn path(&self, path: &str) -> PathBuf {
         PathBuf::from(format!("/proc/{}/root{path}", self.init))
     }
@@ -147,7 +147,7 @@ impl Booted {
 impl Drop for Booted {
     fn drop(&mut self) {
         if self.init.as_raw() != 0 {
-            // Everything in its namespace ends with it.
+            // Killing init ends everything in its namespace.
             let _ = kill(self.init, Signal::SIGKILL);
         }
         let _ = self.unshare.kill();
@@ -185,7 +185,7 @@ fn remove_group(group: &Path) {
     eprintln!("the control group {} stays behind", group.display());
 }
 
-/// A command that runs in it.
+/// A command that runs in the namespaces of `init`.
 fn enter(init: Pid) -> Command {
     let mut command = Command::new("nsenter");
     command.args(["-t", &init.to_string(), "-m", "-p", "-n", "-i", "-u", "-C"]);
@@ -196,7 +196,7 @@ fn inside(init: Pid, words: &[&str]) -> Result<String, String> {
     let output =
         enter(init).args(words).stdin(Stdio::null()).output().map_err(|e| format!("nsenter: {e}"))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    // 'degraded' is one.
+    // `is-system-running` fails for states such as 'degraded', which are valid answers here.
     let states = words.last() == Some(&"is-system-running");
     match output.status.success() || states {
         true => Ok(text(&output.stdout)),

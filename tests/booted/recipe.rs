@@ -1,5 +1,5 @@
 //! The manual's recipe for three hosts with a virtual address, as a reader types it: every command is read from the
-//! manual and run, in the order in which it stands there, on hosts that boot for it.
+//! manual and run, in the order in which it appears there, on hosts that boot for it.
 
 use std::fs;
 use std::io::Write;
@@ -22,7 +22,7 @@ const INSTALL_LINK: &str = "(../README.md#install-it)";
 /// The machine of the application.
 const FOURTH: usize = 3;
 
-/// Where a block of commands is to be typed.
+/// The machines on which a block of commands is typed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum On {
     Each,
@@ -38,7 +38,7 @@ fn install_steps() -> String {
     lines.filter_map(|line| line.strip_prefix("    ")).map(|command| format!("{command}\n")).collect()
 }
 
-/// The blocks of commands, each with the place that was named last before it.
+/// The blocks of commands, each with the machines that the manual last named before it.
 fn recipe() -> Vec<(On, String)> {
     let page = fs::read_to_string(sources().join(PAGE)).unwrap();
     let section = page.split_once(HEADING).expect("the page has the recipe").1;
@@ -84,7 +84,7 @@ struct Terminal {
 }
 
 impl Terminal {
-    /// `shell` is a command that is a bash.
+    /// Opens a terminal. `shell` is a command that starts bash.
     fn open(shell: &mut Command, log: &Path) -> Terminal {
         let output = fs::File::create(log).unwrap();
         let mut shell = shell
@@ -112,7 +112,7 @@ impl Terminal {
         self.input.write_all(format!("{block}\necho done-{}\n", self.typed).as_bytes()).unwrap();
     }
 
-    /// Types a block; what it showed.
+    /// Types a block, and returns its output.
     async fn run(&mut self, block: &str) -> String {
         let before = self.shown().len();
         self.begin(block);
@@ -169,7 +169,7 @@ impl Site {
         Ok(Site { machines, terminals, net })
     }
 
-    /// Types a block where it belongs; what it showed on each of these machines.
+    /// Types a block on the machines it is meant for, and returns its output on each.
     async fn run(&mut self, on: On, block: &str) -> Vec<String> {
         match on {
             On::Each => {
@@ -214,7 +214,7 @@ impl Site {
         .unwrap()
     }
 
-    /// The outages that the fourth machine told of.
+    /// The outages that the fourth machine reported.
     fn outages_ms(&self) -> Vec<u64> {
         let shown = self.terminals[FOURTH].shown();
         let told = shown.lines().filter_map(|line| line.split_once(" nobody answered for "));
@@ -247,7 +247,7 @@ async fn typed() {
     let mut site = Site::boot(&scratch).await.expect("a systemd boots");
     let (mut killed, mut moved) = (false, false);
     for (on, block) in recipe() {
-        // Where the reader waits until it is so.
+        // Before these blocks, the reader waits until the deployment has settled.
         if block.contains("vip-hook check") || block.contains("systemctl kill") || block.contains("FAILOVER")
         {
             let holder = site.settled().await;

@@ -15,7 +15,7 @@ const SENTINEL: &str = "redoubt-sentinel.service";
 const NODE_SOCKET: &str = "/run/redoubt/node-6379/socket";
 const SENTINEL_SOCKET: &str = "/run/redoubt/sentinel/socket";
 
-/// What is installed on the machine.
+/// Installs the test's files on the machine.
 fn install(root: &Path) {
     make_install(root);
     let append = |name: &str, lines: &str| {
@@ -39,7 +39,7 @@ fn install(root: &Path) {
     fs::set_permissions(&hook, fs::Permissions::from_mode(0o755)).unwrap();
     for (unit, lines) in [
         ("redoubt-sentinel.service", "WatchdogSec=5s\n"),
-        // Less than a load takes.
+        // This start timeout is shorter than the load takes.
         ("redoubt-node@.service", "TimeoutStartSec=3s\n"),
     ] {
         let folder = root.join(format!("etc/systemd/system/{unit}.d"));
@@ -65,7 +65,7 @@ async fn bounds() {
     assert_eq!(machine.show(NODE, "StatusText"), "Ready to accept connections: master, 0 replicas");
     machine.shows(SENTINEL, "StatusText", "Ready to accept connections: watches 1 master").await;
 
-    // Both rewrite their files, in a folder that is not theirs, with a script's help in between.
+    // Node and Sentinel both rewrite their files, in a folder that is not theirs, with a script's help in between.
     machine.ask::<()>(NODE_SOCKET, &["CONFIG", "SET", "maxclients", "500"]).await;
     machine.ask::<()>(NODE_SOCKET, &["CONFIG", "REWRITE"]).await;
     let read = |path: &str| fs::read_to_string(machine.path(path)).unwrap_or_default();
@@ -79,14 +79,14 @@ async fn bounds() {
     let seen = seen.await.unwrap();
     assert!(seen.contains("\nredoubt\nNoNewPrivs:\t1\n") && seen.contains("Read-only file system"), "{seen}");
 
-    // One that hangs is started again.
+    // A Sentinel that hangs is restarted.
     let pid = machine.show(SENTINEL, "MainPID");
     machine.run(&["kill", "-STOP", &pid]);
     machine.shows(SENTINEL, "NRestarts", "1").await;
     machine.shows(SENTINEL, "SubState", "running").await;
     assert_ne!(machine.show(SENTINEL, "MainPID"), pid);
 
-    // What is loaded for longer than the unit gives is loaded all the same.
+    // A dataset that takes longer to load than the unit's start timeout is still loaded.
     machine.ask::<()>(NODE_SOCKET, &["DEBUG", "POPULATE", "2000"]).await;
     machine.run(&["systemctl", "restart", NODE]);
     assert_eq!(machine.ask::<u64>(NODE_SOCKET, &["DBSIZE"]).await, 2000);

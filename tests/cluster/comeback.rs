@@ -68,7 +68,8 @@ async fn of_equal_replicas_the_one_with_the_lowest_priority_number_takes_over() 
     assert_eq!(cluster.owner(0).await.unwrap(), wanted);
 }
 
-/// Node `returns` of the first shard loads a key of a slot that has gone to the second shard since, and is or becomes the master.
+/// Node `returns` of the first shard loads a key of a slot that has since moved to the second shard, and is or becomes
+/// the master.
 async fn returns_from_before_a_reshard(returns: usize, persistence: &str) {
     let shape = Shape { shards: [2, 1].map(|nodes| vec![crate::node(); nodes]).into(), ..calm(0, 0) };
     let mut cluster = Cluster::start(&shape.line(persistence), crate::scratch()).await.unwrap();

@@ -20,7 +20,7 @@ pub fn lab(scratch: &Scratch, line: &str) -> Command {
     command
 }
 
-/// What the command prints; it has to end with this status.
+/// Returns the command's output, and asserts that it exits with this status.
 pub fn ends(status: i32, command: &mut Command) -> String {
     let output = command.output().unwrap();
     let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();

@@ -15,7 +15,7 @@ impl Client {
         Client(TcpStream::connect(server.addr()).await.unwrap())
     }
 
-    /// Sends commands, which semicolons part, and expects these replies.
+    /// Sends commands, separated by semicolons, and expects these replies.
     async fn check(&mut self, commands: &str, replies: &str) {
         self.0.write_all(format!("{}\n", commands.replace(';', "\n")).as_bytes()).await.unwrap();
         self.expect(replies).await;

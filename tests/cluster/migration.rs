@@ -77,7 +77,7 @@ async fn reaches(node: &Server, state: &str) -> Job {
     newest(node, |job| job["state"] == state).await
 }
 
-/// Waits until a node stores so many keys, hidden ones included.
+/// Waits until a node stores `keys` keys, hidden ones included.
 async fn stores(node: &Server, keys: usize) {
     let look = async || {
         let stats: HashMap<String, redis::Value> =
@@ -187,7 +187,7 @@ async fn a_migration_that_is_refused_cancelled_or_given_up_leaves_the_slots_wher
     run(source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 5461 NODE {id} AUTH mover secret")).await;
     reaches(source, "success").await;
     assert_eq!(ask::<usize>(target, "DBSIZE").await, KEYS);
-    // It has given its last slot away.
+    // The source has given away its last slot, so it becomes the target's replica.
     source.follows(target, LIMIT).await.unwrap();
 }
 
@@ -250,7 +250,7 @@ async fn a_target_with_save_points_saves_keys_and_functions_before_the_source_gi
     assert_eq!(job["keys_done"], "0");
     run(target, "FUNCTION FLUSH").await;
 
-    // No file can take the place of a folder.
+    // A folder at the snapshot's path makes saving fail.
     let snapshot = target.dir().join("dump.rdb");
     std::fs::create_dir_all(snapshot.join("obstacle")).unwrap();
     begin(&cluster, 0, 1).await;
@@ -279,7 +279,7 @@ async fn a_kill_around_the_handover_leaves_one_owner_with_all_keys() {
         let from = cluster.owner(SLOT).await.unwrap();
         let to = cluster.owner(if from % 3 == 0 { 6000 } else { 2000 }).await.unwrap();
         let replica = cluster.synced_replicas(from).await.unwrap()[0];
-        // The source cannot offer the slots while its replica stands still.
+        // The source cannot offer the slots while its replica is frozen.
         begin_and_pause(&cluster, from, to).await;
         cluster.nodes[replica].freeze().unwrap();
         run(&cluster.nodes[from], "CLUSTER MIGRATION RESUME ALL").await;

@@ -22,7 +22,7 @@ enum Planted {
     Nothing,
     /// Every 1,000th write is acknowledged and dropped.
     DroppedWrites,
-    /// A read gets what the replica held at the key's read before.
+    /// A read gets what the replica held at the previous read of that key.
     OldReads,
 }
 

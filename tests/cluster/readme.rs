@@ -1,4 +1,4 @@
-//! The commands of configs/cluster-mode/README.md, as they stand there.
+//! The commands of configs/cluster-mode/README.md, exactly as written there.
 
 use std::path::Path;
 use std::process::Command;

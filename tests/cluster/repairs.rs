@@ -111,7 +111,7 @@ mod with_redis_server {
             tell(&cluster.nodes[node], &format!("CLUSTER SETSLOT {SLOT} NODE {owner}")).await;
         }
         tell(&cluster.nodes[1], "SET {b}changed new").await;
-        // The slot is open in its file, so that every version of Redis keeps the keys at its start.
+        // The slot is open in the node's `nodes.conf`, so that every version of Redis keeps the keys at its start.
         tell(old, &format!("CLUSTER SETSLOT {SLOT} IMPORTING {owner}")).await;
         tell(old, "CLUSTER SAVECONFIG").await;
         cluster.nodes[0].kill().unwrap();

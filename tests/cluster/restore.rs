@@ -17,7 +17,7 @@ const AS_SHIPPED: &str = "shutdown-on-sigterm failover\nsave 3600 1";
 const RESTORE: &str = "Restore a backup";
 const MOMENT: &str = "Back to a moment before a mistake";
 
-/// The blocks of commands in a section, each with the place that was named last before it.
+/// The blocks of commands in a section, each with the last bold label before it, which says where to type it.
 fn blocks(heading: &str) -> Vec<(String, Vec<String>)> {
     let page = include_str!("../../docs/restore.md");
     let section = page.split("\n## ").find(|section| section.starts_with(heading)).unwrap();

@@ -136,7 +136,7 @@ pub async fn slot_counts(cluster: &Cluster) -> Vec<usize> {
     cluster.nodes.iter().map(|node| view.at(node.addr()).map_or(0, |member| member.slot_count())).collect()
 }
 
-/// Adds 1 to 500 counters all over the slots, each at its owner. All must then stand at `expected`.
+/// Increments 500 counters all over the slots, each at its owner. All must then equal `expected`.
 pub async fn count_up(cluster: &Cluster, expected: u64) {
     let asked = cluster.nodes.iter().find(|node| node.is_up()).unwrap();
     let view = Topology::of(asked).await.unwrap();

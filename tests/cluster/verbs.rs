@@ -66,7 +66,8 @@ async fn a_reshard_that_is_killed_and_run_again_moves_what_was_asked_for() {
         (" --key-by-key", 5462, "in migrating state", [5452, 5451, 5481]),
         ("", 5472, "is moving slots", [5442, 5441, 5501]),
     ] {
-        // The first source's slots move. The second source's do not get on: MIGRATE waits, and an atomic migration crawls.
+        // The first source's slots move. The second source's make no progress: MIGRATE waits, and an atomic migration
+        // crawls.
         let (source, key) = (&cluster.nodes[1], key_in(slot));
         let noise: String = (0..20_000).map(|_| format!("{:x}", rand::random::<u64>())).collect();
         tell(source, &format!("SET {key} {noise}")).await;
@@ -280,7 +281,7 @@ async fn a_backup_of_the_first_release_is_restored() {
         ("HPEXPIRETIME hash FIELDS 2 a b", "4000000000000 -1"),
         ("XGROUP DESTROY stream group", "1"),
         ("XDEL stream 1-1", "1"),
-        // Their slot was half moved.
+        // The slot of these keys was half moved.
         ("MGET {b}moved {b}unmoved", "1 2"),
     ] {
         let reply: redis::Value = cluster.nodes[0].ask(&line.split(' ').collect::<Vec<_>>()).await.unwrap();

@@ -29,7 +29,7 @@ async fn users(server: &Server) -> Vec<String> {
     server.ask(&["ACL", "LIST"]).await.unwrap()
 }
 
-/// Runs commands on one connection, logged in as `user`; the last one's answer or error.
+/// Runs commands on one connection, logged in as `user`. Returns the last one's answer or error.
 async fn as_user(server: &Server, user: &str, password: &str, words: &[&str]) -> Result<String, String> {
     let mut connection = client::connect(server.addr(), PATIENT).await.unwrap();
     let login = client::cmd(&["AUTH", user, password]).query_async::<()>(&mut connection).await;
@@ -88,7 +88,7 @@ async fn an_acl_file_is_saved_and_loaded() {
     let refused = server.ask::<()>(&["ACL", "LOAD"]).await.unwrap_err().to_string();
     assert!(refused.contains("Duplicate user 'eve' found on line 5"), "{refused}");
 
-    // Who is logged in as one of those users gets an answer and loses the connection.
+    // A client logged in as one of those users gets its answer and then loses the connection.
     std::fs::write(&file, saved.replace("user eve", "user mallory")).unwrap();
     let mut ops = client::connect(server.addr(), PATIENT).await.unwrap();
     client::cmd(&["AUTH", "ops", "pw"]).query_async::<()>(&mut ops).await.unwrap();
@@ -132,7 +132,7 @@ async fn a_replica_logs_in(master: PathBuf, replica: PathBuf) {
     let list: String = replica.ask(&["CLIENT", "LIST", "TYPE", "master"]).await.unwrap();
     assert!(list.contains(" user=(superuser) "), "{list}");
 
-    // What the stream brings is obeyed whatever the replica's own rules.
+    // Commands in the replication stream are applied whatever the replica's own ACL rules say.
     replica.ask::<()>(&["ACL", "SETUSER", "default", "-set"]).await.unwrap();
     master.ask::<()>(&["SET", "k", "w"]).await.unwrap();
     wait::until("the write arrives", LIMIT, async || match replica.ask::<String>(&["GET", "k"]).await {
@@ -142,7 +142,7 @@ async fn a_replica_logs_in(master: PathBuf, replica: PathBuf) {
     .await
     .unwrap();
 
-    // With its user the link is gone, and comes back with a user of that name.
+    // Deleting the user closes the replication link, which comes back once a user of that name exists.
     let deleted: u64 = master.ask(&["ACL", "DELUSER", "sync"]).await.unwrap();
     assert_eq!(deleted, 1);
     wait::until("the master has no replica", LIMIT, async || {
@@ -188,7 +188,7 @@ async fn the_least_rights_suffice_for_a_failover(node: PathBuf, sentinel: PathBu
         .start(&scratch)
         .await
         .unwrap();
-    // A returning master is corrected after four of the one and the next of the other.
+    // A returning master is corrected after four hello periods and the next INFO, so shorten both.
     let hastened = ["SENTINEL", "DEBUG", "publish-period", "250", "info-period", "1000"];
     assert_eq!(sentinel.ask::<String>(&hastened).await.unwrap(), "OK");
     wait::until("the Sentinel knows the replica", LIMIT, async || {
@@ -199,7 +199,7 @@ async fn the_least_rights_suffice_for_a_failover(node: PathBuf, sentinel: PathBu
     .unwrap();
     master.kill().unwrap();
     wait::until("the replica is promoted", LIMIT, async || {
-        // Its clients are disconnected in that moment, also one that waits for this answer.
+        // The promotion disconnects the replica's clients, including one that waits for this answer.
         let role = replica.info("replication").await.map_err(|error| error.to_string())?["role"].clone();
         if role == "master" { Ok(()) } else { Err(role) }
     })

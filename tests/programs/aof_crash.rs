@@ -1,9 +1,9 @@
 //! What is left of acknowledged writes when a node with an append-only file is killed at any moment, and when the machine loses
 //! power as well.
 //!
-//! Power cuts are played: a library that is loaded into the node notes how long each file was when it was last synced, and after the
-//! kill the files are cut back to that. `REDOUBT_CRASH_ROUNDS=300` tries more moments than the usual few, and every byte at which
-//! the last file can end.
+//! Power cuts are simulated: a library that is loaded into the node notes how long each file was when it was last
+//! synced, and after the kill the files are cut back to that. `REDOUBT_CRASH_ROUNDS=300` tries more moments than the
+//! usual few, and every byte at which the last file can end.
 
 use std::collections::HashMap;
 use std::fs;
@@ -27,7 +27,7 @@ const WRITERS: usize = 8;
 const EVERYSEC_LOSS: Duration = Duration::from_secs(2);
 const FOLDER: &str = "appendonlydir";
 
-/// Notes after each successful sync which file it was, and how long before.
+/// The source of a library that records, after each successful sync, the file and its length before the sync.
 const SYNC_NOTES: &str = r#"
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -116,7 +116,7 @@ fn cut(path: &Path, size: u64) {
     fs::File::options().write(true).open(path).and_then(|file| file.set_len(size)).unwrap();
 }
 
-/// What a writer was told: each number that was acknowledged, and when.
+/// The numbers that were acknowledged to a writer, and when.
 type Acknowledged = Vec<(u64, Instant)>;
 
 /// Writes growing numbers until the node is gone: half of the writers one key after the other, half both keys in a transaction.
@@ -171,7 +171,7 @@ async fn crash_rounds(fsync: &str, power_cut: bool, rounds: u32, seed: u64) {
     for round in 1..=rounds {
         let mut writers = JoinSet::new();
         for (writer, (a, _)) in found.iter().copied().enumerate() {
-            // A pair that the kill has parted begins level again.
+            // If the kill came between the two writes of a pair, make both keys equal again.
             let () = node.ask(&["SET", &format!("{writer}:b"), &a.to_string()]).await.unwrap();
             let addr = node.addr();
             writers.spawn(async move { (writer, a, write(addr, writer, a).await) });
@@ -181,7 +181,7 @@ async fn crash_rounds(fsync: &str, power_cut: bool, rounds: u32, seed: u64) {
         let before_rewrite = life.mul_f64(random.random_range(0.0..2.0)).min(life);
         tokio::time::sleep(before_rewrite).await;
         if before_rewrite < life {
-            // One that the node has begun by itself will do.
+            // The error is ignored: a rewrite that the node began by itself will do.
             let _ = node.ask::<String>(&["BGREWRITEAOF"]).await;
             tokio::time::sleep(life - before_rewrite).await;
         }
@@ -197,7 +197,7 @@ async fn crash_rounds(fsync: &str, power_cut: bool, rounds: u32, seed: u64) {
         while let Some(written) = writers.join_next().await {
             let (writer, before, acknowledged) = written.unwrap();
             let last = acknowledged.last().map_or(before, |(n, _)| *n);
-            // With `no` the system has all that was answered, and keeps it while it has power.
+            // With the fsync policy `no`, the OS has every acknowledged write, and keeps it while it has power.
             let safe = |at: &Instant| fsync != "everysec" || killed.duration_since(*at) > EVERYSEC_LOSS;
             let promised = acknowledged.iter().rfind(|(_, at)| safe(at)).map_or(before, |(n, _)| *n);
             let (a, b) = found[writer];
@@ -263,7 +263,7 @@ async fn a_file_that_ends_anywhere_is_loaded_right_or_refused() {
         copy(&written, &data.join(FOLDER));
         cut(&data.join(FOLDER).join(name), size - lost);
         let dir = format!("dir {}", data.display());
-        // As configured: refused, unless the cut is between two units.
+        // With the strict configuration the file is refused, unless it was cut between two units.
         let file = scratch.path().join("strict.conf");
         fs::write(
             &file,

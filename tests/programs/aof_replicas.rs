@@ -21,7 +21,8 @@ async fn follow(replica: &Server, master: &Server) {
     replica.follows(master, LIMIT).await.unwrap();
 }
 
-/// Writes what shows if it is lost, doubled or put into another database. One command is longer than a segment of the stream.
+/// Writes data that show if they are lost, doubled or put into another database. One command is longer than a segment
+/// of the stream.
 async fn write(master: &Server) {
     let mut connection = client::connect(master.addr(), PATIENT).await.unwrap();
     let mut pipe = redis::pipe();

@@ -41,7 +41,7 @@ async fn rewrite(server: &Server) {
     .unwrap();
 }
 
-/// Each server writes on, on top of what the others have left; the next one has to find all of it.
+/// Each server adds writes on top of what the others have left; the next one has to find all of them.
 async fn relay(lines: &[&str]) {
     let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut before = dataset::Contents::new();

@@ -68,7 +68,7 @@ async fn after_a_failover_only_the_master_with_writes_of_its_own_sets_data_aside
     for replica in [&new, &late] {
         follow(replica, &old).await;
     }
-    // Nothing listens there.
+    // Nothing listens on port 0.
     let () = late.ask(&["REPLICAOF", "127.0.0.1", "0"]).await.unwrap();
     new.catches_up(&old, LIMIT).await.unwrap();
     let () = new.ask(&["REPLICAOF", "NO", "ONE"]).await.unwrap();

@@ -26,7 +26,7 @@ fn sentinel() -> PathBuf {
     Binaries::locate(None, None).unwrap().sentinel
 }
 
-/// Starts the program with this file; it has to refuse.
+/// Starts the program with this file, and asserts that it refuses to run.
 fn refuses(program: &Path, scratch: &Scratch, text: &str) -> String {
     let file = scratch.path().join("bad.conf");
     std::fs::write(&file, text).unwrap();
@@ -43,7 +43,7 @@ fn says(output: &str, parts: &[&str]) {
     }
 }
 
-/// A refused file: the line, what stands there, and from ours the file's name.
+/// Asserts that a file is refused with the line's number and text, and by Redoubt's programs with the file's name too.
 fn refuses_line(program: &Path, line: usize, text: &str) -> String {
     let scratch = scratch();
     let port = PortLease::take().unwrap();
@@ -153,7 +153,7 @@ fn a_working_directory_that_is_a_file() {
     says(&output, &["line 2", &file.display().to_string(), "Not a directory"]);
 }
 
-/// Told on the terminal, also by what was to go to the background.
+/// The error is printed on the terminal, even by a program that was to go to the background.
 #[test]
 fn a_log_file_that_cannot_be_opened() {
     for (program, daemonize) in [(node(), "no"), (node(), "yes"), (sentinel(), "yes")] {
@@ -171,7 +171,7 @@ async fn a_snapshot_where_nothing_can_be_written() {
     let server = ServerSpec::with_options("node", &node(), &options).start(&scratch).await.unwrap();
     let () = server.ask(&["SET", "k", "v"]).await.unwrap();
     server.ask::<()>(&["SAVE"]).await.unwrap_err();
-    // It goes on serving, and its log says what failed.
+    // The server goes on serving, and its log says what failed.
     assert_eq!(server.ask::<String>(&["GET", "k"]).await.unwrap(), "v");
     says(&server.log(), &["Failed opening the temp RDB file"]);
 }

@@ -19,7 +19,7 @@ async fn start_node(scratch: &Scratch) -> Server {
     ServerSpec::with_file("node", &program, &["save \"\""]).start(scratch).await.unwrap()
 }
 
-/// Runs a client to its end, which must be a good one; returns what it printed.
+/// Runs a client until it exits, which must be with success. Returns its output.
 async fn run(program: &Path, args: &[&str], input: &str) -> String {
     let mut command = Command::new(program);
     command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());

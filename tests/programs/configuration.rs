@@ -12,7 +12,7 @@ use redoubt_lab::server::{Server, ServerSpec};
 use redoubt_lab::wait;
 
 const LINES: [&str; 2] = ["save \"\"", "repl-diskless-sync-delay 0"];
-/// The port of a master that there is not.
+/// A directive that names a master that does not exist.
 const NOBODY: &str = "replicaof 127.0.0.1 1";
 
 fn scratch() -> Scratch {
@@ -23,7 +23,7 @@ fn node() -> PathBuf {
     Binaries::locate(None, None).unwrap().node
 }
 
-/// What a Sentinel sends to the node that it promotes.
+/// Sends the commands with which a Sentinel promotes a node.
 async fn promote(server: &Server) {
     let mut connection = client::connect(server.addr(), PATIENT).await.unwrap();
     let mut transaction = redis::pipe();

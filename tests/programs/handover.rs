@@ -56,8 +56,8 @@ fn failover<'a>(target: &'a Server, port: &'a mut String) -> Vec<&'a str> {
     vec!["FAILOVER", "TO", "127.0.0.1", port]
 }
 
-/// Counts up at whichever of the two takes writes, and holds every answer against the last. Returns
-/// the last, and the longest time that a write took, refusals included.
+/// Increments a counter at whichever of the two takes writes, and checks every answer against the last. Returns the
+/// last, and the longest time that a write took, refusals included.
 async fn count_up(servers: [std::net::SocketAddr; 2], stop: Arc<AtomicBool>) -> (i64, Duration) {
     let (mut at, mut count, mut longest) = (0, 0, Duration::ZERO);
     let mut connection = client::connect(servers[at], PATIENT).await.unwrap();
@@ -123,7 +123,7 @@ async fn failovers_between_ours_and_redis_lose_no_write() {
     failovers_under_load(ours(), redis(), 4).await;
 }
 
-/// Redis's master is told that the sync it asked for is one it may not have.
+/// The Redis target may not run PSYNC, so it refuses the sync that would complete the failover.
 #[tokio::test]
 async fn a_target_that_refuses_leaves_the_master_what_it_is() {
     let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
@@ -150,7 +150,7 @@ async fn a_target_that_refuses_leaves_the_master_what_it_is() {
 async fn a_replica_that_does_not_catch_up_is_given_up_on_or_forced() {
     let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let (master, replica) = pair(&scratch, &ours(), &ours()).await;
-    // FORCE may lose all that the replica has not applied, but not this.
+    // FORCE may lose all that the replica has not applied, but not this write.
     let () = master.ask(&["SET", "before", "1"]).await.unwrap();
     dataset::assert_same(&master, &replica).await.unwrap();
     replica.freeze().unwrap();
@@ -180,7 +180,7 @@ async fn a_node_that_ends_waits_for_its_replica() {
         let (mut master, replica) = pair(&scratch, &ours(), &replica_program).await;
         replica.freeze().unwrap();
         let () = master.ask(&["SET", "last", "written"]).await.unwrap();
-        // Two who ask for it are both told that it was called off.
+        // Two clients that ask for SHUTDOWN are both told that it was aborted.
         let shutdown = async || master.ask::<()>(&["SHUTDOWN"]).await.unwrap_err().to_string();
         let abort = async {
             wait::until("both wait", LIMIT, async || {
@@ -210,7 +210,7 @@ async fn a_node_that_ends_waits_for_its_replica() {
         assert!(master.log().contains("Shutdown manually aborted."));
         let () = master.ask(&["SET", "last", "written again"]).await.unwrap();
 
-        // Asked by a signal it waits as well.
+        // A shutdown by signal waits as well.
         let log = master.dir().join("log");
         let (ended, ()) = tokio::join!(master.terminate(), async {
             wait::until("it waits again", LIMIT, async || {
@@ -261,7 +261,7 @@ async fn a_node_that_ends_takes_no_write_that_its_file_lacks() {
     let count = writer.await.unwrap();
     node.restart().await.unwrap();
     let held: i64 = node.ask(&["GET", "counter"]).await.unwrap();
-    // One more may have been written whose acknowledgement the end cut off.
+    // One more write may have been made whose acknowledgement the shutdown cut off.
     assert!((count..=count + 1).contains(&held), "{count} were acknowledged, and {held} are there");
 }
 
@@ -302,7 +302,8 @@ async fn a_leaving_master_serves_until_its_replica_is_back() {
     logged(&master, "Asking for a failover").await;
 }
 
-/// A master and a replica with one write in their files, after so many handovers without another. The master comes first.
+/// A master and a replica with one write in their files, after `handovers` handovers without another write. The master
+/// comes first.
 async fn idle_after_handovers(scratch: &Scratch, files: &str, handovers: usize) -> (Server, Server) {
     let start = async |name| {
         let spec = ServerSpec::with_file(name, &ours(), &LINES).line("repl-ping-replica-period 3600");

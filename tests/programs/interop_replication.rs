@@ -90,7 +90,7 @@ async fn partial_resync_after_a_cut_link(master: PathBuf, replica: PathBuf) {
     assert_eq!(count(&master, "sync_full").await, 1);
 }
 
-/// `REDOUBT_LINK_CUTS=200` is the long form.
+/// `REDOUBT_LINK_CUTS=200` runs the long version of this test.
 async fn continues_after_cuts_at_random_bytes_under_load(master: PathBuf, replica: PathBuf) {
     let cuts = crate::repeats::count("REDOUBT_LINK_CUTS", 4, 40);
     let scratch = scratch();
@@ -159,7 +159,8 @@ async fn a_chain_survives_the_promotion_of_its_middle(first: PathBuf, middle: Pa
     dataset::assert_same(&first, &last).await.unwrap();
     let full_before = count(&middle, "sync_full").await;
 
-    // The last goes on by partial resynchronisation, and so does the first when it comes to follow.
+    // The last node of the chain continues by partial resynchronisation, and so does the first when it becomes a
+    // replica.
     let () = middle.ask(&["REPLICAOF", "NO", "ONE"]).await.unwrap();
     let () = first.ask(&["REPLICAOF", "127.0.0.1", &middle.port().to_string()]).await.unwrap();
     first.follows(&middle, LINK_LIMIT).await.unwrap();

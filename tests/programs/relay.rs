@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 
-/// Its tasks end with the test's runtime.
+/// A relay between a replica and its master. Its tasks end with the test's runtime.
 pub struct Relay {
     port: u16,
     state: Arc<Mutex<State>>,
@@ -17,7 +17,7 @@ pub struct Relay {
 
 #[derive(Default)]
 struct State {
-    /// Bytes of the master that still pass, and who waits for the cut.
+    /// The number of the master's bytes that may still pass, and the waiter to notify of the cut.
     cut: Option<(usize, oneshot::Sender<()>)>,
     pause: Option<Duration>,
     one_at_a_time: bool,
@@ -46,19 +46,19 @@ impl Relay {
         self.port
     }
 
-    /// Lets so many more bytes of the master pass, and returns when the link is cut behind them.
+    /// Lets `bytes` more bytes of the master pass, and returns when the link is cut behind them.
     pub async fn cut_after(&self, bytes: usize) {
         let (done, cut) = oneshot::channel();
         self.state.lock().unwrap().cut = Some((bytes, done));
         cut.await.unwrap();
     }
 
-    /// Pauses so long after each 64 KiB of the master, or less.
+    /// Pauses for `pause` after each chunk of up to 64 KiB from the master.
     pub fn slow_down(&self, pause: Option<Duration>) {
         self.state.lock().unwrap().pause = pause;
     }
 
-    /// While this is on, a connection stands still where a snapshot begins.
+    /// While this is on, a connection stalls at the start of a snapshot.
     pub fn hold_snapshots(&self, on: bool) {
         self.state.lock().unwrap().holds_snapshots = on;
     }

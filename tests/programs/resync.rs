@@ -66,7 +66,7 @@ async fn a_replica_that_is_told_to_end_during_a_full_synchronisation_saves_and_e
     assert_eq!(replica.ask::<u64>(&["DBSIZE"]).await.unwrap(), 2001, "the dataset that it had");
 }
 
-/// Plays a master that grants every replica `payload`; tells when each asked for it.
+/// Mocks a master that sends every replica `payload`, and reports when each asked for it.
 fn play_master(payload: &'static [u8]) -> (SocketAddr, Receiver<Instant>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap();
@@ -87,7 +87,7 @@ fn play_master(payload: &'static [u8]) -> (SocketAddr, Receiver<Instant>) {
                     }
                     _ => continue,
                 };
-                // A replica that has gone is followed by the next.
+                // A write error is ignored: if the replica has gone, the next one will connect.
                 let _ = (&stream).write_all(&reply);
             }
         }
@@ -132,7 +132,7 @@ async fn a_damaged_snapshot_leaves_a_replica_the_file_that_it_had() {
     assert_eq!(replica.ask::<String>(&["GET", "kept"]).await.unwrap(), "1");
 }
 
-/// Plays a replica that takes a snapshot whole, and then goes.
+/// Mocks a replica that receives a whole snapshot and then disconnects.
 fn take_snapshot(master: SocketAddr) -> std::io::Result<()> {
     let mut stream = TcpStream::connect(master)?;
     stream.set_read_timeout(Some(PATIENT))?;
@@ -164,7 +164,7 @@ async fn a_master_saves_though_replicas_ask_for_one_snapshot_after_the_other() {
     let master = start(&scratch, "master", &["save 1 1", "rdb-key-save-delay 100"]).await;
     let () = master.ask(&["DEBUG", "POPULATE", "2000"]).await.unwrap();
     let over = Arc::new(AtomicBool::new(false));
-    // While one takes a snapshot the other waits for the next.
+    // While one replica receives a snapshot, the other waits for the next.
     let replicas: Vec<_> = (0..2)
         .map(|_| {
             let (over, addr) = (over.clone(), master.addr());

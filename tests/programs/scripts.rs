@@ -119,7 +119,7 @@ async fn a_new_connection_logs_in_and_kills_a_slow_script() {
             runner.send(&["EVAL", script, "0"]);
             other.hears(&["GET", "k"], "-BUSY ").await;
             assert!(Client::of(&server).ask(&["SCRIPT", "KILL"]).starts_with("-NOAUTH "));
-            // One leaves while the script runs, and one comes and stays.
+            // One client leaves while the script runs, and another connects and stays.
             other = Client::of(&server);
             assert_eq!(other.ask(&["AUTH", "secret"]), "+OK");
             assert!(other.ask(&["FUNCTION", "KILL"]).starts_with("-BUSY "));

@@ -1,4 +1,4 @@
-//! Snapshots as those see them who make backups, whose disks and folders change, and who look into the log.
+//! Snapshots as operators see them: when they make backups, when disks and folders change, and in the log.
 //!
 //! What a file holds is tested beside the code; here are the program, its folder, and its end.
 
@@ -162,7 +162,7 @@ fn the_name_of_the_program_and_its_version() {
 async fn memory_that_the_system_refuses_is_told_in_the_log() {
     let scratch = scratch();
     let node = node(&scratch).await;
-    // No more address space than it has: the limit concerns this process alone.
+    // Forbid the node any more address space. The limit affects this process alone.
     let pid = node.pid().unwrap().to_string();
     let limited = std::process::Command::new("prlimit").args(["--as=1", "--core=0", "--pid", &pid]).status();
     assert!(limited.expect("prlimit, of util-linux").success());

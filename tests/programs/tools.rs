@@ -157,7 +157,7 @@ fn every_program_has_a_manual_page_and_completion() {
     assert!(shell.success());
 }
 
-/// The options that a help lists, each at the beginning of its line.
+/// The options that a help text lists, each at the beginning of its line.
 fn options(help: &str) -> BTreeSet<String> {
     let listed = help.lines().filter(|line| line.trim_start().starts_with('-'));
     let words = listed.flat_map(|line| line.split_whitespace().take(2));

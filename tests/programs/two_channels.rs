@@ -15,7 +15,7 @@ pub(crate) async fn follow(replica: &Server, port: u16) {
     let () = replica.ask(&["REPLICAOF", "127.0.0.1", &port.to_string()]).await.unwrap();
 }
 
-/// Waits until the replica holds so many bytes of the stream beside its snapshot, and returns how many.
+/// Waits until the replica holds at least `least` bytes of the stream beside its snapshot, and returns how many.
 async fn holds(replica: &Server, least: u64) -> u64 {
     let look = async || {
         let info = replica.info("replication").await.unwrap();

@@ -16,7 +16,7 @@ const EXPOSURE: [(&str, &str); 3] = [
     ("redoubt-sentinel.service", "20"),
     ("redoubt-vip-agent.service", "25"),
 ];
-/// What does not run by itself.
+/// The socket unit, which is not a service of its own.
 const SOCKET: &str = "redoubt-vip-agent.socket";
 
 fn scratch() -> Scratch {
@@ -32,7 +32,7 @@ fn programs() -> PathBuf {
     std::env::current_exe().unwrap().parent().unwrap().parent().unwrap().to_path_buf()
 }
 
-/// Runs `make TARGET` for the root, as whoever builds a package does.
+/// Runs `make TARGET` for the root, as a packager does.
 fn make(target: &str, root: &Path, more: &[&str]) -> Output {
     Command::new("make")
         .arg("-C")
@@ -156,7 +156,7 @@ fn with_make_the_units_name_the_paths_of_the_installation() {
     assert!(snippet.contains("\nd /opt/etc/redoubt ") && !snippet.contains(" /etc/"), "{snippet}");
 }
 
-/// What a line of Markdown links to.
+/// The link targets in a line of Markdown.
 fn links(line: &str) -> impl Iterator<Item = &str> {
     line.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next())
 }
@@ -231,7 +231,7 @@ fn with_systemd_analyze_the_units_are_sound() {
         .output()
         .unwrap();
     let text = String::from_utf8_lossy(&output.stderr);
-    // What it says of the machine's own units is not about ours.
+    // Ignore the tool's remarks about the machine's own units.
     let ours: Vec<&str> = text.lines().filter(|line| line.contains("redoubt")).collect();
     assert!(output.status.success() && ours.is_empty(), "{text}");
 }

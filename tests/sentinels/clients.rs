@@ -26,7 +26,7 @@ async fn follows<W: Writer>(failovers: usize, start: impl AsyncFnOnce(&Deploymen
     let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut deployment = Deployment::start(&shape, scratch).await.unwrap();
     for sentinel in &deployment.sentinels {
-        // A returning master is corrected after four of the one and the next of the other.
+        // A returning master is corrected after four hello periods and the next INFO, so shorten both.
         let hastened = ["SENTINEL", "DEBUG", "publish-period", "250", "info-period", "1000"];
         assert_eq!(sentinel.ask::<String>(&hastened).await.unwrap(), "OK");
     }
@@ -82,7 +82,7 @@ async fn fail_over_before_a_long_synchronisation(deployment: &mut Deployment) {
     assert!(matches!(role, Role::Replica { link_up: false, .. }), "the client waited for {role:?}");
 }
 
-/// Waits until some master other than the node `except` has taken so many of the client's writes.
+/// Waits until some master other than the node `except` has taken `count` of the client's writes.
 async fn writes_arrive(deployment: &Deployment, except: Option<usize>, count: u64) {
     let what = match except {
         Some(old) => format!("the client writes to another master than {}", deployment.nodes[old].name()),
@@ -169,7 +169,7 @@ mod with_rust {
         let (mut acknowledged, mut errors, mut number) = (Vec::new(), 0, 0_u64);
         let mut connection = None;
         while !*stop.borrow() {
-            // A number is never used twice: what failed may have been executed all the same.
+            // A number is never used twice: a failed write may still have been executed.
             number += 1;
             let attempt = async {
                 let connection = match &mut connection {

@@ -54,7 +54,7 @@ async fn a_killed_master_is_replaced_and_nothing_acknowledged_is_lost() {
 #[tokio::test]
 async fn a_hanging_master_is_replaced_and_nothing_acknowledged_is_lost() {
     let figures = fail_over(ours(), Fault::Sigstop).await;
-    // Its last reply counts; a master that just hung cannot be down any earlier.
+    // Down-after counts from the master's last reply, so a master that just hung cannot be down any earlier.
     assert!(figures.outage_ms > 500.0, "{figures:?}");
 }
 

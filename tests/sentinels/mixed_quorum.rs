@@ -20,16 +20,16 @@ mod with_redis_server {
 
     type Fields = HashMap<String, String>;
 
-    /// What one Sentinel says of the master, its nodes and the other Sentinels; times are left out.
+    /// One Sentinel's report of the master, its nodes and the other Sentinels; times are left out.
     #[derive(Debug, PartialEq, Eq)]
     struct Report {
         /// SENTINEL GET-MASTER-ADDR-BY-NAME.
         addr: (String, u16),
-        /// SENTINEL MASTER, of that what all must see alike.
+        /// The fields of SENTINEL MASTER that all Sentinels must report alike.
         master: BTreeMap<&'static str, String>,
-        /// By name, flags, link, master and priority of the replicas.
+        /// The replicas' flags, link, master and priority, by name.
         replicas: BTreeMap<String, Vec<String>>,
-        /// Of all Sentinels, the one asked among them, ids and addresses, each with flags.
+        /// The ids and addresses of all Sentinels, including the one asked, each with flags.
         sentinels: BTreeSet<(String, String)>,
         /// The line of the master in INFO.
         info: String,
@@ -85,7 +85,7 @@ mod with_redis_server {
         })
     }
 
-    /// Waits until all Sentinels report the same, and that is what holds.
+    /// Waits until all Sentinels report the same, and the report is correct.
     async fn reports_agree(deployment: &Deployment, master: usize) -> Report {
         let what = "all Sentinels report the same";
         let agreed = wait::until(what, LIMIT, async || {
@@ -113,7 +113,7 @@ mod with_redis_server {
         agreed
     }
 
-    /// Redis's timers are made for years of service; so many seconds less each.
+    /// Shortens the Sentinels' timers: Redis's defaults would add seconds to each step.
     async fn hasten(sentinels: &[Server]) {
         for sentinel in sentinels {
             let hastened =
@@ -180,8 +180,8 @@ mod with_redis_server {
         asks_of_each_other(&deployment.sentinels, after.addr).await;
     }
 
-    /// What Sentinels ask each other is answered alike: nobody sees the master down, and a vote that is
-    /// asked for is given once an epoch.
+    /// Checks that questions between Sentinels are answered alike: nobody sees the master down, and a requested vote is
+    /// given once an epoch.
     async fn asks_of_each_other(sentinels: &[Server], (ip, port): (String, u16)) {
         for sentinel in sentinels {
             let ask = async |addr: SocketAddr, port: &str, epoch: &str, who: &str| {

@@ -130,8 +130,7 @@ async fn a_former_master_waits_for_a_word_of_sentinel_or_of_its_operator() {
     }
 }
 
-/// As Sentinel leaves it: the node was away while another became the master, and is told so when it
-/// is back.
+/// The node was away while another became the master, and is told so when it is back, as a Sentinel would.
 async fn comes_back_as_a_replica(successor: PathBuf, guard: &str) {
     let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let guard = format!("master-rejoin-guard {guard}");
@@ -145,7 +144,7 @@ async fn comes_back_as_a_replica(successor: PathBuf, guard: &str) {
     let () = new.ask(&["REPLICAOF", "NO", "ONE"]).await.unwrap();
     dataset::churn(new.addr(), 200, 2).await.unwrap();
     old.restart().await.unwrap();
-    // What Sentinels say to one another by the returned node must not keep it from going back.
+    // Hello messages that Sentinels publish through the returned node must not keep it from going back.
     let _: i64 = old.ask(&["PUBLISH", "__sentinel__:hello", "something"]).await.unwrap();
     follow(&old, &new).await;
     dataset::assert_same(&new, &old).await.unwrap();
@@ -170,7 +169,7 @@ async fn a_node_says_that_it_is_loading_and_answers_what_may_be_asked_meanwhile(
     let () = node.ask(&["CONFIG", "SET", "key-load-delay", "5000"]).await.unwrap();
     let () = node.ask(&["CONFIG", "REWRITE"]).await.unwrap();
     node.kill().unwrap();
-    // It counts as started when it answers PING, which is not before it has loaded.
+    // The node counts as started when it answers PING, which is not before it has loaded.
     let addr = node.addr();
     let asks = async {
         let ask = async |words: &[&str]| {
@@ -186,9 +185,9 @@ async fn a_node_says_that_it_is_loading_and_answers_what_may_be_asked_meanwhile(
             let error = ask(words).await.unwrap_err();
             assert!(error.contains("Redis is loading the dataset in memory"), "{words:?}: {error}");
         }
-        // A Sentinel asks for a role once, and it may be now.
+        // A Sentinel orders a role change only once, and that may happen now.
         assert_eq!(ask(&["REPLICAOF", "NO", "ONE"]).await.as_deref(), Ok("OK"));
-        // It does so in a transaction.
+        // A Sentinel sends the role change in a transaction.
         let mut sentinel = redoubt_lab::client::connect(addr, LIMIT).await.unwrap();
         let mut order = redis::pipe();
         order.atomic().cmd("SLAVEOF").arg(&["NO", "ONE"]).cmd("CLIENT").arg(&["KILL", "TYPE", "pubsub"]);

@@ -1,5 +1,5 @@
-//! A former master that comes back in its place and refuses writes until a majority of the Sentinels confirms it
-//! (`master-rejoin-guard`), or until one of its replicas, which holds more, has taken its place.
+//! A former master that comes back at its address and refuses writes until a majority of the Sentinels confirms it
+//! (`master-rejoin-guard`), or until one of its replicas, which holds more, has replaced it.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ async fn has_noticed(sentinel: &Server) -> Result<(), String> {
 #[tokio::test]
 async fn a_majority_of_the_sentinels_lifts_the_guard_and_a_minority_does_not() {
     let binaries = Binaries::locate(None, None).unwrap();
-    // No failover while it is away.
+    // A long down-after prevents a failover while the master is away.
     let shape = Shape { replicas: 1, down_after_ms: 60_000, ..Shape::usual(binaries) };
     let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut deployment = Deployment::start(&shape, scratch).await.unwrap();
@@ -44,7 +44,7 @@ async fn a_majority_of_the_sentinels_lifts_the_guard_and_a_minority_does_not() {
     writes(&deployment.nodes[0]).await.unwrap();
     let () = deployment.nodes[0].ask(&["SAVE"]).await.unwrap();
 
-    // The replica could continue with the master, and confirm it so.
+    // Kill the replica, which could otherwise continue with the master and so confirm it.
     deployment.nodes[1].kill().unwrap();
     for sentinel in &mut deployment.sentinels[1..] {
         sentinel.kill().unwrap();

@@ -13,7 +13,7 @@ fn start(plan: Plan) -> World {
     world
 }
 
-/// A deployment that found itself: so many nodes and Sentinels, with this failover timeout.
+/// A settled deployment of `nodes` nodes and `sentinels` Sentinels, with this failover timeout.
 fn settled(nodes: usize, sentinels: usize, failover_timeout_ms: u64) -> World {
     settled_with(Plan { failover_timeout_ms, ..Plan::calm(7, sentinels, nodes) })
 }
@@ -35,7 +35,7 @@ fn field(world: &mut World, s: usize, name: &str) -> String {
     items.chunks(2).find(|p| text(&p[0]) == name).map(|p| text(&p[1])).unwrap_or_default()
 }
 
-/// Waits until a replica has become a master; the time it took and which.
+/// Waits until a replica has become a master. Returns the time it took and the node.
 fn promotion(world: &mut World, within: Us) -> (Us, usize) {
     let began = world.now;
     assert!(world.run_until(within, |w| !w.promotions.is_empty()), "nobody was promoted");
@@ -219,7 +219,7 @@ fn a_stopped_sentinel_abstains_and_holds_nothing_against_others() {
     assert!(world.saw(0, "-tilt").is_some());
 }
 
-/// All Sentinels are told to crash at a step, and those that did not reach it to forget that.
+/// Tells all Sentinels to crash at a step, and cancels that for those that did not reach it.
 fn crash_at(world: &mut World, step: &str, event: &str) {
     for s in 0..3 {
         world.ask(s, &["SENTINEL", "SIMULATE-FAILURE", step]);
@@ -254,7 +254,7 @@ fn a_leader_that_dies_after_the_promotion_leaves_a_config_that_converges() {
 
 #[test]
 fn the_new_master_is_not_suspected_because_of_the_old_one() {
-    // In the original, the limiter of reconnections survived the switch and a second failover followed.
+    // In redis-sentinel, the reconnect limiter survived the switch and a second failover followed.
     for seed in 0..short_or_long(40, 200) {
         let mut world = start(Plan { introduced: true, ..Plan::calm(seed, 3, 3) });
         world.run(4 * SECOND);

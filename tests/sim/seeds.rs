@@ -22,7 +22,7 @@ const MIXED: Runs = Runs { short: 5, long: 225 };
 const OUTAGES: Runs = Runs { short: 1, long: 28 };
 const IN_SYNC: Runs = Runs { short: 5, long: 40 };
 const BOUNDED: Runs = Runs { short: 4, long: 20 };
-/// Within so many runs a planted mistake has to be found.
+/// The number of runs within which a planted mistake has to be found.
 const TO_FIND: u64 = 150;
 
 /// Runs one part of a scenario's seeds. No run may break a rule, and the whole part must average `failovers_per_run`.

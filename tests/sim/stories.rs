@@ -54,7 +54,7 @@ fn twenty_masters_that_die_at_once_are_replaced_as_fast_as_one() {
         (0..20).for_each(|m| world.start_node(3 * m));
         await_agreement(&mut world, 40 * SECOND);
     }
-    // How many a run takes is chance, two to six.
+    // The number of epochs that a run takes is random, from two to six.
     assert!(
         epochs as u64 <= 4 * seeds,
         "{epochs} epochs in {seeds} runs, whose twenty elections could share one"
@@ -66,7 +66,7 @@ fn every_mixture_with_the_original_fails_over_and_agrees() {
     for seed in 0..4 {
         for ours in 0..8 {
             let kind = |s: usize| if ours & (1 << s) != 0 { Kind::Redoubt } else { Kind::Classic };
-            // Below 1500 ms the original may suspect a new master right after the switch.
+            // Below 1500 ms redis-sentinel may suspect a new master right after the switch.
             let sentinels = (0..3).map(kind).collect();
             let plan = Plan { sentinels, down_after_ms: 2_000, ..introduced(seed, 3, 3) };
             let mut world = settled(plan);
@@ -77,7 +77,7 @@ fn every_mixture_with_the_original_fails_over_and_agrees() {
                 let new = (0..3).find(|n| world.nodes[*n].of.is_none() && *n != master);
                 assert!(new.is_some(), "seed {seed}, mixture {ours}: nobody took over");
                 world.start_node(master);
-                // The original corrects a stray only after grace and INFO period, and waits after a vote.
+                // redis-sentinel corrects a stray only after the grace and INFO periods, and waits after a vote.
                 await_agreement(&mut world, 60 * SECOND);
             }
             assert_eq!(world.checks.failovers, 3, "seed {seed}, mixture {ours}");
@@ -104,7 +104,7 @@ fn the_model_of_the_original_takes_as_long_as_the_original() {
         promoted += first("+promoted-slave");
         let mut switched = times(&world, "+switch-master", died_at);
         switched.sort_unstable();
-        // Once in so many rounds the original replaces the new master as well.
+        // Now and then redis-sentinel replaces the new master as well.
         twice += u64::from(switched.len() > 3);
         observed += switched[0];
         led += switched[2];
@@ -146,7 +146,7 @@ fn a_former_master_that_comes_back_takes_no_writes_behind_its_guard() {
         let lag = world.offset(0).saturating_sub(world.nodes[new].promoted_at);
         world.start_node(0);
         assert_eq!((world.nodes[0].of, world.nodes[0].guarded), (None, rejoin_guard));
-        // It is out of the Sentinels' reach for a moment, but not out of its clients'.
+        // The master is out of the Sentinels' reach for a moment, but not out of its clients'.
         for s in 0..3 {
             world.routes.cut(s, world.host_of_node(0));
         }
@@ -158,7 +158,8 @@ fn a_former_master_that_comes_back_takes_no_writes_behind_its_guard() {
         world.routes_changed();
         await_agreement(&mut world, 20 * SECOND);
         assert!(!world.nodes[0].guarded);
-        // What it had beyond its successor when it died is lost either way; behind the guard nothing is added.
+        // Writes that the master had beyond its successor when it died are lost either way; with the guard no more are
+        // lost.
         let added = world.lost_writes.saturating_sub(lag);
         assert_eq!(added == 0, rejoin_guard, "{added} bytes more than the {lag} at its death");
     }
@@ -216,7 +217,7 @@ fn a_returned_master_waits_for_a_replica_that_holds_more_and_cannot_be_reached()
     await_agreement(&mut world, 40 * SECOND);
     assert!(world.offset(0) >= held);
 
-    // If it does not come back, the master goes on after failover-timeout.
+    // If the replica does not come back, the master goes on after failover-timeout.
     let (mut world, _) = overtaken(introduced(1, 3, 2));
     let since = world.now;
     world.kill_node(1);
@@ -280,7 +281,8 @@ fn a_crash_at_any_write_of_a_failover_breaks_no_rule() {
                     world.start_sentinel(s);
                     points += 1;
                 }
-                // The original waits for twice the failover timeout where one that it voted for did not do it.
+                // redis-sentinel waits for twice the failover timeout if the Sentinel it voted for did not complete the
+                // failover.
                 world.run_until(40 * SECOND, |w| w.checks.failovers > 0);
                 world.start_node(0);
                 let bound = world.plan.agreement_bound();

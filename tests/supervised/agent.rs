@@ -20,13 +20,13 @@ use redoubt_vip_hook::control::{self, Reply, Request};
 use crate::manager::{self, Manager};
 use crate::{LIMIT, node, scratch, sentinel};
 
-/// After this without a sign of life, systemd would take the agent for hung. So short that it has to be looked at: with
-/// more than four seconds, a sign of life comes once a second anyway.
+/// The watchdog timeout, after which systemd would consider the agent hung. It is short enough that the agent must
+/// honour it: above four seconds, a sign of life comes once a second anyway.
 const WATCHDOG: Duration = Duration::from_millis(1600);
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 100));
 const HOST: usize = 0;
 const NEIGHBOUR: usize = 1;
-/// After so long an agent that hangs holds nothing: the lease, and the kernel's granularity.
+/// The time after which a hung agent holds nothing: the lease, plus the kernel's granularity.
 const LEASE: Duration = Duration::from_millis(410);
 
 const HOLDS: &str = "STATUS=Holds 1 of 1 masters. mymaster (10.0.0.100): Holds: the local node is the master, and 1 of 1 \
@@ -111,7 +111,7 @@ impl Stage {
     }
 }
 
-/// A file that holds up whoever reads it until it is told what stands in it.
+/// A file that blocks its reader until the test supplies the content.
 struct Blocking(PathBuf);
 
 impl Blocking {
@@ -120,13 +120,13 @@ impl Blocking {
         Blocking(path)
     }
 
-    /// Waits until somebody is held up; the other end.
+    /// Waits until a reader is blocked on the file. Returns the other end.
     async fn is_read(&self) -> File {
         let open = || OpenOptions::new().write(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(&self.0);
         wait::until("the file is read", LIMIT, async || open()).await.unwrap()
     }
 
-    /// Puts a file in its place, and so lets the reader go.
+    /// Replaces the blocking file with a regular one, and so unblocks the reader.
     fn becomes(self, mut reader: File, text: &str) {
         let file = self.0.with_extension("new");
         std::fs::write(&file, text).unwrap();
@@ -191,7 +191,7 @@ async fn from_start_to_end() {
     assert!(!stage.has_address(), "what it held is gone with it");
 }
 
-/// The loop reads the state of a master that is new in the configuration, and that does not end.
+/// Makes the agent's loop hang in reading the state file of a master that is new in the configuration.
 async fn hangs_and_goes_on(stage: &Stage, agent: &Process, from: usize) -> usize {
     let manager = &stage.manager;
     let prober = stage.net.host(NEIGHBOUR).prober(VIP, Duration::from_millis(10));

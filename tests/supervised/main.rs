@@ -1,4 +1,4 @@
-//! Programs as services of their machine: what systemd hears of them and when, what of it stays away while the main
+//! Programs as services of their machine: which notifications systemd gets and when, which of them stop while the main
 //! loop hangs, and `daemonize`, `pidfile` and `supervised` as Redis has them.
 //!
 //! The tests are systemd here: they listen at a socket of their own.
@@ -23,9 +23,9 @@ use redoubt_lab::scratch::Scratch;
 use redoubt_lab::server::{Server, ServerSpec};
 use redoubt_lab::wait;
 
-/// For what has to happen, on a machine that is busy with other tests.
+/// The timeout for expected events, on a machine that is busy with other tests.
 const LIMIT: Duration = Duration::from_secs(30);
-/// After this without a sign of life, systemd would take a node or a Sentinel for hung.
+/// The watchdog timeout, after which systemd would consider a node or a Sentinel hung.
 const WATCHDOG: Duration = Duration::from_secs(4);
 
 fn scratch() -> Scratch {
@@ -46,7 +46,7 @@ fn start_by(manager: &Manager, scratch: &Scratch, name: &str, program: &Path, ar
     start(scratch, name, &variables.each_ref().map(String::as_str), program, args)
 }
 
-/// A program that the test has started and does not know to serve yet.
+/// A program that the test has started, and that may not be serving yet.
 struct Started {
     process: Process,
     lease: PortLease,
@@ -95,7 +95,7 @@ impl Started {
         std::fs::read_to_string(self.dir.join("log")).unwrap()
     }
 
-    /// Ends it; its exit code.
+    /// Terminates the program, and returns its exit code.
     async fn terminate(&mut self) -> Option<i32> {
         self.process.signal(Signal::SIGTERM).unwrap();
         self.process.ended(LIMIT).await.unwrap().code()
@@ -132,7 +132,7 @@ async fn systemd_hears_when_a_node_serves_what_it_is_and_when_it_ends() {
     let () = started.ask(&["REPLICAOF", "NO", "ONE"]).await.unwrap();
     let promoted = manager.hear_status(following, master).await;
 
-    // A lost terminal ends nothing.
+    // SIGHUP, as from a lost terminal, does not end the program.
     started.process.signal(Signal::SIGHUP).unwrap();
     manager.live(promoted, 2).await;
     assert!(!manager.has_heard(0, "STOPPING"));
@@ -210,7 +210,7 @@ async fn a_sentinel_is_alive_until_its_loop_hangs() {
     });
     let hung = silence.await.unwrap();
     assert!(!monitor.is_finished(), "it hangs");
-    // Somebody reads again. Kept open for writing too, so that no later line waits.
+    // Read the log again. It is kept open for writing too, so that no later line blocks.
     let _reader = std::fs::File::options().read(true).write(true).open(&log).unwrap();
     manager.live(hung, 3).await;
     monitor.await.unwrap().unwrap();
@@ -264,7 +264,7 @@ async fn a_node_that_cannot_save_says_so_stays_and_asks_for_patience() {
     manager.hear(told, "that it ends", |text| text == "STOPPING=1").await;
 }
 
-/// systemd ends by force what said that it ends and does not.
+/// systemd kills a service that announces its end and then does not exit.
 #[tokio::test]
 async fn a_failover_and_a_shutdown_that_are_called_off_show_and_are_never_told_to_be_the_end() {
     let scratch = scratch();
@@ -299,7 +299,7 @@ async fn a_failover_and_a_shutdown_that_are_called_off_show_and_are_never_told_t
     replica.thaw().unwrap();
 }
 
-/// What a program does of which nobody knows anything when `supervised` asks for systemd, and what `auto` makes of it.
+/// What a program does without a notification socket when `supervised` asks for systemd, and what `auto` makes of it.
 #[tokio::test]
 async fn without_a_socket_nobody_supervises() {
     let scratch = scratch();
@@ -351,7 +351,7 @@ async fn upstart_sees_the_process_stop_itself_and_wakes_it() {
         let stat = format!("/proc/{}/stat", started.process.pid());
         wait::until("it has stopped", LIMIT, async || {
             let stat = std::fs::read_to_string(&stat).unwrap();
-            // After the name, which stands in parentheses.
+            // The state follows the name, which is in parentheses.
             let state = stat.rsplit_once(") ").unwrap().1.chars().next();
             if state == Some('T') { Ok(()) } else { Err(stat) }
         })
@@ -368,7 +368,7 @@ struct Daemon(Pid);
 
 impl Drop for Daemon {
     fn drop(&mut self) {
-        // It has ended, mostly.
+        // The process has usually exited already.
         let _ = kill(self.0, Signal::SIGKILL);
     }
 }
@@ -404,7 +404,7 @@ async fn a_daemon_leaves_its_parent_its_terminal_and_a_pid_file_until_it_ends() 
         kill(pid, Signal::SIGTERM).unwrap();
         wait::until("it has ended", LIMIT, async || match kill(pid, None) {
             Err(_) => Ok(()),
-            // Its parent is whoever adopts orphans here, and may not look after them.
+            // An orphan's adoptive parent may never reap it, so a zombie counts as gone.
             Ok(()) if is_zombie(pid) => Ok(()),
             Ok(()) => Err("it is there"),
         })

@@ -1,4 +1,4 @@
-//! systemd, as far as a service hears and speaks to it: a socket, and what was heard there and when.
+//! systemd, as far as a service talks to it: a socket, and the messages received there, with their times.
 
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr as UnixAddr, UnixDatagram};
@@ -10,10 +10,10 @@ use redoubt_lab::wait;
 
 use crate::LIMIT;
 
-/// What was heard, and when.
+/// The messages received, with their times.
 type Heard = Arc<Mutex<Vec<(Instant, String)>>>;
 
-/// A thread listens, so that the times are right.
+/// A mock systemd. A thread listens, so that the times are right.
 pub struct Manager {
     /// The value of `NOTIFY_SOCKET`.
     name: String,
@@ -36,7 +36,7 @@ impl Manager {
         socket.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
         let heard = Heard::default();
         let listening = Arc::downgrade(&heard);
-        // Ends with the manager.
+        // The thread ends with the manager.
         std::thread::spawn(move || {
             let mut buf = [0; 4096];
             while let Some(heard) = listening.upgrade() {
@@ -53,12 +53,12 @@ impl Manager {
         self.heard.lock().unwrap()
     }
 
-    /// How much has been heard so far: a point from which to wait for more.
+    /// The number of messages received so far: a point from which to wait for more.
     pub fn count(&self) -> usize {
         self.heard().len()
     }
 
-    /// Waits for a message that was heard after `from` others; the number of all up to it.
+    /// Waits for a matching message after the first `from`. Returns the number of messages up to and including it.
     pub async fn hear(&self, from: usize, what: &str, is: impl Fn(&str) -> bool) -> usize {
         let what = format!("systemd hears {what}");
         let heard = wait::until(&what, LIMIT, async || {
@@ -73,7 +73,7 @@ impl Manager {
         self.hear(from, status, |text| text.lines().any(|line| line == format!("STATUS={status}"))).await
     }
 
-    /// When signs of life were heard, from `from` on.
+    /// The times of the signs of life, from message `from` on.
     pub fn signs_of_life(&self, from: usize) -> Vec<Instant> {
         let heard = self.heard();
         heard.iter().skip(from).filter(|(_, text)| text == "WATCHDOG=1").map(|(at, _)| *at).collect()
@@ -92,7 +92,7 @@ impl Manager {
         self.heard().iter().skip(from).any(|(_, text)| text.contains(part))
     }
 
-    /// What systemd puts into the environment of a service that has to be heard of this often.
+    /// The environment that systemd gives a service with this watchdog timeout.
     pub fn variables(&self, watchdog: Duration) -> [String; 2] {
         [format!("NOTIFY_SOCKET={}", self.name), format!("WATCHDOG_USEC={}", watchdog.as_micros())]
     }
@@ -103,7 +103,7 @@ pub fn shortest_gap(times: &[Instant]) -> Duration {
     times.windows(2).map(|pair| pair[1] - pair[0]).min().expect("two signs of life")
 }
 
-/// The longest time between two of these.
+/// The longest gap between two consecutive times.
 pub fn longest_gap(times: &[Instant]) -> Duration {
     times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
 }

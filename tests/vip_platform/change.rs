@@ -55,7 +55,7 @@ fn with_netns_news_that_was_lost_is_not_replaced_by_older_news() {
         on(a, vec![vip()], async |platform| {
             platform.hold(&vip(), clock::now() + Duration::from_secs(60)).unwrap();
             state_becomes(platform, true, true).await;
-            // That it goes is in the socket's buffer; that it comes again has no room there.
+            // The removal event fits into the socket's buffer; the event that adds the address again does not.
             let mut batch = format!("address del 10.0.0.100/32 dev {INTERFACE}\n");
             for number in 0..4000 {
                 let address = format!("10.1.{}.{}/32", number / 250, number % 250 + 1);

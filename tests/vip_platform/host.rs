@@ -55,7 +55,7 @@ fn with_netns_an_address_is_marked_ends_by_itself_and_is_never_a_source() {
         assert_eq!(chosen("[fd00::2]:9"), "fd00::1");
         assert_eq!(chosen("[2001:db8::1]:9"), "fd00::1");
 
-        // The backstop.
+        // The backstop: the address's lifetime ends it.
         until("the lifetime is over", || {
             !a.ip(&["address", "show", "dev", INTERFACE]).unwrap().contains("100/")
         });
@@ -76,13 +76,13 @@ fn with_netns_an_address_with_a_networks_prefix_length_stands_beside_the_hosts_o
                 for address in [&v4, &v6] {
                     platform.hold(address, clock::now() + LONG_LEASE).unwrap();
                 }
-                // Of an IPv6 address the kernel tells a little later.
+                // The kernel reports an IPv6 address a little later, so check the IPv4 one.
                 assert!(platform.state(&v4).unwrap().present);
             });
         };
         hold();
         assert!(a.ip(&["address", "show", "dev", INTERFACE]).unwrap().contains("fd00::100/64"));
-        // Nor does it keep the host's own away, should that come later.
+        // Nor does the virtual address block the host's own, should that be added later.
         a.ip(&["address", "del", "10.0.0.1/24", "dev", INTERFACE]).unwrap();
         hold();
         a.ip(&["address", "add", "10.0.0.1/24", "dev", INTERFACE]).unwrap();
@@ -118,7 +118,7 @@ fn with_netns_changes_by_others_are_told() {
             net.plug(0).unwrap();
             state_becomes(platform, true, true).await;
 
-            // More than the socket's buffer holds: the picture is right all the same.
+            // Cause more events than the socket's buffer holds: the monitor's view must still be right.
             let mut batch = String::new();
             for number in 0..4000 {
                 let address = format!("10.1.{}.{}/32", number / 250, number % 250 + 1);
@@ -130,7 +130,7 @@ fn with_netns_changes_by_others_are_told() {
             run_batch(a, &batch);
             state_becomes(platform, true, false).await;
 
-            // The interface goes and comes again, and the fence with it.
+            // The interface is removed and created again, and the fence with it.
             a.ip(&["link", "del", INTERFACE]).unwrap();
             state_becomes(platform, false, false).await;
             let error = platform.hold(&vip(), clock::now() + LONG_LEASE).unwrap_err().to_string();
@@ -171,16 +171,16 @@ fn with_netns_claims_of_others_are_heard_behind_the_fence_too() {
                 };
                 other();
                 assert_eq!(claimed(platform).await, (address.clone(), b.mac), "behind a closed fence");
-                // It answers a probe.
+                // The other host answers a probe.
                 while tokio::time::timeout(ms(20), platform.next()).await.is_ok() {}
                 platform.probe(&address).unwrap();
                 assert_eq!(claimed(platform).await, (address.clone(), b.mac), "in answer to a probe");
-                // Both hold it now, which is what a conflict is.
+                // Both hosts hold the address now, which is a conflict.
                 platform.hold(&address, clock::now() + LONG_LEASE).unwrap();
                 other();
                 assert_eq!(claimed(platform).await, (address.clone(), b.mac), "through an open fence");
                 on(b, vec![address.clone()], async |platform| platform.release(&address).unwrap());
-                // What this host says itself is no claim of another.
+                // This host's own announcements do not count as another's claim.
                 while tokio::time::timeout(ms(20), platform.next()).await.is_ok() {}
                 platform.hold(&address, clock::now() + LONG_LEASE).unwrap();
                 platform.announce(&address).unwrap();

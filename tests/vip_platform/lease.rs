@@ -210,7 +210,7 @@ fn with_netns_a_successor_goes_on_without_a_gap() {
         std::thread::scope(|scope| {
             let successors = scope.spawn(|| {
                 for _ in 0..20 {
-                    // Each knows nothing of the one before, whose element still lives.
+                    // Each successor knows nothing of the one before, whose element still lives.
                     hold(LONG_LEASE);
                     let _ = held.send(());
                 }
@@ -220,15 +220,15 @@ fn with_netns_a_successor_goes_on_without_a_gap() {
                 assert_all_answered(b, to, ms(200));
             }
         });
-        // The last word counts, also if it is shorter.
+        // The latest hold counts, even if it is shorter.
         hold(LEASE);
         sleep_past(Instant::now() + LEASE);
         assert!(answered(b, to, ms(5), ms(100)).is_empty());
     });
 }
 
-/// A predecessor that was killed left its address on the host, behind the fence. Who comes after it and has yet to learn
-/// which addresses there are leaves the fence standing; so do its own rules when they take the place of the old ones.
+/// A predecessor that was killed left its address on the host, behind the fence. A successor that has yet to learn
+/// which addresses there are leaves the fence in place; so do its own rules when they replace the old ones.
 #[test]
 fn with_netns_a_successor_that_starts_opens_nothing() {
     isolated("lease::with_netns_a_successor_that_starts_opens_nothing", || {
@@ -256,7 +256,7 @@ fn with_netns_letting_go_ends_at_once_and_removes_only_what_is_ours() {
         let prober = b.prober(vip().address, ms(2));
         let refused = on(a, vec![vip(), vip6()], async |platform| {
             for address in [vip(), vip6()] {
-                // Never held: nothing to do.
+                // Releasing an address that was never held does nothing.
                 platform.release(&address).unwrap();
                 platform.hold(&address, clock::now() + LONG_LEASE).unwrap();
             }
@@ -294,7 +294,7 @@ fn with_netns_a_recreated_interface_is_fenced_again() {
             a.ip(&["link", "set", "other", "up"]).unwrap();
             state_becomes(platform, true, false).await;
             sleep_past(hold_once(platform, &vip()));
-            // What comes in at eth0 now meets the fence: its counterpart asks, and nobody answers.
+            // Frames that arrive at eth0 now meet the fence: the other end probes, and gets no answer.
             let question = frames::probe(vip().address, [2, 0, 0, 0, 0, 99]);
             let socket =
                 redoubt_vip_hook::platform::packet::PacketSocket::open(vip().address, &[vip().address])
@@ -402,7 +402,7 @@ fn with_netns_a_host_whose_lease_is_over_names_itself_to_nobody() {
                 let _ = socket.send_to(b"x", (b.address, 9));
             });
         };
-        // Asks nothing: it only listens.
+        // This prober sends nothing: it only listens.
         let listener = b.prober("10.0.0.100".parse().unwrap(), Duration::from_secs(3600));
         on(a, vec![vip()], async |platform| {
             platform.hold(&vip(), clock::now() + LONG_LEASE).unwrap();

@@ -73,7 +73,7 @@ fn on<T: Send>(
     })
 }
 
-/// The next event that `wanted` makes something of.
+/// The next event for which `wanted` returns a value.
 async fn event<T>(platform: &mut Platform, wanted: impl Fn(Event) -> Option<T>) -> T {
     tokio::time::timeout(LIMIT, async {
         loop {

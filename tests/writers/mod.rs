@@ -13,12 +13,12 @@ use crate::interpreters;
 
 const LIMIT: Duration = Duration::from_secs(40);
 
-/// What a client has to say in the end.
+/// A client's final counts.
 #[derive(Debug)]
 pub struct Outcome {
-    /// Writes acknowledged to it.
+    /// The number of writes acknowledged to the client.
     pub acknowledged: u64,
-    /// Those of them that it does not find any more.
+    /// The number of acknowledged writes that the client no longer finds.
     pub missing: u64,
     /// Writes that failed.
     pub errors: u64,
@@ -42,7 +42,7 @@ impl Script {
         )
     }
 
-    /// ioredis, likewise.
+    /// Like `python`, with ioredis.
     pub fn node_js(target: &str, servers: &[Server]) -> Script {
         let mut command = Command::new("node");
         command.env("NODE_PATH", interpreters::node_modules());

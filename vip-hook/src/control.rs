@@ -19,26 +19,26 @@ pub const NOTIFY_LIMIT: Duration = Duration::from_secs(3);
 /// How long a verb waits for the agent: to take its connection, and for the reply.
 const REPLY_LIMIT: Duration = Duration::from_secs(5);
 
-/// What is asked of the agent.
+/// A request to the agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "request", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Request {
-    /// Whether it is there.
+    /// Asks whether the agent is running.
     Ping,
-    /// A failover took place, as Sentinel's client-reconfig-script hears of it.
+    /// A failover took place, as reported to Sentinel's client-reconfig-script.
     Notify(Notification),
-    /// What it does and why.
+    /// Asks what the agent does and why.
     Status,
-    /// Take nothing and hold nothing, or the end of that.
+    /// Begins or ends maintenance, in which nothing is taken or held.
     Maintenance {
-        /// Whether it begins.
+        /// Whether maintenance begins or ends.
         on: bool,
-        /// Of which master; of all without it.
+        /// The master's name; all masters if `None`.
         master: Option<String>,
     },
     /// Let go, and do not take again before another host was master in between.
     Release {
-        /// Of which master; of all without it.
+        /// The master's name; all masters if `None`.
         master: Option<String>,
     },
 }
@@ -69,33 +69,33 @@ pub struct Notification {
     pub reason: Option<String>,
 }
 
-/// What the agent replies.
+/// The agent's reply.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "reply", rename_all = "kebab-case")]
 pub enum Reply {
-    /// It is there.
+    /// The agent is running.
     Pong {
-        /// Its version.
+        /// The agent's version.
         version: String,
-        /// Its process.
+        /// The agent's process id.
         pid: u32,
     },
-    /// It is done; the text says what came of it.
+    /// The request was carried out; the text gives the outcome.
     Done {
-        /// For a person.
+        /// The reason, for people.
         text: String,
     },
-    /// It is not done yet, or could not be done: call again.
+    /// The request is not done yet, or could not be done: call again.
     Retry {
-        /// For a person.
+        /// The reason, for people.
         text: String,
     },
     /// The request makes no sense, and will not when it comes again.
     Refused {
-        /// For a person.
+        /// The reason, for people.
         text: String,
     },
-    /// To [`Request::Status`].
+    /// The reply to [`Request::Status`].
     Status(Status),
 }
 
@@ -103,29 +103,29 @@ pub enum Reply {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Status {
-    /// Its version.
+    /// The agent's version.
     pub version: String,
-    /// Its process.
+    /// The agent's process id.
     pub pid: u32,
-    /// Since when it runs.
+    /// The time since the agent started.
     pub uptime_ms: u64,
-    /// The file that its configuration came from.
+    /// The file that the agent's configuration came from.
     pub config: String,
-    /// Why the file was not taken into use when it was read again; the configuration before it stays.
+    /// The reason why the last reload failed; the previous configuration stays in use.
     pub config_error: Option<String>,
-    /// What the kernel does for an agent that dies.
+    /// The protection that the kernel gives if the agent dies.
     pub fence: Fence,
-    /// Each master.
+    /// The state of each master.
     pub masters: Vec<Master>,
 }
 
-/// What ends an address's traffic when the agent is dead.
+/// The mechanism that ends an address's traffic when the agent is dead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Fence {
-    /// Whether the kernel does, at the end of the lease.
+    /// Whether the kernel ends the traffic at the end of the lease.
     pub in_kernel: bool,
-    /// A whole sentence.
+    /// A description, as a whole sentence.
     pub text: String,
 }
 
@@ -133,11 +133,11 @@ pub struct Fence {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Master {
-    /// Its name.
+    /// The master's name.
     pub name: String,
     /// Whether this host holds the addresses.
     pub holds: bool,
-    /// For how long the last proof permits it, without a new one; `None` where it holds without a proof.
+    /// How long the last proof still permits holding; `None` if the host holds without a proof.
     pub remaining_ms: Option<u64>,
     /// The highest configuration epoch seen.
     pub epoch: u64,
@@ -145,15 +145,15 @@ pub struct Master {
     pub maintenance: bool,
     /// Whether a release still counts.
     pub released: bool,
-    /// Why it holds, or does not.
+    /// The reason why the host holds the addresses, or does not.
     pub why: String,
-    /// What it does next.
+    /// The agent's next step.
     pub next: String,
-    /// Where the node is.
+    /// The node's endpoint.
     pub node: String,
-    /// What it said last.
+    /// The node's last reported role.
     pub node_role: Option<Said>,
-    /// As which addresses the Sentinels may know this host.
+    /// The addresses under which the Sentinels may know this host.
     pub host_addresses: Vec<String>,
     /// The Sentinels.
     pub sentinels: Vec<Sentinel>,
@@ -161,13 +161,13 @@ pub struct Master {
     pub addresses: Vec<Address>,
 }
 
-/// Somebody's last word.
+/// The last answer of a node or a Sentinel.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Said {
-    /// What it said.
+    /// The answer's text.
     pub text: String,
-    /// How long ago.
+    /// The answer's age.
     pub age_ms: u64,
 }
 
@@ -175,15 +175,15 @@ pub struct Said {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Sentinel {
-    /// Where it is.
+    /// The Sentinel's endpoint.
     pub endpoint: String,
-    /// Why there is no connection to it.
+    /// The reason why there is no connection to the Sentinel.
     pub down: Option<String>,
-    /// Whether it does not know VOUCH; unknown until it was asked.
+    /// Whether the Sentinel does not know VOUCH; `None` until it was asked.
     pub classic: Option<bool>,
-    /// Whether its last word counts for this host.
+    /// Whether the Sentinel's last answer counts for this host.
     pub counts: bool,
-    /// Its last word.
+    /// The Sentinel's last answer.
     pub answer: Option<Said>,
 }
 
@@ -191,32 +191,32 @@ pub struct Sentinel {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Address {
-    /// With its prefix length.
+    /// The address with its prefix length.
     pub address: String,
-    /// Its interface.
+    /// The address's interface.
     pub interface: String,
-    /// Whether this host answers for it.
+    /// Whether this host answers for the address.
     pub on: bool,
     /// Whether the interface is there and has a carrier, if that is known.
     pub link_up: Option<bool>,
-    /// Whether it is on the interface, if that is known.
+    /// Whether the address is on the interface, if that is known.
     pub present: Option<bool>,
-    /// What could not be done with it.
+    /// The last failure of an action on the address.
     pub error: Option<String>,
 }
 
-/// Why there is no reply.
+/// The reason why a call got no reply.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// Nobody listens.
+    /// Nobody listens on the agent's socket.
     #[error("no agent at {path}: {error}")]
     Absent {
         /// The socket.
         path: String,
-        /// Why.
+        /// The parser's error.
         error: std::io::Error,
     },
-    /// The socket is not for this user; whether there is an agent, it cannot know.
+    /// This user may not use the socket, and so cannot know whether there is an agent.
     #[error(
         "user {user} may not use the agent's socket {path}: {error}; run this as root or as a member of {group} \
          (named by socket-group in vip-hook.yaml, or by SocketGroup= in redoubt-vip-agent.socket)"
@@ -224,14 +224,14 @@ pub enum CallError {
     Forbidden {
         /// The socket.
         path: String,
-        /// Who asks, by number.
+        /// The caller's user id.
         user: u32,
-        /// The group that may use it.
+        /// The group that may use the socket.
         group: String,
-        /// Why.
+        /// The parser's error.
         error: std::io::Error,
     },
-    /// Nothing came in time.
+    /// No reply came in time.
     #[error(
         "the agent at {path} does not answer within {} s: it hangs, or was stopped; its addresses end with their lease. \
          See: systemctl status redoubt-vip-agent",
@@ -246,17 +246,17 @@ pub enum CallError {
     Silent {
         /// The socket.
         path: String,
-        /// Why.
+        /// The parser's error.
         error: std::io::Error,
     },
-    /// The reply is none.
+    /// The reply cannot be parsed.
     #[error(
         "the agent at {path} answers what this program does not understand: {error}; are they of the same version?"
     )]
     Unintelligible {
         /// The socket.
         path: String,
-        /// Why.
+        /// The parser's error.
         error: serde_json::Error,
     },
 }
@@ -288,7 +288,7 @@ pub fn call(socket: &Path, request: &Request) -> Result<Reply, CallError> {
     serde_json::from_str(&reply).map_err(|error| CallError::Unintelligible { path: path(), error })
 }
 
-/// The group of a file, in words that also do where it cannot be found out.
+/// The group of a file, with a fallback wording if it cannot be found out.
 fn group_of(path: &Path) -> String {
     let Ok(found) = std::fs::metadata(path) else { return "its group".into() };
     match Group::from_gid(Gid::from_raw(found.gid())) {
@@ -297,7 +297,8 @@ fn group_of(path: &Path) -> String {
     }
 }
 
-/// Connects, and bounds this and all that follows: an agent that hangs takes no connections once its queue is full.
+/// Connects with a timeout that also covers all that follows: an agent that hangs accepts no connections once its queue
+/// is full.
 fn connect(path: &Path) -> io::Result<UnixStream> {
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     socket.set_write_timeout(Some(REPLY_LIMIT))?;

@@ -1,9 +1,9 @@
 //! Printing that survives a reader who leaves, as `head` does.
 //!
 //! The standard library's `println!` and `eprintln!` panic when they cannot write. The macros here have the same names
-//! and take their place in the whole crate, so nobody has to remember the difference. The first failure ends the output.
+//! and replace them in the whole crate, so nobody has to remember the difference. The first failure ends the output.
 //! The program asks [`outcome`] at its end whether something was lost that somebody wanted to read; one that runs for
-//! long waits for [`ended`] and stops in order.
+//! long waits for [`ended`] and shuts down cleanly.
 
 use std::fmt::Arguments;
 use std::io::{self, ErrorKind, Write};
@@ -41,7 +41,7 @@ pub async fn ended() {
 /// Whether everything was printed that somebody wanted to read.
 ///
 /// # Errors
-/// A failure such as a full disk, in a whole sentence. A reader who left is none.
+/// A failure such as a full disk, in a whole sentence. A closed pipe is not a failure.
 pub fn outcome() -> Result<(), String> {
     match FAILURE.get() {
         Some(error) if error.kind() != ErrorKind::BrokenPipe => {
@@ -51,26 +51,26 @@ pub fn outcome() -> Result<(), String> {
     }
 }
 
-/// As the standard library's, by way of [`print`](crate::output::print).
+/// Like the standard library's `println!`, but by way of [`print`](crate::output::print).
 #[macro_export]
 macro_rules! print {
     ($($text:tt)*) => { $crate::output::print(::std::format_args!($($text)*)) };
 }
 
-/// As the standard library's, by way of [`print`](crate::output::print).
+/// Like the standard library's `println!`, but by way of [`print`](crate::output::print).
 #[macro_export]
 macro_rules! println {
     () => { $crate::output::print(::std::format_args!("\n")) };
     ($($text:tt)*) => { $crate::output::print(::std::format_args!("{}\n", ::std::format_args!($($text)*))) };
 }
 
-/// As the standard library's, by way of [`print_error`](crate::output::print_error).
+/// Like the standard library's `eprintln!`, but by way of [`print_error`](crate::output::print_error).
 #[macro_export]
 macro_rules! eprint {
     ($($text:tt)*) => { $crate::output::print_error(::std::format_args!($($text)*)) };
 }
 
-/// As the standard library's, by way of [`print_error`](crate::output::print_error).
+/// Like the standard library's `eprintln!`, but by way of [`print_error`](crate::output::print_error).
 #[macro_export]
 macro_rules! eprintln {
     () => { $crate::output::print_error(::std::format_args!("\n")) };

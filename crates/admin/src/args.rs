@@ -20,7 +20,7 @@ Examples:
 
 The manual: /usr/local/share/doc/redoubt/docs/cluster-admin.md";
 
-/// Reads the command line (the program's name first), if it is meant for the verbs.
+/// Parses the command line (program name first), if it names a cluster verb.
 pub(super) fn parse(args: Vec<OsString>) -> Option<std::result::Result<Cli, clap::Error>> {
     let program = Path::new(args.first()?).file_name()?.to_string_lossy();
     let (name, rest) = match args.get(1).and_then(|word| word.to_str()) {
@@ -46,7 +46,7 @@ pub(super) fn parse(args: Vec<OsString>) -> Option<std::result::Result<Cli, clap
     Some(Cli::try_parse_from(words))
 }
 
-/// Makes, checks, mends and reshapes a cluster of Redoubt, Redis or Valkey nodes, as redis-cli --cluster does.
+/// Makes, checks, fixes and reshapes a cluster of Redoubt, Redis or Valkey nodes, as redis-cli --cluster does.
 #[derive(Debug, Parser)]
 #[command(version, after_help = AFTER_HELP)]
 pub(super) struct Cli {

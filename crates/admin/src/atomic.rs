@@ -32,12 +32,12 @@ impl Job {
             && self.get("keys_done") == self.get("keys_total")
     }
 
-    /// Whether the handover was interrupted, so that nobody serves the slots.
+    /// Whether the handover was interrupted, so that no node serves the slots.
     fn is_in_doubt(&self) -> bool {
         self.get("state") == "in-doubt"
     }
 
-    /// What an operator can do about a job that does not get on.
+    /// Advice to the operator for a job that makes no progress.
     fn advice(&self) -> String {
         match self.get("state") {
             "in-doubt" | "failover-paused" | "failover-granted" => format!(
@@ -49,13 +49,13 @@ impl Job {
         }
     }
 
-    /// How much is done, from 0 to 1. Valkey does not tell.
+    /// The completed fraction of the job, from 0 to 1. Valkey does not report it.
     pub fn fraction(&self) -> f64 {
         let number = |field| self.get(field).parse().unwrap_or(0.0f64);
         (number("keys_done") / number("keys_total").max(1.0)).min(1.0)
     }
 
-    /// A figure that changes while the job gets on. Valkey has only signs of life.
+    /// A value that changes while the job makes progress. Valkey reports only signs of life.
     fn progress(&self) -> String {
         match self.get("bytes_done") {
             "" => format!("last acknowledged at {}", self.get("last_ack_time")),
@@ -76,7 +76,8 @@ impl fmt::Display for Job {
     }
 }
 
-/// Whether both nodes know the command and are of one make. The makes share the command, but not what nodes say to each other.
+/// Whether both nodes support the command and run the same server software. Implementations share the command, but not
+/// the protocol between the nodes.
 pub(super) fn is_possible(source: &Node, target: &Node) -> Result<bool> {
     let is_redoubt =
         |node: &Node| node.link.info("INFO server").map(|info| !info.get("redoubt_version").is_empty());
@@ -102,7 +103,8 @@ pub(super) fn move_slots(
     }
 }
 
-/// Passes the user's login on, as MIGRATE gets it. A source that does not take one uses its `masterauth`.
+/// Starts the migration, passing on the user's login as for MIGRATE. A source that does not accept a login uses its
+/// `masterauth`.
 fn begin(admin: &Admin, source: &Node, line: &str) -> Result {
     if let Some(password) = &admin.login.password {
         let login = ["AUTH", admin.login.user.as_deref().unwrap_or("default"), password];
@@ -115,7 +117,7 @@ fn begin(admin: &Admin, source: &Node, line: &str) -> Result {
     source.link.call(line).map(drop)
 }
 
-/// The jobs in which the node is giving slots away.
+/// The running jobs that move slots away from the node.
 pub(super) fn running(node: &Node) -> Result<Vec<Job>> {
     Ok(exports(node)?.into_iter().flatten().filter(|job| !job.has_ended()).collect())
 }
@@ -130,7 +132,7 @@ pub(super) fn interrupted(survey: &Survey, node: &Node) -> Result<Vec<String>> {
     Ok(jobs.map(|job| format!("Node {node} does not serve the {job}. {}", job.advice())).collect())
 }
 
-/// Waits until the node's jobs have ended, well or not. Says whether there was one.
+/// Waits until the node's jobs have succeeded or failed. Returns whether there were any.
 pub(super) fn wait_for_all(admin: &Admin, survey: &Survey, node: &Node) -> Result<bool> {
     let jobs = running(node)?;
     for job in &jobs {
@@ -159,7 +161,7 @@ fn follow(
         job = exports(node)?.into_iter().flatten().find(&is_meant);
         Ok(job.as_ref().filter(|job| !job.has_ended()).map(|job| {
             watch(job);
-            // No byte moves while the target takes its snapshot before the handover.
+            // No bytes move while the target saves its snapshot before the handover, so the save counts as progress.
             let info = target
                 .filter(|_| job.has_sent_all_keys())
                 .and_then(|target| target.link.info("INFO persistence").ok());
@@ -178,7 +180,7 @@ fn exports(node: &Node) -> Result<Option<Vec<Job>>> {
     Ok(list(node)?.map(|jobs| jobs.into_iter().filter(|job| job.get("operation") == "EXPORT").collect()))
 }
 
-/// Nothing if the node refuses the command.
+/// The node's migration jobs, or `None` if it refuses the command.
 fn list(node: &Node) -> Result<Option<Vec<Job>>> {
     let reply = node.link.try_call("CLUSTER GETSLOTMIGRATIONS")?;
     Ok(reply.as_slice().map(|entries| {

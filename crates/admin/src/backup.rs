@@ -34,7 +34,7 @@ pub(super) struct Entry {
     host: String,
     port: u16,
     pub replicate: Option<String>,
-    /// Ranges: the first and the last slot, or a single one.
+    /// The node's slot ranges: each is a first and a last slot, or a single slot.
     pub slots: Vec<Vec<u16>>,
     slots_count: usize,
     flags: String,
@@ -55,7 +55,7 @@ impl Entry {
         }
     }
 
-    /// A node whose file counts for these slots.
+    /// The entry for a node whose snapshot file is to be used for these slots.
     pub fn holding(node: &Node, slots: &SlotSet) -> Entry {
         Entry {
             name: node.me.id.to_string(),
@@ -71,7 +71,7 @@ impl Entry {
         }
     }
 
-    /// Where the snapshot of a master lies.
+    /// The path of this master's snapshot file.
     pub fn file(&self, directory: &Path) -> PathBuf {
         directory.join(format!("redis-node-{}-{}-{}.rdb", self.host, self.port, self.name).replace('/', "_"))
     }
@@ -124,7 +124,7 @@ fn is_of_another_cluster(directory: &Path, table: &[Entry]) -> bool {
     earlier.is_ok_and(|earlier| !earlier.iter().any(|old| table.iter().any(|new| old.name == new.name)))
 }
 
-/// Returns a link to each master, on which its snapshot is about to come.
+/// Starts the snapshots. Returns a link to each master, on which its snapshot is about to arrive.
 fn begin_snapshots(admin: &Admin, survey: &Survey, pause: Duration) -> Result<Vec<Link>> {
     let mut links = Vec::new();
     for node in survey.masters() {
@@ -153,7 +153,7 @@ fn begin_snapshots(admin: &Admin, survey: &Survey, pause: Duration) -> Result<Ve
     let held = survey.masters().try_for_each(|node| node.link.call(&hold).map(drop));
     let current = held.and_then(|()| cut(survey, &links, pause));
     let took = start.elapsed();
-    // Where this fails, the time limit ends the pause.
+    // If CLIENT UNPAUSE fails, the pause ends at its time limit.
     survey.masters().for_each(|node| drop(node.link.call("CLIENT UNPAUSE")));
     if !current? || took >= pause {
         return Err(
@@ -169,7 +169,8 @@ fn begin_snapshots(admin: &Admin, survey: &Survey, pause: Duration) -> Result<Ve
     Ok(links)
 }
 
-/// Asks for the snapshots. Says whether each has all writes up to now: a node may share an older one that a replica asked for.
+/// Requests the snapshots. Returns whether each includes all writes so far: a node may reuse an older one that a
+/// replica requested.
 fn cut(survey: &Survey, links: &[Link], timeout: Duration) -> Result<bool> {
     let mut offsets = Vec::new();
     for (node, link) in survey.masters().zip(links) {
@@ -186,7 +187,7 @@ fn cut(survey: &Survey, links: &[Link], timeout: Duration) -> Result<bool> {
     Ok(current)
 }
 
-/// All at once, because a master drops a reader that lets it wait.
+/// Downloads all snapshots in parallel, because a master drops a reader that keeps it waiting.
 fn download_all(admin: &Admin, links: Vec<Link>, files: &[PathBuf]) -> Result {
     links.iter().for_each(|link| admin.out.say(format_args!(">>> Node {} -> Saving RDB...", link.address)));
     let bar = &admin.out.progress(0, "bytes");
@@ -204,7 +205,7 @@ fn download_all(admin: &Admin, links: Vec<Link>, files: &[PathBuf]) -> Result {
 
 fn download(link: &Link, path: &Path, bar: &ProgressBar) -> Result {
     let mut file = File::create(path).map_err(cannot_write(path))?;
-    // The node sends empty lines as long as it writes the snapshot. Silence ends the wait.
+    // The node sends empty lines while it writes the snapshot. Only silence makes this wait time out.
     let line = read_line(link, Duration::MAX)?;
     let mut left: u64 =
         line.strip_prefix('$').and_then(|size| size.parse().ok()).ok_or_else(|| no_snapshot(link, &line))?;
@@ -220,7 +221,8 @@ fn download(link: &Link, path: &Path, bar: &ProgressBar) -> Result {
     file.sync_all().map_err(cannot_write(path))
 }
 
-/// Gives the files their names. The table of an earlier backup goes first, so that it never stands beside a mix of snapshots.
+/// Gives the files their final names. An earlier backup's node table is deleted first, so that it never describes a mix
+/// of old and new snapshots.
 pub(super) fn publish(directory: &Path, files: &[PathBuf], table: &[Entry]) -> io::Result<()> {
     let (path, folder) = (directory.join(TABLE), File::open(directory)?);
     let mut file = File::create(partial(&path))?;
@@ -236,7 +238,7 @@ pub(super) fn publish(directory: &Path, files: &[PathBuf], table: &[Entry]) -> i
     folder.sync_all()
 }
 
-/// The next line that is not empty.
+/// Reads the next non-empty line.
 fn read_line(link: &Link, timeout: Duration) -> Result<String> {
     let start = Instant::now();
     while start.elapsed() < timeout {

@@ -1,8 +1,8 @@
 //! Moves slots key by key, which servers of every version can.
 //!
-//! The order of the steps keeps every key reachable wherever they stop. The target is marked IMPORTING before the source is marked
-//! MIGRATING, so that a client that is sent on is let in. The keys move. Then the target is told first that it owns the slot, so that the
-//! slot always has an owner.
+//! The order of the steps keeps every key reachable, wherever a run stops. The target is marked IMPORTING before the
+//! source is marked MIGRATING, so that a redirected client is accepted. Then the keys move. Then the target is the
+//! first node to be told that it owns the slot, so that the slot always has an owner.
 
 use redoubt_persist::rdb::{EncodeOptions, ReadOptions, ValueLimits, dump_payload, parse_payload};
 use redoubt_wire::resp::value::Value;
@@ -14,23 +14,23 @@ use super::survey::{Node, Survey};
 use super::terminal::joined;
 use super::{Admin, Result};
 
-/// Small slots are opened together, because each step makes nodes write `nodes.conf`. An open slot costs clients redirections, so a
-/// group ends at so many slots or keys.
+/// Small slots are opened in groups, because each step makes nodes write `nodes.conf`. An open slot costs clients
+/// redirections, so a group is limited to this many slots or keys.
 const GROUP_SLOTS: usize = 128;
 const GROUP_KEYS: u64 = 1000;
 
-/// Carries keys from one server to another.
+/// Moves keys from one server to another.
 pub(super) struct Carrier<'a> {
     pub admin: &'a Admin,
     pub keys: &'a Keys,
     pub source: &'a Link,
     pub target: &'a Link,
-    /// Where the source reaches the target.
+    /// The address at which the source reaches the target.
     pub way: &'a Address,
     pub copy: bool,
 }
 
-/// Moves slots, and tells `moved` of each group that has arrived.
+/// Moves slots, and calls `moved` for each group that has arrived.
 pub(super) fn move_slots(
     admin: &Admin,
     survey: &Survey,
@@ -65,7 +65,7 @@ pub(super) fn hand_over(survey: &Survey, slots: &[u16], owner: &Node) -> Result 
     survey.masters().filter(|node| *node != owner).try_for_each(|node| tell_master(node, slots, &state))
 }
 
-/// SETSLOT on a node that may have turned into a replica, as a master does that loses its last slot.
+/// Sends SETSLOT to a node that may have become a replica, as a master does when it loses its last slot.
 pub(super) fn tell_master(node: &Node, slots: &[u16], state: &str) -> Result {
     let is_replica = || node.link.info("INFO replication").is_ok_and(|info| info.get("role") == "slave");
     let refused = |error: &str| error.contains("SETSLOT only with");
@@ -91,7 +91,7 @@ impl<'a> Carrier<'a> {
         })
     }
 
-    /// Carries all keys of the slots, which must be open on the source.
+    /// Moves all keys of the slots, which must be open on the source.
     pub fn empty(&self, slots: &[u16]) -> Result {
         let mut left = slots.to_vec();
         while !left.is_empty() {
@@ -108,7 +108,8 @@ impl<'a> Carrier<'a> {
         Ok(())
     }
 
-    /// Carries keys. A key that the target holds with the same value is no conflict: an earlier run brought it.
+    /// Moves the given keys. A key that the target already holds with the same value is not a conflict: an earlier run
+    /// moved it.
     pub fn carry(&self, keys: &[&[u8]]) -> Result {
         let mut reply = self.migrate(keys, self.keys.replace)?;
         if is_error(&reply, "BUSYKEY") {

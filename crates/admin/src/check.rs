@@ -13,7 +13,7 @@ use super::survey::{Node, Survey, ranges_text};
 use super::terminal::joined;
 use super::{Admin, Result, atomic};
 
-/// How much a verb asks of a cluster. Each level includes those before it.
+/// The level of cluster health that a verb requires. Each level includes those before it.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
 pub(super) enum Demand {
     /// All nodes agree on one owner for each slot, and no slot is open. Verbs that need service wait for it afterwards.
@@ -52,7 +52,7 @@ pub(super) fn info(admin: &Admin, survey: &Survey) -> Result {
     Ok(())
 }
 
-/// Checks the cluster, and fails if its slots have a problem. `when` ends the sentence that says so.
+/// Checks the cluster, and fails if its slots have a problem. `when` is the end of the error message.
 pub(super) fn demand_health(admin: &Admin, survey: &Survey, when: &str) -> Result {
     first_unmet(admin, survey, Demand::Slots, false)?.map_or(Ok(()), |_| Err(please_fix(when)))
 }
@@ -61,8 +61,8 @@ pub(super) fn please_fix(when: &str) -> String {
     format!("*** Please fix your cluster problems {when}")
 }
 
-/// Prints the check, and returns the lowest level up to `demand` that the cluster does not meet. A host or a master that the cluster
-/// cannot lose is a risk and no problem: every trial on one machine has one.
+/// Prints the check, and returns the lowest level up to `demand` that the cluster does not meet. A host or master that
+/// the cluster cannot afford to lose is only a risk, not a failure: every trial on one machine has one.
 pub(super) fn first_unmet(
     admin: &Admin,
     survey: &Survey,
@@ -93,7 +93,7 @@ pub(super) fn first_unmet(
     Ok(unmet)
 }
 
-/// A sentence for each way in which clients are refused, whatever the table of slots says.
+/// One message for each reason why clients are refused, regardless of the slot table.
 fn refusals(survey: &Survey) -> Result<Vec<String>> {
     let (mut refusals, mut down) = (Vec::new(), Vec::new());
     for node in &survey.nodes {
@@ -119,7 +119,7 @@ fn refusals(survey: &Survey) -> Result<Vec<String>> {
     Ok(refusals)
 }
 
-/// The check of redis-cli. Returns the problems.
+/// Runs the same slot check as redis-cli. Returns the problems.
 fn check_slots(admin: &Admin, survey: &Survey, search_owners: bool) -> Result<Vec<String>> {
     let out = &admin.out;
     let mut problems = Vec::new();
@@ -198,7 +198,8 @@ pub(super) fn record_nodes(admin: &Admin, survey: &Survey) {
     record_with(admin, survey, &replicas::examine(admin, survey));
 }
 
-/// The same with replicas that were examined before. Returns the losses that the cluster would not survive.
+/// Like `record_nodes`, but with existing findings about the replicas. Returns the losses that the cluster would not
+/// survive.
 fn record_with(admin: &Admin, survey: &Survey, findings: &[Finding]) -> Vec<String> {
     let entry = |node: &Node| {
         let (id, master) = (node.me.id.as_str(), node.me.master.map(|id| id.to_string()));
@@ -219,7 +220,7 @@ fn record_with(admin: &Admin, survey: &Survey, findings: &[Finding]) -> Vec<Stri
     losses
 }
 
-/// The shards that have slots, on their hosts.
+/// The layout of the shards that have slots: which host each of their nodes runs on.
 pub(super) fn layout(survey: &Survey) -> Layout {
     let (nodes, all) = (&survey.nodes, || 0..survey.nodes.len());
     let shard = |master: usize| {

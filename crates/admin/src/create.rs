@@ -1,6 +1,7 @@
 //! `create`: a cluster out of empty nodes.
 //!
-//! The plan follows from the command line alone. So a second run makes the same plan, and accepts nodes that have a part of it already.
+//! The plan follows from the command line alone. So a second run makes the same plan, and accepts nodes on which part
+//! of it is already done.
 
 use redoubt_cluster::id::NodeId;
 use redoubt_cluster::message::Flags;
@@ -13,10 +14,10 @@ use super::survey::{Node, Survey};
 use super::terminal::joined;
 use super::{Admin, Result, check, shares};
 
-/// With fewer masters, those that are left after a failure are no majority.
+/// With fewer masters, the survivors of a failure are not a majority.
 const MIN_MASTERS: usize = 3;
 
-/// What a node is to be.
+/// A node's planned role and slots.
 #[derive(Clone, Default)]
 struct Part {
     slots: SlotSet,
@@ -96,7 +97,7 @@ fn show_plan(admin: &Admin, survey: &mut Survey, layout: &Layout, parts: &[Part]
         out.say(">>> Trying to optimize slaves allocation for anti-affinity");
         out.say("[WARNING] Some slaves are in the same host as their master");
     }
-    // The nodes are shown as they will be, and then read again as they are.
+    // Print the nodes as planned, then reload their actual state.
     for (node, part) in survey.nodes.iter_mut().zip(parts) {
         (node.me.slots, node.me.master) = (part.slots.clone(), part.master);
         node.me.flags |= Flags::when(Flags::REPLICA, part.master.is_some());
@@ -115,7 +116,8 @@ fn build(admin: &Admin, survey: &mut Survey, parts: &[Part]) -> Result {
     admin.out.say(">>> Nodes configuration updated");
     admin.out.say(">>> Assign a different config epoch to each node");
     for (at, node) in survey.nodes.iter().enumerate() {
-        // A node that has an epoch refuses. That does no harm: nodes resolve equal epochs themselves.
+        // A node that already has an epoch refuses this command. That is harmless: nodes resolve epoch collisions
+        // themselves.
         node.link.try_call(format!("CLUSTER SET-CONFIG-EPOCH {}", at + 1))?;
     }
     admin.out.say(">>> Sending CLUSTER MEET messages to join the cluster");

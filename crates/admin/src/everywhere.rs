@@ -1,4 +1,5 @@
-//! `call` and `set-timeout`: the same command on every node. A node that fails does not keep the others from theirs.
+//! `call` and `set-timeout`: the same command on every node. A failure on one node does not stop the command on the
+//! others.
 
 use std::os::unix::ffi::OsStrExt;
 
@@ -12,7 +13,7 @@ use super::{Admin, Result};
 
 const MIN_NODE_TIMEOUT_MS: u64 = 100;
 
-/// An error reply is a reply: a command with a key gets MOVED from most nodes.
+/// Runs the command on every node. An error reply is not a failure: a command with a key gets MOVED from most nodes.
 pub(super) fn call(admin: &Admin, args: &Call) -> Result {
     let survey = admin.survey(&args.entry)?;
     let is_meant = |is_master: bool| if is_master { !args.only_replicas } else { !args.only_masters };

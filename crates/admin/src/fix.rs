@@ -1,8 +1,9 @@
 //! `fix`: afterwards every slot has one owner, that owner holds all of its keys, and no slot is open.
 //!
-//! A move that its source still knows of is finished, also if the target has failed over. Everything else has one cure: choose a keeper,
-//! carry the keys of all other masters to it, and tell everybody. That also undoes a move, if the user asks for it. Keys that may be out of
-//! date are not carried (`strays.rs`). No key can move while the cluster is down, so first every slot gets an owner that all masters know.
+//! A move that its source still knows of is finished, even if the target has failed over. Everything else has one fix:
+//! choose a keeper, move the keys of all other masters to it, and notify all nodes. That also undoes a move, if the
+//! user asks for it. Keys that may be out of date are not moved (`strays.rs`). No key can move while the cluster is
+//! down, so first every slot gets an owner that all masters know.
 
 use std::collections::BTreeMap;
 
@@ -17,14 +18,14 @@ use super::survey::{Node, Survey, ranges_text};
 use super::terminal::joined;
 use super::{Admin, Result, atomic, check, strays};
 
-/// For slots without an owner whose keys are on no, one, or several masters: what is said of them, and how they are mended.
+/// The problem and the fix to print for unowned slots whose keys are on no, one, or several masters.
 const UNCOVERED: [(&str, &str); 3] = [
     ("no keys across the cluster", "covering with a random node"),
     ("keys in just one node", "covering with those nodes"),
     ("keys in multiple nodes", "moving keys into a single node"),
 ];
 
-/// What the user has decided about open slots.
+/// The user's choices about open slots.
 pub(super) struct Choices<'a> {
     pub keys: &'a Keys,
     /// Half-moved slots go back to their sources.
@@ -67,7 +68,7 @@ pub(super) fn run(admin: &Admin, args: &Fix) -> Result {
     unmet.map_or(Ok(()), |_| Err(check::please_fix("by hand: these are left")))
 }
 
-/// An atomic migration ends by itself, with one owner.
+/// Waits for running atomic migrations: they end by themselves, with one owner.
 pub(super) fn wait_for_migrations(admin: &Admin, survey: &mut Survey) -> Result {
     let waited =
         survey.masters().map(|node| atomic::wait_for_all(admin, survey, node)).collect::<Result<Vec<_>>>()?;
@@ -148,7 +149,8 @@ fn cover(admin: &Admin, survey: &mut Survey) -> Result<SlotSet> {
 fn claim(survey: &Survey, owner: &Node, slots: &SlotSet, scattered: &SlotSet) -> Result {
     let id = owner.me.id;
     for node in survey.masters().filter(|node| *node != owner) {
-        // The mark lets a second run find the strays. A node ignores gossip about a slot that it imports, so it is told.
+        // The IMPORTING mark lets a second run find the stray keys. A node ignores gossip about a slot that it imports,
+        // so it is sent the owner directly.
         let imports =
             |slot: &u16| scattered.contains(*slot) || node.me.importing.iter().any(|open| open.0 == *slot);
         let open: Vec<u16> = slots.iter().filter(imports).collect();
@@ -167,7 +169,8 @@ fn claim(survey: &Survey, owner: &Node, slots: &SlotSet, scattered: &SlotSet) ->
     results.try_for_each(|reply| owner.link.accept(reply.clone()).map(drop))
 }
 
-/// A conflict of libraries must not keep a repair from going on, so it is only told.
+/// Copies function libraries to `target`. A conflict between libraries is only reported, since it must not stop a
+/// repair.
 fn bring_functions<'a>(admin: &Admin, sources: impl IntoIterator<Item = &'a Node>, target: &'a Node) {
     let plan = Delivery::plan(admin, sources.into_iter().map(|node| &node.link), &target.link, false);
     if let Err(error) = plan.and_then(|delivery| delivery.carry_out(admin)) {
@@ -187,7 +190,8 @@ pub(super) fn close_slots(
         tell_owners(survey)?;
         survey.masters().try_for_each(|node| admin.until_serving(node))?;
     }
-    // This comes before any key moves: the count of keys that a node has received tells whether its strays are current.
+    // Set strays aside before any key moves: the number of keys that a node has received shows whether its strays are
+    // current.
     strays::set_aside(admin, survey, &slots.without(merged))?;
     for slot in slots.iter() {
         admin.out.say(format_args!(">>> Fixing open slot {slot}"));
@@ -197,9 +201,9 @@ pub(super) fn close_slots(
     survey.refresh()
 }
 
-/// Tells each master the owners of the slots about which it errs, except of those that two masters claim. Gossip does not, where the
-/// wrong owner has the higher epoch. Nor does it reach a node of Redis about a slot that this node imports: after a failover of the
-/// source, the cluster stays down for the target.
+/// Corrects each master's wrong slot owners, except for slots that two masters claim. Gossip does not correct them if
+/// the wrong owner has the higher epoch. A Redis node also ignores gossip about a slot that it imports: after a
+/// failover of the source, the cluster stays down for the target.
 fn tell_owners(survey: &Survey) -> Result {
     let (mut claimed, mut contested) = (SlotSet::default(), SlotSet::default());
     for owner in survey.masters() {
@@ -220,7 +224,7 @@ fn correct_views(admin: &Admin, survey: &Survey) -> Result {
     tell_owners(survey)?;
     for owner in survey.masters() {
         for node in &survey.nodes {
-            // A node that claims the slot itself would drop its keys when it gives way.
+            // A node that claims the slot itself would drop its keys when it yields the slot.
             if let Some(slot) = node.me.slots.common(&owner.me.slots).iter().next().filter(|_| node != owner)
             {
                 return Err(format!(
@@ -229,7 +233,7 @@ fn correct_views(admin: &Admin, survey: &Survey) -> Result {
             }
         }
         if survey.nodes.iter().any(|node| !node.unknown_slots(owner).is_empty()) {
-            // Replicas take no SETSLOT, and believe the higher epoch.
+            // Replicas do not accept SETSLOT; they believe the claim with the higher epoch.
             admin.out.say(format_args!(">>> Telling all nodes the slots of {owner}"));
             owner.link.call("CLUSTER BUMPEPOCH")?;
         }
@@ -237,7 +241,7 @@ fn correct_views(admin: &Admin, survey: &Survey) -> Result {
     Ok(())
 }
 
-/// The work on one slot.
+/// The repair of one slot.
 struct Repair<'a> {
     admin: &'a Admin,
     survey: &'a Survey,
@@ -251,13 +255,13 @@ impl Repair<'_> {
         let (slot, out) = (self.slot, &self.admin.out);
         let owners = self.survey.masters().filter(|node| node.me.slots.contains(slot));
         let ranked = owners.map(|node| Ok((self.count(node)?, node))).collect::<Result<Vec<_>>>()?;
-        // Only a dry run leaves a slot without an owner up to here.
+        // At this point a slot can lack an owner only in a dry run.
         let Some(&(_, mut keeper)) = ranked.iter().max_by_key(|(keys, node)| (*keys, node.me.config_epoch))
         else {
             return Ok(());
         };
         let agreed = match self.survey.target_of(keeper, slot).filter(|_| ranked.len() == 1) {
-            // A promoted replica of Redis has the keys that its master had imported, but not the mark.
+            // A promoted Redis replica has the keys that its master had imported, but not the IMPORTING mark.
             Some(target) if self.imports_from(target, keeper) || self.count(target)? > 0 => Some(target),
             _ => None,
         };
@@ -277,7 +281,8 @@ impl Repair<'_> {
             return Ok(());
         }
         if let Some(target) = agreed {
-            // After a failover the marks are missing or name the replaced master, and clients do not reach the keys that have moved.
+            // After a failover the MIGRATING and IMPORTING marks are missing or name the replaced master, so clients
+            // cannot reach the moved keys.
             if !target.me.importing.contains(&(slot, keeper.me.id)) {
                 target.set_slots(&[slot], &format!("IMPORTING {}", keeper.me.id))?;
             }
@@ -287,7 +292,7 @@ impl Repair<'_> {
         }
         match agreed {
             Some(target) if self.undo => {
-                // If the keys cannot come back, clients must be sent after them again.
+                // If the keys cannot be moved back, reopen the slot so that clients are redirected to them again.
                 let reopen =
                     |error| keeper.set_slots(&[slot], &format!("MIGRATING {}", target.me.id)).and(Err(error));
                 return self.gather(keeper).or_else(reopen);
@@ -310,14 +315,14 @@ impl Repair<'_> {
         self.gather(keeper)
     }
 
-    /// Carries all keys of the slot to `keeper`, which claims it.
+    /// Moves all keys of the slot to `keeper`, which claims the slot.
     fn gather(&self, keeper: &Node) -> Result {
         let (slots, id) = ([self.slot], keeper.me.id);
         keeper.set_slots(&slots, "STABLE")?;
         for node in self.survey.masters().filter(|node| *node != keeper) {
             let is_master = node.link.info("INFO replication")?.get("role") == "master";
             if is_master && self.count(node)? > 0 {
-                // MIGRATE works on an open slot, whoever owns it.
+                // MIGRATE works on an open slot, whichever node owns it.
                 let state = if node.me.slots.contains(self.slot) { "MIGRATING" } else { "IMPORTING" };
                 node.set_slots(&slots, &format!("{state} {id}"))?;
                 Carrier::between(self.admin, self.keys, node, keeper)?.empty(&slots)?;

@@ -1,6 +1,7 @@
-//! Function libraries belong to no slot, but clients call them where their keys are. So whoever gets keys gets the libraries first.
+//! Function libraries belong to no slot, but clients call them where their keys are. So a node that gets keys gets the
+//! libraries first.
 //!
-//! Libraries travel as code: unlike a dump, servers of all versions read that.
+//! Libraries are sent as source code, which servers of all versions can read, unlike a dump.
 
 use redoubt_wire::resp::value::Value;
 
@@ -11,7 +12,7 @@ use super::{Admin, Result};
 struct Library<'a> {
     server: &'a Link,
     name: String,
-    /// The names of its functions, in small letters.
+    /// The names of the library's functions, in lowercase.
     functions: Vec<String>,
     code: Vec<u8>,
 }
@@ -25,10 +26,11 @@ pub(super) struct Delivery<'a> {
 }
 
 impl<'a> Delivery<'a> {
-    /// Compares the libraries, and changes nothing. With `replace` those of the target give way to others of the same name.
+    /// Compares the libraries without changing anything. With `replace`, the target's libraries are to be replaced by
+    /// others of the same name.
     ///
     /// # Errors
-    /// A name of a library or of a function would stand for two things.
+    /// Two different libraries or functions would have the same name.
     pub fn plan(
         admin: &Admin,
         sources: impl IntoIterator<Item = &'a Link>,
@@ -89,7 +91,7 @@ impl Library<'_> {
     }
 }
 
-/// The libraries of a server; nothing if the user may not see them.
+/// The libraries of a server, or `None` if the user may not see them.
 fn list<'a>(admin: &Admin, server: &'a Link) -> Result<Option<Vec<Library<'a>>>> {
     let reply = server.try_call("FUNCTION LIST WITHCODE")?;
     if is_error(&reply, "unknown command") {
@@ -116,7 +118,7 @@ fn list<'a>(admin: &Admin, server: &'a Link) -> Result<Option<Vec<Library<'a>>>>
     all.map(Some).ok_or_else(|| format!("Node {} gave an invalid FUNCTION LIST reply.", server.address))
 }
 
-/// A value in an array of names and values.
+/// Looks up a field in a flat array of names and values.
 fn field<'v>(map: &'v Value, name: &str) -> Option<&'v Value> {
     let mut pairs = map.as_slice()?.as_chunks().0.iter();
     pairs.find(|[key, _]| key.as_bytes() == Some(name.as_bytes())).map(|[_, value]| value)

@@ -1,12 +1,12 @@
 //! Which host a cluster cannot lose, and how to place nodes so that it can lose any. No I/O.
 //!
-//! A cluster survives the loss of a host if two things hold. A majority of the masters is elsewhere, because only they elect. And every
-//! shard has a node elsewhere. The two are mended apart: a failover changes the first and not the second, and a replica that takes
-//! another master changes the second and not the first.
+//! A cluster survives the loss of a host if two things hold. A majority of the masters is elsewhere, because only they
+//! vote. And every shard has a node elsewhere. The two are fixed separately: a failover changes only the first, and
+//! giving a replica another master changes only the second.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Nodes on hosts. A node is its place in `hosts`.
+/// The placement of nodes on hosts. A node is identified by its index in `hosts`.
 #[derive(Debug)]
 pub(super) struct Layout {
     pub hosts: Vec<String>,
@@ -15,9 +15,9 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// A new cluster. The same hosts in the same order give the same layout.
+    /// Lays out a new cluster. The same hosts in the same order give the same layout.
     pub fn new(hosts: Vec<String>, masters: usize) -> Layout {
-        // One node of each host, then a second one of each, and so on.
+        // Order the nodes round-robin: one node of each host, then a second one of each, and so on.
         let mut order: Vec<usize> = (0..hosts.len()).collect();
         order.sort_by_cached_key(|&node| hosts[..node].iter().filter(|host| **host == hosts[node]).count());
         let shards =
@@ -45,7 +45,8 @@ impl Layout {
         risks
     }
 
-    /// One improvement of the shards: the replicas that change their master, each with the new master.
+    /// Makes one step towards spreading each shard over hosts. Returns the replicas that change their master, each with
+    /// its new master.
     pub fn part_replicas(&mut self) -> Option<Vec<(usize, usize)>> {
         for a in 0..self.shards.len() {
             if self.crowding(&[a]) == (0, 0) {
@@ -61,7 +62,8 @@ impl Layout {
         None
     }
 
-    /// Gives shard `a` the replica at place `at` of shard `b`, if that helps: in exchange for one of its own, if it has any.
+    /// Gives shard `a` the replica at index `at` of shard `b`, if that helps: in exchange for one of its own, if it has
+    /// any.
     fn try_replica(&mut self, a: usize, b: usize, at: usize) -> Option<Vec<(usize, usize)>> {
         let (before, theirs) = (self.crowding(&[a, b]), self.shards[b][at]);
         if self.shards[a].len() == 1 && self.shards[b].len() > 2 {
@@ -84,8 +86,9 @@ impl Layout {
         None
     }
 
-    /// One improvement of the masters: the replicas to promote, in this order. A host then has one master less, and a host that had
-    /// at least two fewer has one more. The way between the two may lead over other hosts.
+    /// Makes one step towards spreading the masters over hosts. Returns the replicas to promote, in order. One host
+    /// then has one master less, and a host that had at least two fewer has one more. The path between the two may lead
+    /// over other hosts.
     pub fn part_masters(&mut self) -> Option<Vec<usize>> {
         let held = self.masters_by_host();
         let way = held.keys().find_map(|host| self.way_to_emptier_host(host, &held))?;
@@ -96,7 +99,8 @@ impl Layout {
         Some(way.into_iter().rev().map(promote).collect())
     }
 
-    /// A search by breadth. A step leads from a master's host to that of one of its replicas, and is a shard and a place in it.
+    /// Searches breadth-first for a host with fewer masters. A step leads from a master's host to that of one of its
+    /// replicas, and is given as a shard and an index in it.
     fn way_to_emptier_host(&self, start: &str, held: &BTreeMap<&str, usize>) -> Option<Vec<(usize, usize)>> {
         let (mut reached, mut ways) = (BTreeSet::from([start]), VecDeque::from([(start, Vec::new())]));
         while let Some((host, way)) = ways.pop_front() {
@@ -133,7 +137,8 @@ impl Layout {
         shard.iter().all(|node| self.hosts[*node] == self.hosts[shard[0]])
     }
 
-    /// How many of these shards lie on one host, and how many pairs of nodes within them share a host. Less is better.
+    /// How many of these shards lie entirely on one host, and how many pairs of nodes within them share a host. Less is
+    /// better.
     fn crowding(&self, shards: &[usize]) -> (usize, usize) {
         let shards = || shards.iter().map(|shard| &self.shards[*shard]);
         let pairs =

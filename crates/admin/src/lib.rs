@@ -1,4 +1,4 @@
-//! `redoubt-node cluster VERB`: makes, checks, mends and reshapes a cluster from outside, as a client of its nodes.
+//! `redoubt-node cluster VERB`: creates, checks, fixes and reshapes a cluster from outside, as a client of its nodes.
 //!
 //! The verbs have the flags, questions and lines of `redis-cli --cluster`, because guides and scripts rely on them. They work on nodes
 //! of Redis and Valkey too. Every verb has the same three steps:
@@ -42,7 +42,7 @@ use args::{Cli, Verb};
 use link::{Address, Link, Login};
 use terminal::Terminal;
 
-/// The first and the longest pause between two looks at something that is awaited.
+/// The initial and the maximum delay between two polls while waiting for something.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 /// A backup of the largest cluster has two connections and a file for each master.
@@ -68,11 +68,11 @@ pub fn run(args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     Some(admin.out.finish(result))
 }
 
-/// What all verbs share.
+/// The state that all verbs share.
 struct Admin {
     out: Terminal,
     login: Login,
-    /// The longest wait for a reply, and for anything else that makes no progress.
+    /// The timeout for a reply, and for anything else that makes no progress.
     timeout: Duration,
     dry_run: bool,
 }
@@ -101,7 +101,7 @@ impl Admin {
         Link::open(address, &self.login, self.timeout)
     }
 
-    /// Whether the verb ends before its first change. Tells the user if it does.
+    /// Whether this is a dry run, which ends before the verb's first change. If so, tells the user.
     fn stops_here(&self) -> bool {
         if self.dry_run {
             self.out.say("*** Dry run: nothing was changed.");
@@ -109,12 +109,14 @@ impl Admin {
         self.dry_run
     }
 
-    /// Waits until `obstacle` names none. Gives up when the same obstacle has stood for the timeout, or others have for ten of them.
+    /// Waits until `obstacle` returns `None`. Gives up when the same obstacle has lasted for the timeout, or after ten
+    /// timeouts in total.
     fn wait(&self, obstacle: impl FnMut() -> Result<Option<String>>) -> Result {
         self.wait_at_most(self.timeout * 10, obstacle)
     }
 
-    /// Waits for work whose length depends on the data. `obstacle` tells its progress, and only a standstill ends the wait.
+    /// Waits for work whose duration depends on the data. `obstacle` reports its progress, and the wait times out only
+    /// if that stalls.
     fn wait_for_work(&self, obstacle: impl FnMut() -> Result<Option<String>>) -> Result {
         self.wait_at_most(Duration::MAX, obstacle)
     }

@@ -13,12 +13,12 @@ use redoubt_wire::resp::value::{Value, encode_command};
 
 use super::Result;
 
-/// A host that is gone must not hold up a look at the others for long.
+/// A short timeout, so that a dead host does not hold up the survey of the others for long.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// MIGRATE gets the same timeout as the link. Its own error tells more, so the link waits a little longer.
+/// MIGRATE gets the same timeout as the link. Its own error is more informative, so the link waits this much longer.
 const GRACE: Duration = Duration::from_millis(500);
 
-/// Where a server listens for clients.
+/// The address at which a server listens for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Address {
     pub host: String,
@@ -48,7 +48,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// A user needs a password; a password alone is the default user's.
+/// Credentials for AUTH. A user name needs a password; a password alone is the default user's.
 #[derive(Default)]
 pub(super) struct Login {
     pub user: Option<String>,
@@ -62,7 +62,7 @@ impl Login {
     }
 }
 
-/// Commands that travel together.
+/// A pipeline of commands that are sent together.
 #[derive(Default)]
 pub(super) struct Batch {
     pub bytes: Vec<u8>,
@@ -76,7 +76,7 @@ impl Batch {
     }
 }
 
-/// From commands that are written as lines, with one space between two words.
+/// Builds a batch from commands written as lines, with one space between arguments.
 impl<S: AsRef<str>> FromIterator<S> for Batch {
     fn from_iter<I: IntoIterator<Item = S>>(lines: I) -> Batch {
         let mut batch = Batch::default();
@@ -87,9 +87,9 @@ impl<S: AsRef<str>> FromIterator<S> for Batch {
 
 pub(super) struct Link {
     pub address: Address,
-    /// What the host's name stood for.
+    /// The IP address to which the host name resolved.
     pub ip: IpAddr,
-    /// Nothing after a failure: a late reply would be taken for that of the next command.
+    /// The socket, or `None` after a failure: a late reply would be mistaken for that of the next command.
     stream: RefCell<Option<Connection>>,
 }
 
@@ -104,7 +104,7 @@ impl Link {
         Ok(link)
     }
 
-    /// Runs a command that is written as a line. An error reply is an error.
+    /// Runs a command that is written as a line. An error reply becomes an `Err`.
     pub fn call(&self, line: impl AsRef<str>) -> Result<Value> {
         self.call_words(&words(line.as_ref()))
     }
@@ -113,7 +113,7 @@ impl Link {
         self.accept(self.try_words(command)?)
     }
 
-    /// Runs a command that is written as a line. An error reply is a value.
+    /// Runs a command that is written as a line. An error reply is returned as a value.
     pub fn try_call(&self, line: impl AsRef<str>) -> Result<Value> {
         self.try_words(&words(line.as_ref()))
     }
@@ -178,7 +178,7 @@ impl Link {
     }
 }
 
-/// Lines of the form `name:value`.
+/// An INFO reply: lines of the form `name:value`.
 pub(super) struct Info(String);
 
 impl Info {

@@ -102,8 +102,8 @@ pub(super) fn delete(admin: &Admin, args: &DelNode) -> Result {
             survey.nodes[at].refresh()?;
         }
     }
-    // A second run must find what is left to do. So the node that the user named is told last, and the leaving node otherwise first:
-    // once it is forgotten, nobody knows its address.
+    // A second run must be able to find what is left to do. So the node that the user named is handled last, and
+    // otherwise the leaving node first: once it is forgotten, no node knows its address.
     let mut order: Vec<&Node> = survey.nodes.iter().collect();
     order.sort_by_key(|node| (**node == survey.nodes[0], node.me.id != id));
     for node in order {
@@ -142,7 +142,7 @@ fn removable(survey: &Survey, name: &str) -> Result<NodeId> {
     }
 }
 
-/// A master without slots holds keys while its first slot is on the way.
+/// Fails if removing the node would lose keys: a master without slots holds keys while it imports its first slot.
 fn refuse_to_lose_keys(survey: &Survey, id: NodeId) -> Result {
     let mut holds_keys = survey.is_target(id);
     for node in survey.masters() {

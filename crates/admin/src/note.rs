@@ -14,10 +14,10 @@ use serde::{Deserialize, Serialize};
 use super::survey::Survey;
 use super::{Admin, Result};
 
-/// What a run set out to do.
+/// The plan of a run, as recorded on disk.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Note {
-    /// What the user asked for, in words.
+    /// The user's request, as text.
     pub request: String,
     /// The slots to move.
     pub ranges: Vec<(u16, u16)>,
@@ -30,7 +30,7 @@ pub(super) struct Kept {
 }
 
 impl Note {
-    /// What an interrupted run left; an empty note if there was none.
+    /// Loads the note that an interrupted run left, or an empty note if there is none.
     pub fn find(survey: &Survey) -> Result<Note> {
         let Ok(file) = path(survey).and_then(File::open) else { return Ok(Note::default()) };
         lock(&file)?;
@@ -71,7 +71,7 @@ impl Kept {
     }
 }
 
-/// A cluster has no name, so the smallest id of its members stands for it.
+/// The path of the note. A cluster has no name, so the smallest id of its members identifies it.
 fn path(survey: &Survey) -> io::Result<PathBuf> {
     let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     let state = state.or_else(|| Some(std::env::home_dir()?.join(".local/state")));

@@ -60,7 +60,8 @@ fn weights(survey: &Survey, args: &Rebalance) -> Result<Vec<f64>> {
     }
 }
 
-/// Takes one step at a time, so that no more than two shards wait for a replica's first copy.
+/// Spreads masters and replicas over the hosts one step at a time, so that at most two shards wait for a replica's
+/// first sync.
 fn spread(admin: &Admin, survey: &mut Survey) -> Result {
     admin.out.say(">>> Spreading masters and replicas over the hosts");
     let mut layout = check::layout(survey);

@@ -9,19 +9,20 @@ use super::survey::{Node, Survey};
 use super::terminal::joined;
 use super::{Admin, Result};
 
-/// A replica tries to connect once a second. One that has just got its master, or lost its link, is given this long.
+/// A replica tries to connect once a second. One that has just been assigned its master, or lost its link, is given
+/// this long.
 const TIME_TO_CONNECT: Duration = Duration::from_secs(3);
 
-/// What is wrong with a replica.
+/// A problem with a replica.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flaw {
-    /// It can take over, but its data may not be its master's.
+    /// The replica can take over, but its data may differ from its master's.
     Differs,
-    /// It can take over when it has its copy.
+    /// The replica can take over once its full sync is done.
     Copying,
-    /// Its settings keep it out of elections.
+    /// The replica's settings keep it out of elections.
     NeverStands,
-    /// It gets nothing from its master.
+    /// The replica receives nothing from its master.
     Detached,
 }
 
@@ -29,13 +30,13 @@ pub(super) enum Flaw {
 pub(super) struct Finding {
     pub id: NodeId,
     pub flaw: Flaw,
-    /// The flaw and its fix, in sentences.
+    /// A description of the flaw and its fix.
     pub text: String,
 }
 
 pub(super) fn examine(admin: &Admin, survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
-    // When the time is over, the last findings stand.
+    // On timeout, keep the last findings.
     let _ = admin.wait_at_most(TIME_TO_CONNECT, || {
         findings.clear();
         let mut may_pass = false;
@@ -92,7 +93,7 @@ fn judge(replica: &Node, master: Option<&Node>) -> Result<Option<(Flaw, String)>
     Ok(None)
 }
 
-/// A sentence on the masters with slots whose place no replica could take now.
+/// A message that names the masters with slots which no replica could replace now.
 pub(super) fn unprotected(survey: &Survey, findings: &[Finding]) -> Option<String> {
     let can_take_over =
         |node: &Node| findings.iter().all(|found| found.id != node.me.id || found.flaw == Flaw::Differs);

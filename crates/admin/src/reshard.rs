@@ -99,7 +99,7 @@ fn source(survey: &Survey, name: &str, to: usize) -> Result<usize> {
     }
 }
 
-/// Asks until `read` takes the answer, ten times at most: `yes |` in front of the command never ends.
+/// Prompts until `read` accepts the answer, at most ten times: input piped from `yes |` never ends.
 fn ask<T>(admin: &Admin, question: &str, flag: &str, read: impl Fn(&str) -> Result<T>) -> Result<T> {
     for _ in 0..10 {
         match read(&admin.out.ask(question, flag)?) {

@@ -15,10 +15,11 @@ use super::link::{Batch, is_error};
 use super::survey::{Node, Survey, ranges_text};
 use super::{Admin, Result, check};
 
-/// So much is collected for a master before it is sent.
+/// The number of bytes collected for a master before they are sent.
 const BATCH_BYTES: usize = 64 * 1024;
 
-/// A snapshot, and the slots whose keys count in it. Other keys are left over from a migration, and no client could see them.
+/// A snapshot file, and the slots whose keys are restored from it. Its other keys are left over from a migration, and
+/// no client could see them.
 struct Part {
     file: PathBuf,
     slots: SlotSet,
@@ -30,7 +31,8 @@ pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
     if args.merge_strays {
         parts.append(&mut strays);
     }
-    // A key of an open slot may stand in two files. The owner's copy must win: it comes last if keys are replaced, else first.
+    // A key of an open slot may appear in two files. The owner's copy must win: it comes last if keys are replaced,
+    // else first.
     if args.replace {
         parts.reverse();
     }
@@ -154,7 +156,7 @@ fn read(parts: &[Part], mut take: impl FnMut(Item) -> Result) -> Result {
     Ok(())
 }
 
-/// Returns how many keys existed and were left alone.
+/// Sends the keys to their masters. Returns how many already existed and were left alone.
 fn send_keys(admin: &Admin, survey: &Survey, parts: &[Part], total: u64, replace: bool) -> Result<u64> {
     let bar = admin.out.progress(total, "keys");
     let mut encoder = Encoder::new(&EncodeOptions::default());
@@ -177,7 +179,7 @@ fn send_keys(admin: &Admin, survey: &Survey, parts: &[Part], total: u64, replace
     survey.nodes.iter().zip(&mut batches).try_fold(kept, |kept, (node, batch)| Ok(kept + flush(node, batch)?))
 }
 
-/// Sends a batch and empties it. Returns how many of its keys or libraries existed.
+/// Sends a batch and empties it. Returns how many of its keys or libraries already existed.
 fn flush(node: &Node, batch: &mut Batch) -> Result<u64> {
     let mut existed = 0;
     for reply in node.link.try_all(&std::mem::take(batch))? {

@@ -3,7 +3,7 @@
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::SLOT_COUNT;
 
-/// Slots that change their owner. The numbers are places in the caller's list of nodes.
+/// Slots that change their owner. Nodes are given as indices into the caller's list of nodes.
 #[derive(Debug, PartialEq)]
 pub(super) struct Move {
     pub from: usize,
@@ -17,7 +17,7 @@ pub(super) fn first_range(master: usize, masters: usize) -> (u16, u16) {
     (border(master), border(master + 1) - 1)
 }
 
-/// Divides `total` in proportion to the weights, of which one at least is above 0. The parts add up exactly.
+/// Divides `total` in proportion to the weights, at least one of which is above 0. The parts add up exactly.
 ///
 /// A part is rounded up rather than down where it `has` that much already, so that rounding alone never moves a slot.
 pub(super) fn divide(total: usize, weights: &[f64], has: &[usize]) -> Vec<usize> {
@@ -32,7 +32,7 @@ pub(super) fn divide(total: usize, weights: &[f64], has: &[usize]) -> Vec<usize>
     parts
 }
 
-/// The moves after which each node has as many slots as `wanted` says. A node gives its lowest slots.
+/// The moves after which each node has as many slots as `wanted` says. A node gives away its lowest slots.
 pub(super) fn moves(owned: &[&SlotSet], wanted: &[usize]) -> Vec<Move> {
     let mut lacking: Vec<usize> =
         owned.iter().zip(wanted).map(|(has, wants)| wants.saturating_sub(has.len())).collect();

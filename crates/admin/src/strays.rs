@@ -25,11 +25,11 @@ const RDB_VERSION: u32 = 12;
 /// The stray keys of one master that may be out of date.
 struct Strays<'a> {
     node: &'a Node,
-    /// How many there are in each slot.
+    /// The number of stray keys in each slot.
     counts: Vec<(u16, u64)>,
 }
 
-/// Takes the strays of these slots that may be out of date off their nodes, if the user agrees.
+/// Removes the possibly outdated stray keys of these slots from their nodes, if the user agrees.
 pub(super) fn set_aside(admin: &Admin, survey: &Survey, slots: &SlotSet) -> Result {
     let mut all =
         survey.masters().map(|node| Strays::find(survey, node, slots)).collect::<Result<Vec<_>>>()?;
@@ -92,9 +92,9 @@ impl<'a> Strays<'a> {
         let has_received_all = node.keys_received()? >= held.iter().map(|(_, keys)| keys).sum();
         for (slot, keys) in held {
             let owner = &survey.nodes[survey.owner(slot)?];
-            // The owner sends its clients to these keys.
+            // If this node is the migration's target, the owner redirects its clients to these keys.
             let is_target = survey.target_of(owner, slot) == Some(node);
-            // A promoted replica of Redis does not know that its master was moving the slot.
+            // A promoted Redis replica does not know that its master was moving the slot.
             let lost_its_source = match node.me.importing.iter().find(|open| open.0 == slot) {
                 Some(open) if has_received_all && !is_target => {
                     open.1 != owner.me.id || owner.was_replica()?
@@ -116,7 +116,7 @@ impl<'a> Strays<'a> {
     fn save(&self, survey: &Survey, path: &Path) -> Result<Vec<Vec<u8>>> {
         let (node, mut names) = (self.node, Vec::new());
         for &(slot, count) in &self.counts {
-            // A node lets clients at the keys of another's slot only while it imports the slot.
+            // A node lets clients access keys of another node's slot only while it imports the slot.
             if node.me.importing.iter().all(|open| open.0 != slot) {
                 node.set_slots(&[slot], &format!("IMPORTING {}", survey.nodes[survey.owner(slot)?].me.id))?;
             }
@@ -158,7 +158,7 @@ fn started_empty(node: &Node) -> Result<bool> {
         && !node.was_replica()?)
 }
 
-/// Each of the commands for each key, with ASKING in front.
+/// A batch that runs each of the commands on each key, preceded by ASKING.
 fn asking(keys: &[Vec<u8>], commands: &[&[u8]]) -> Batch {
     let mut batch = Batch::default();
     for key in keys {

@@ -1,7 +1,7 @@
 //! What the nodes of a cluster say of themselves and of each other.
 //!
-//! One node names the others. Each node is then believed about its own role and slots only. What it says of others shows whether news
-//! has spread.
+//! One node lists the others. Each node is then believed about its own role and slots only. Its view of the others
+//! shows whether changes have propagated.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use super::link::{Address, Batch, Link, is_error, text};
 use super::terminal::joined;
 use super::{Admin, Result};
 
-/// What a node knows of a member. A thousand nodes have a million of these, so the slots are ranges.
+/// One node's view of a member. A thousand nodes have a million of these, so the slots are stored as ranges.
 pub(super) struct Seen {
     pub address: Address,
     pub master: Option<NodeId>,
@@ -26,9 +26,9 @@ pub(super) struct Seen {
 /// A node that answers.
 pub(super) struct Node {
     pub link: Link,
-    /// Its own line of CLUSTER NODES.
+    /// The node's own line of CLUSTER NODES.
     pub me: NodeLine,
-    /// All members that it knows, itself among them.
+    /// All members that the node knows, including itself.
     pub view: BTreeMap<NodeId, Seen>,
 }
 
@@ -48,18 +48,19 @@ impl Node {
         !self.me.flags.any(Flags::REPLICA)
     }
 
-    /// Whether it answers CLUSTERDOWN.
+    /// Whether the node answers CLUSTERDOWN.
     pub fn is_down(&self) -> Result<bool> {
         Ok(self.link.info("CLUSTER INFO")?.get("cluster_state") != "ok")
     }
 
-    /// Where this node reaches `other`. The user may have named `other` by an address that only works on the user's host.
+    /// The address at which this node reaches `other`. The user may have named `other` by an address that only works on
+    /// the user's host.
     pub fn way_to<'a>(&'a self, other: &'a Node) -> &'a Address {
         let known = self.view.get(&other.me.id).map(|seen| &seen.address);
         known.filter(|address| !address.host.is_empty()).unwrap_or(&other.link.address)
     }
 
-    /// The machine that it runs on, as far as addresses tell.
+    /// The machine that the node runs on, as far as addresses show.
     pub fn host(&self) -> String {
         if self.me.ip.is_empty() { self.link.ip.to_string() } else { self.me.ip.to_string() }
     }
@@ -88,7 +89,7 @@ impl Node {
             .map(drop)
     }
 
-    /// How many keys it holds in each of the slots.
+    /// The number of keys that the node holds in each of the slots.
     pub fn count_keys(&self, slots: &SlotSet) -> Result<Vec<(u16, u64)>> {
         let batch: Batch = slots.iter().map(|slot| format!("CLUSTER COUNTKEYSINSLOT {slot}")).collect();
         let replies = self.link.call_all(&batch)?;
@@ -108,13 +109,13 @@ impl Node {
         Ok(self.link.info("INFO replication")?.get("second_repl_offset") != "-1")
     }
 
-    /// The slots of `owner` that this node takes for another's or nobody's.
+    /// The slots of `owner` that this node believes to be another node's, or unowned.
     pub fn unknown_slots(&self, owner: &Node) -> SlotSet {
         let ranges = self.view.get(&owner.me.id).into_iter().flat_map(|seen| &seen.ranges);
         owner.me.slots.without(&ranges.flat_map(|&(first, last)| first..=last).collect())
     }
 
-    /// Why a node cannot enter a cluster.
+    /// The error message for a node that cannot join a cluster because it is not empty.
     pub fn not_empty(&self) -> String {
         format!(
             "Node {self} is not empty. Either the node already knows other nodes (check with CLUSTER NODES) or contains some key in \
@@ -144,9 +145,9 @@ pub(super) struct Absent {
     pub id: NodeId,
     pub address: Address,
     pub is_master: bool,
-    /// It owns slots that no other master claims.
+    /// The absent member owns slots that no other master claims.
     pub has_slots: bool,
-    /// The master that has taken its place. It is looked for only if a slot was moving to this member.
+    /// The master that has replaced this member. It is looked up only if a slot was moving to this member.
     pub successor: Option<NodeId>,
 }
 
@@ -217,7 +218,8 @@ impl Admin {
         self.wait(|| survey.refresh().map(|()| survey.lacking_news()))
     }
 
-    /// Introduces all nodes to the first one, and lets them settle. Nodes do not repeat a handshake that timed out, so this does.
+    /// Introduces all nodes to the first one, and waits until they agree. Nodes do not retry a handshake that timed
+    /// out, so this function does.
     pub(super) fn join(&self, survey: &mut Survey) -> Result {
         self.out.say("Waiting for the cluster to join");
         let (start, mut due) = (Instant::now(), Duration::ZERO);
@@ -260,7 +262,7 @@ impl Survey {
         self.nodes.iter().find(|node| node.me.id == id)
     }
 
-    /// The one node that has this address, or whose id begins so.
+    /// The one node whose address is `name`, or whose id begins with it.
     pub fn named(&self, name: &str) -> Option<&Node> {
         let start = name.to_ascii_lowercase();
         let mut found = self
@@ -270,7 +272,7 @@ impl Survey {
         found.next().filter(|_| !name.is_empty() && found.next().is_none())
     }
 
-    /// The place in `nodes` of the slot's owner.
+    /// The index in `nodes` of the slot's owner.
     pub fn owner(&self, slot: u16) -> Result<usize> {
         let owner = self.nodes.iter().position(|node| node.me.slots.contains(slot));
         owner.ok_or_else(|| format!("Slot {slot} has no owner. Run `redoubt-node cluster fix`."))
@@ -285,7 +287,8 @@ impl Survey {
         self.masters().any(|node| node.me.migrating.iter().any(|open| open.1 == id))
     }
 
-    /// The present master of a member's shard. The marks of open slots name nodes, and in Redis they outlast a failover.
+    /// The current master of a member's shard. The marks of open slots name nodes, and in Redis they outlast a
+    /// failover.
     pub fn master_for(&self, id: NodeId) -> Option<&Node> {
         let node =
             self.get(id).or_else(|| self.get(self.absent.iter().find(|node| node.id == id)?.successor?))?;
@@ -348,7 +351,7 @@ impl Survey {
     }
 }
 
-/// `[0-5460],[6000]`.
+/// Formats slots as in `[0-5460],[6000]`.
 pub(super) fn ranges_text(slots: &SlotSet) -> String {
     let range =
         |(first, last)| if first == last { format!("[{first}]") } else { format!("[{first}-{last}]") };
@@ -376,7 +379,7 @@ fn look(link: &Link) -> Result<(NodeLine, BTreeMap<NodeId, Seen>)> {
     Ok((me, members.map(|line| (line.id, seen(line))).collect()))
 }
 
-/// What `node` has yet to learn of `other`.
+/// Describes what `node` has not yet learned about `other`, if anything.
 fn lacking_news(node: &Node, other: &Node) -> Option<String> {
     let Some(seen) = node.view.get(&other.me.id) else {
         return Some(format!(

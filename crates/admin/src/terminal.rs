@@ -1,4 +1,4 @@
-//! What the verbs say and ask.
+//! The verbs' output and prompts.
 //!
 //! A pipe gets redis-cli's line for each slot or key. A terminal gets colours, and a progress bar in the place of those lines. With
 //! `--json`, standard output carries one object and nothing else.
@@ -59,7 +59,7 @@ impl Terminal {
         self.write(&format!("{}\n", style.apply_to(line)));
     }
 
-    /// Whether single slots and keys get lines.
+    /// Whether a line is printed for each slot and key.
     pub fn is_detailed(&self) -> bool {
         self.detailed
     }
@@ -83,7 +83,7 @@ impl Terminal {
         }
     }
 
-    /// Reads one answer. `flag` is what a script passes in its place.
+    /// Prompts for one answer. `flag` is the option that a script passes instead.
     pub fn ask(&self, question: &str, flag: &str) -> Result<String> {
         Ok(self.read_line(question, flag)?.trim().to_owned())
     }
@@ -157,7 +157,7 @@ impl Terminal {
     }
 }
 
-/// The items with `separator` between them.
+/// Joins the items with `separator`.
 pub(super) fn joined(items: impl IntoIterator<Item = impl Display>, separator: &str) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(separator)
 }

@@ -14,7 +14,8 @@ use super::shares::Move;
 use super::survey::Survey;
 use super::{Admin, Result, atomic, by_keys, check, fix};
 
-/// A healthy cluster in which no slot is on its way, and the note of an interrupted run. `when` is as for [`check::demand_health`].
+/// Returns the survey of a healthy cluster in which no slot is moving, and the note of an interrupted run. `when` is as
+/// for [`check::demand_health`].
 pub(super) fn prepare(admin: &Admin, entry: &Entry, how: &Moving, when: &str) -> Result<(Survey, Note)> {
     let mut survey = admin.survey(&entry.address()?)?;
     let note = Note::find(&survey)?;
@@ -32,14 +33,14 @@ pub(super) fn prepare(admin: &Admin, entry: &Entry, how: &Moving, when: &str) ->
     Ok((survey, note))
 }
 
-/// Moves, each with whether it is atomic.
+/// The planned slot moves, each with a flag for whether it is atomic.
 pub(super) struct Plan<'a> {
     moves: Vec<(Move, bool)>,
     how: &'a Moving,
 }
 
 impl<'a> Plan<'a> {
-    /// Chooses the way for each move, and prints it. Refuses the whole plan if a target cannot take its slots.
+    /// Chooses the method for each move, and prints it. Refuses the whole plan if a target cannot take its slots.
     pub fn new(admin: &Admin, survey: &Survey, moves: Vec<Move>, how: &'a Moving) -> Result<Plan<'a>> {
         let (mut plan, mut record) = (Plan { moves: Vec::new(), how }, Vec::new());
         for to in moves.iter().map(|step| step.to).collect::<BTreeSet<_>>() {
@@ -48,7 +49,8 @@ impl<'a> Plan<'a> {
         }
         for step in moves {
             let (source, target) = (&survey.nodes[step.from], &survey.nodes[step.to]);
-            // Clients would see such keys as soon as the slot has arrived, also those that were deleted long ago.
+            // Keys that the target already holds would become visible as soon as the slot arrives, even those that were
+            // deleted long ago.
             if let Some((slot, _)) = target.count_keys(&step.slots)?.into_iter().find(|(_, keys)| *keys > 0) {
                 return Err(format!(
                     "{target} holds stray keys of slot {slot}. Run `redoubt-node cluster fix --cluster-search-multiple-owners` first."
@@ -67,7 +69,7 @@ impl<'a> Plan<'a> {
         Ok(plan)
     }
 
-    /// Moves the slots. A second run knows by `request` whether it was asked for the same.
+    /// Moves the slots. `request` is recorded so that a second run can tell whether it was asked for the same thing.
     pub fn carry_out(&self, admin: &Admin, survey: &mut Survey, request: String) -> Result {
         let all: SlotSet = self.moves.iter().flat_map(|(step, _)| step.slots.iter()).collect();
         let kept = Note { request, ranges: all.ranges() }.keep(admin, survey)?;
@@ -115,7 +117,7 @@ impl<'a> Plan<'a> {
                 bar.inc(group.len() as u64);
             })?;
         }
-        // The next target must know this one's new epoch, or it may take the same.
+        // The next target must know this target's new epoch, or it may pick the same one.
         admin.settle(survey)?;
         if let Some(slot) = step.slots.without(&survey.nodes[step.to].me.slots).iter().next() {
             return Err(format!("Slot {slot} did not move {way}. See the logs of both nodes."));

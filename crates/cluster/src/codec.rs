@@ -1,11 +1,11 @@
 //! The bus's messages as bytes, as Redis 4.0 and later, and Valkey, send them.
 //!
-//! A message is a header of 2256 bytes and what belongs to its type; integers are big-endian. Its length stands in its
-//! first eight bytes, so [`frame_len`] can tell where it ends, and the buffer for it grows with what arrives, not with
-//! what the peer says will arrive. [`decode`] takes a whole message.
+//! A message is a header of 2256 bytes and a body that depends on its type; integers are big-endian. Its length is
+//! within its first eight bytes, so [`frame_len`] can tell where it ends, and the buffer for it grows with what
+//! arrives, not with what the peer says will arrive. [`decode`] takes a whole message.
 //!
-//! Texts of a peer end up in `nodes.conf` and in replies. So a text that could mean something else there (a space, a
-//! comma, a line's end) is taken for none.
+//! Strings from a peer end up in `nodes.conf` and in replies. So a string that could mean something else there (a
+//! space, a comma, a line break) is treated as empty.
 
 use std::sync::Arc;
 
@@ -19,13 +19,13 @@ use super::message::{
 
 /// The length of the header, and of the shortest message.
 pub const HEADER_LEN: usize = 2256;
-/// Where the length ends that tells [`frame_len`] enough.
+/// The offset at which the length field ends. [`frame_len`] needs this many bytes.
 const LENGTH_END: usize = 8;
 const SIGNATURE: &[u8; 4] = b"RCmb";
 const VERSION: u16 = 1;
 const IP_LEN: usize = 46;
 const GOSSIP_LEN: usize = 104;
-/// An extension's length and type.
+/// The size of an extension's header: its length and type.
 const EXTENSION_HEAD: usize = 8;
 
 const PING: u16 = 0;
@@ -44,44 +44,44 @@ const HOSTNAME: u16 = 0;
 const NODENAME: u16 = 1;
 const FORGOTTEN: u16 = 2;
 const SHARD: u16 = 3;
-/// Redoubt's own, far from the numbers that Redis and Valkey count up.
+/// Redoubt's own extension types, far from the numbers that Redis and Valkey assign in sequence.
 const PRIORITY: u16 = 0x5201;
 const MIGRATING: u16 = 0x5202;
 const IMPORTING: u16 = 0x5203;
 
-/// Redoubt's own marks: the highest bits of the last of three bytes, of which Redis and Valkey use the first.
+/// Redoubt's own message flags: the highest bits of the last of three flag bytes. Redis and Valkey use the first byte.
 const MASTER_FORGOT: u8 = 0x80;
 const MAY_DIFFER: u8 = 0x40;
 
-/// Why a connection does not carry the bus's protocol. It is to be closed.
+/// A framing error: the connection does not carry the bus protocol, and must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum FrameError {
-    /// The first bytes are not those of a message.
+    /// The first bytes are not the signature of a bus message.
     #[error("Bad message signature received from the cluster bus")]
     Signature,
-    /// The length is less than that of a header.
+    /// The message's length is less than that of a header.
     #[error("Bad message length received from the cluster bus: {0} bytes are less than a header")]
     TooShort(u32),
-    /// The length is more than the receiver allows.
+    /// The message's length exceeds the receiver's limit.
     #[error("Bad message length received from the cluster bus: {0} bytes are more than the limit")]
     TooLong(u32),
 }
 
-/// Why a message is dropped. The connection goes on.
+/// The reason why a message is dropped. The connection stays open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum DecodeError {
-    /// The version of the protocol is another.
+    /// The message has a different protocol version.
     #[error("protocol version {0} instead of {VERSION}")]
     Version(u16),
     /// The length does not fit the type and the counts in the message.
     #[error("packet of type {0} with a length that does not fit its content")]
     Length(u16),
-    /// The sender's id, or that of the node that the message is about, is none.
+    /// The id of the sender, or of the node that the message is about, is invalid.
     #[error("packet with an invalid node id")]
     Id,
 }
 
-/// The length of the message that begins with `bytes`, or nothing if more of it is needed to tell.
+/// The length of the message that begins with `bytes`, or `None` if more bytes are needed to tell.
 pub fn frame_len(bytes: &[u8], limit: usize) -> Result<Option<usize>, FrameError> {
     let seen = bytes.len().min(SIGNATURE.len());
     if bytes[..seen] != SIGNATURE[..seen] {
@@ -154,7 +154,7 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
     Ok(Message { header, body })
 }
 
-/// Reads what follows the header; nothing if a node that it is about has no valid id.
+/// Reads the message body. Returns `None` if the node that it is about has an invalid id.
 fn read_body(fields: &mut Fields<'_>, kind: u16, gossip: u16, extensions: u16) -> Result<Option<Body>, End> {
     Ok(Some(match kind {
         PING | PONG | MEET => Body::Heartbeat {
@@ -199,7 +199,8 @@ fn read_body(fields: &mut Fields<'_>, kind: u16, gossip: u16, extensions: u16) -
     }))
 }
 
-/// Reads the news of others. One invalid id makes all of it worthless, since then the sender means something else.
+/// Reads the gossip entries. One invalid id discards them all, since the sender then means something else by these
+/// bytes.
 fn read_gossip(bytes: &[u8]) -> Result<Vec<Gossip>, End> {
     let mut all = Vec::with_capacity(bytes.len() / GOSSIP_LEN);
     for entry in bytes.chunks_exact(GOSSIP_LEN) {
@@ -378,7 +379,7 @@ fn write_extension(extension: &Extension, out: &mut Vec<u8>) {
     out[start..start + 4].copy_from_slice(&(len as u32).to_be_bytes());
 }
 
-/// Writes text and zeros behind it; what is too long for a field that ends with a zero is cut.
+/// Writes a string, padded with zeros. It is truncated if it would leave no room for the terminating zero.
 fn padded(out: &mut Vec<u8>, text: &str, len: usize) {
     let end = out.len() + len;
     out.extend_from_slice(&text.as_bytes()[..text.len().min(len - 1)]);
@@ -390,17 +391,17 @@ pub fn is_address_char(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b':' | b'-' | b'_' | b'%')
 }
 
-/// Whether a name that people gave a node may have this character: those that Redis takes and `nodes.conf` can hold.
+/// Whether a human-readable node name may have this character: one that Redis accepts and `nodes.conf` can hold.
 pub fn is_name_char(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || !byte.is_ascii() || matches!(byte, b'.' | b'-' | b'_' | b'/' | b'`')
 }
 
-/// The address in a field whose last byte is always the zero that ends the text.
+/// Reads an address from a field whose last byte is always the terminating zero.
 fn address(bytes: &[u8]) -> Text {
     text(&bytes[..bytes.len().min(IP_LEN - 1)], is_address_char)
 }
 
-/// The text up to the first zero, or none if another character than `allowed` stands in it.
+/// Reads a zero-terminated string. The result is empty if it has a character that is not `allowed`.
 fn text(bytes: &[u8], allowed: fn(u8) -> bool) -> Text {
     let text = bytes.split(|&b| b == 0).next().unwrap_or_default();
     match std::str::from_utf8(text) {
@@ -409,11 +410,11 @@ fn text(bytes: &[u8], allowed: fn(u8) -> bool) -> Text {
     }
 }
 
-/// The message ended before what it said it has.
+/// The error for a message that is shorter than its declared contents.
 #[derive(Clone, Copy, Debug)]
 struct End;
 
-/// What is left of a message.
+/// The unread rest of a message.
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {

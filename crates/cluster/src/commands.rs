@@ -1,6 +1,6 @@
 //! What operators change: the subcommands of CLUSTER that write.
 //!
-//! The texts of errors are Redis's. What a command needs to know of the data, the caller tells with it.
+//! The error texts are Redis's. The caller passes along whatever a command needs to know about the data.
 
 use std::net::IpAddr;
 
@@ -17,11 +17,11 @@ use super::{Cluster, Level, Now};
 pub enum Command {
     /// CLUSTER MEET: make this node and another one know each other.
     Meet {
-        /// The other's address.
+        /// The other node's IP address.
         ip: Text,
-        /// Its port for clients.
+        /// The other node's client port.
         port: u16,
-        /// Its port of the bus; without it, 10000 above the other.
+        /// The other node's bus port; by default, its client port plus 10000.
         bus_port: Option<u16>,
     },
     /// CLUSTER FORGET.
@@ -37,9 +37,9 @@ pub enum Command {
     },
     /// CLUSTER SETSLOT.
     SetSlot {
-        /// The slot.
+        /// The slot to change.
         slot: u16,
-        /// What becomes of it.
+        /// The slot's new state.
         change: SlotChange,
     },
     /// CLUSTER REPLICATE.
@@ -57,7 +57,7 @@ pub enum Command {
     SetConfigEpoch(u64),
     /// CLUSTER RESET.
     Reset {
-        /// With a new id, and epochs from 0.
+        /// HARD: also take a new id, and reset the epochs to 0.
         hard: bool,
         /// Whether this node has keys.
         holds_keys: bool,
@@ -66,51 +66,51 @@ pub enum Command {
     SaveConfig,
 }
 
-/// What becomes of a slot.
+/// The change that CLUSTER SETSLOT makes to a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SlotChange {
-    /// Its keys are moved from here to this node.
+    /// MIGRATING: the slot's keys move from here to the given node.
     Migrating(NodeId),
-    /// Its keys are moved here from this node.
+    /// IMPORTING: the slot's keys move here from the given node.
     Importing(NodeId),
-    /// They are not moved any more.
+    /// STABLE: the slot is no longer migrating or importing.
     Stable,
-    /// It belongs to this node.
+    /// NODE: the slot belongs to the given node.
     Node {
-        /// The node.
+        /// The slot's new owner.
         owner: NodeId,
         /// Whether this node has keys of the slot.
         holds_keys: bool,
     },
 }
 
-/// How much a replica asks before it takes over from its master.
+/// The mode of CLUSTER FAILOVER: whose consent a replica needs to take over from its master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Takeover {
-    /// The master, so that no write is lost, and the other masters.
+    /// The default: needs the consent of the master, so that no write is lost, and of the other masters.
     Agreed,
-    /// FORCE: the other masters.
+    /// FORCE: needs only the votes of the other masters.
     Forced,
-    /// TAKEOVER: nobody.
+    /// TAKEOVER: needs no consent.
     Alone,
 }
 
-/// What a command did.
+/// The result of a successful command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Done {
-    /// What was asked.
+    /// The command did what was asked.
     Ok,
     /// BUMPEPOCH: the epoch of this node, and whether it is a new one.
     Epoch {
-        /// The epoch.
+        /// This node's configuration epoch.
         epoch: u64,
-        /// Whether it changed.
+        /// Whether the epoch changed.
         bumped: bool,
     },
 }
 
 impl Cluster {
-    /// Carries out an operator's command, or says why not. What it changed is on disk when the write that
+    /// Executes an operator's command, or returns why it cannot. Its changes are on disk when the write that
     /// [`Cluster::unsaved`] names is confirmed.
     pub fn command(&mut self, now: Now, command: Command) -> Result<Done, String> {
         self.look_at_clock(now);
@@ -170,7 +170,7 @@ impl Cluster {
 
     fn forget_by_hand(&mut self, id: &NodeId) -> Result<(), String> {
         match self.members.find(id) {
-            // Others may have told us to forget it already.
+            // Other nodes may already have told us to forget this node.
             None if self.forgotten.contains_key(id) => Ok(()),
             None => Err(format!("Unknown node {id}")),
             Some(key) if key == self.me => Err("I tried hard but I can't forget myself...".into()),

@@ -1,11 +1,11 @@
-//! What must be on disk before others hear of it.
+//! The state that must be on disk before other nodes learn of it.
 //!
-//! Two things must survive a crash once they were told: a vote, or the voter could vote again in the same epoch; and
-//! what this node owns, or it could come back with an older claim. So a vote waits for the write that holds it, and
-//! heartbeats go on telling the old claim until the new one is written. They never wait themselves: a slow disk delays
-//! changes, not signs of life.
+//! Two things must survive a crash once they were sent: a vote, or the voter could vote again in the same epoch; and
+//! this node's slot claim, or it could come back with an older one. So a vote waits for the write that holds it, and
+//! heartbeats keep announcing the old claim until the new one is written. Heartbeats never wait themselves: a slow disk
+//! delays changes, not signs of life.
 //!
-//! One write is under way at a time. What changes meanwhile goes into the next one.
+//! One write is in progress at a time. Changes made meanwhile go into the next one.
 
 use super::id::NodeId;
 use super::membership::Claim;
@@ -13,15 +13,15 @@ use super::message::Body;
 use super::mistakes::Mistake;
 use super::{Cluster, Level, Ms, Output};
 
-/// How long after a failed write the next one begins.
+/// The delay before a failed write is retried.
 const RETRY_MS: Ms = 1000;
 
-/// What is on disk and what is on its way there.
+/// The state of `nodes.conf`: what is on disk, and what is being written.
 #[derive(Debug, Default)]
 pub(super) struct Disk {
     /// Something changed since the last write began.
     pub dirty: bool,
-    /// What others are told that we own.
+    /// The claim that we announce to other nodes.
     told: Claim,
     seq: u64,
     writing: Option<Write>,
@@ -50,15 +50,15 @@ impl Disk {
         &self.told
     }
 
-    /// A claim that came from the disk, or that is empty.
+    /// Sets the announced claim to one that was loaded from disk, or to an empty one.
     pub fn loaded(&mut self, claim: Claim) {
         self.told = claim;
     }
 }
 
 impl Cluster {
-    /// The number of the last write that must be confirmed before all that was done so far is on disk; nothing if it is
-    /// already. A driver that answers an operator's command waits for it.
+    /// The number of the last write that must be confirmed before all changes so far are on disk; `None` if they
+    /// already are. A driver waits for that write before it answers an operator's command.
     pub fn unsaved(&self) -> Option<u64> {
         let under_way = self.disk.writing.is_some().then_some(self.disk.seq);
         if self.disk.dirty { Some(self.disk.seq + 1) } else { under_way }
@@ -75,7 +75,7 @@ impl Cluster {
     pub(super) fn write_if_due(&mut self) {
         let claim = self.claim();
         if claim != self.disk.told {
-            // Of a replica's claim only the role is its own; the rest is its master's, who keeps it.
+            // In a replica's claim only the role is its own. The rest is its master's, which persists it.
             if claim.master.is_some() && claim.master == self.disk.told.master
                 || self.planted.is(Mistake::ClaimBeforeDisk)
             {
@@ -110,14 +110,14 @@ impl Cluster {
         for ballot in write.votes {
             self.send_vote(ballot);
         }
-        // A role that has changed again meanwhile is not told any more.
+        // Do not announce a role that has changed again during the write.
         let told_already = self.planted.is(Mistake::ClaimBeforeDisk);
         if write.claim != self.disk.told && write.claim.master == self.claim().master && !told_already {
             self.tell_claim(write.claim);
         }
     }
 
-    /// From now on this is what we own, for everybody.
+    /// Makes `claim` the one that we announce to all nodes from now on.
     fn tell_claim(&mut self, claim: Claim) {
         let before = std::mem::replace(&mut self.disk.told, claim);
         let told = &self.disk.told;
@@ -129,7 +129,7 @@ impl Cluster {
         self.announce();
     }
 
-    /// Has replication end when we are a master, and that is on disk.
+    /// Stops replication once we are a master and that is on disk.
     fn promote_if_due(&mut self) {
         if self.disk.following && self.members[self.me].is_master() && self.claim() == self.disk.told {
             self.disk.following = false;

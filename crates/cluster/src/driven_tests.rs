@@ -1,4 +1,4 @@
-//! What only shows with real timers, sockets and disks, played on one state machine.
+//! Cases that otherwise show only with real timers, sockets and disks, played on one state machine.
 
 use super::message::{Body, Extension, Heartbeat};
 use super::sim::plan::{id, ip};
@@ -11,7 +11,7 @@ pub(super) fn at(ms: Ms) -> Now {
     Now { ms, unix_ms: 0 }
 }
 
-/// A node whose file is written, and to which somebody has connected.
+/// A node whose file is written, and to which a peer has connected.
 pub(super) fn started(host: usize) -> Cluster {
     let mut cluster = node(host, at(0));
     cluster.handle_timeout(at(0));
@@ -241,7 +241,7 @@ fn a_late_heartbeat_does_not_make_a_replaced_master_a_master_again() {
     assert!(other.members[other.members.find(&id(0)).unwrap()].is_replica());
 }
 
-/// The requests for votes that have come out, each with its mark of force.
+/// The vote requests that the node has sent, each given by its force flag.
 pub(super) fn requests(cluster: &mut Cluster) -> Vec<bool> {
     let force = |output| match output {
         Output::Send { message, .. } if message.body == Body::VoteRequest => Some(message.header.marks.force),
@@ -250,7 +250,7 @@ pub(super) fn requests(cluster: &mut Cluster) -> Vec<bool> {
     outputs(cluster).into_iter().filter_map(force).collect()
 }
 
-/// Has host 4 speak as a second replica of host 0.
+/// Delivers a message from host 4, acting as a second replica of host 0.
 fn hear_sibling(cluster: &mut Cluster, offset: u64, standing: message::Standing) {
     let mut header = message::Header { sender: id(4), offset, ..node(3, at(0)).header() };
     header.marks.standing = standing;

@@ -1,21 +1,21 @@
-//! How a replica takes the place of its failed master: it asks all masters, and needs the votes of a majority.
+//! How a replica replaces its failed master: it asks all masters, and needs the votes of a majority.
 //!
 //! A master votes once in an epoch, and not for two replicas of one master within a short time, so that the winner
 //! can make itself known. So an epoch has one winner at most.
 //!
-//! **Who stands first.** The replica with the most data should win, and no two should stand at once, or the votes split.
-//! Redis's replicas wait for half a second, for a random time, and for a second for each sibling that has more data.
-//! Here a replica asks its siblings how far they are as soon as it suspects the master. When all have answered, the first
-//! in rank knows that it is, and stands without delay; only the others wait, as long as Redis's would. Of equals the one
-//! with the lower `cluster-replica-priority` is first, then the one with the smaller id.
-//! A replica whose data may differ from its master's comes last (`standing`).
-//! Replicas of other failed masters stand a moment apart, since the epoch is one for all.
+//! **Which replica runs first.** The replica with the most data should win, and no two should be candidates at once, or
+//! the votes split. Redis's replicas wait for half a second, for a random time, and for a second for each sibling that
+//! has more data. Here a replica asks its siblings for their offsets as soon as it suspects the master. When all have
+//! answered, the first in rank knows that it is first, and starts its election without delay; only the others wait, as
+//! long as Redis's would. Ties go to the lower `cluster-replica-priority`, then to the smaller id. A replica whose data
+//! may differ from its master's comes last (`standing`). Replicas of different failed masters start a moment apart,
+//! since all share one epoch counter.
 //!
-//! **A master that forgot.** A master that restarts quickly never fails. If it comes back with less than a replica has, that
-//! replica stands all the same, and marks its request as CLUSTER FAILOVER FORCE does.
+//! **A master that forgot.** A master that restarts quickly is never marked as failed. If it comes back with less data
+//! than a replica has, that replica starts an election anyway, and marks its request as CLUSTER FAILOVER FORCE does.
 //!
-//! **What classic voters need.** They vote only for replicas of a master that they know to have failed. So the candidate
-//! tells them that again on the same connections, in front of the request.
+//! **What classic voters need.** They vote only for replicas of a master that they know to have failed. So the
+//! candidate repeats the FAIL message on the same connections, ahead of its request.
 
 use std::collections::BTreeSet;
 
@@ -26,45 +26,47 @@ use super::message::{Body, Header, Heartbeat, Refusal};
 use super::mistakes::Mistake;
 use super::{Cluster, Config, Level, Ms, NEVER};
 
-/// What a replica waits that is not the first in rank, and besides for each one before it: Redis's times.
+/// The delay for a replica that is not first in rank, and the extra delay for each replica ahead of it. Both are
+/// Redis's values.
 const SECOND_RANK_MS: Ms = 500;
 const PER_RANK_MS: Ms = 1000;
-/// How long the first in rank waits for siblings that have not told how far they are: a thirtieth of the node timeout,
-/// within these bounds.
+/// How long the replica that ranks first waits for siblings that have not reported their offsets: a thirtieth of the
+/// node timeout, within these bounds.
 const SIBLINGS_MS: std::ops::RangeInclusive<Ms> = 20..=500;
-/// How far apart the replicas of several failed masters stand.
+/// The delay between the elections of replicas of different failed masters.
 const PER_FAILED_MASTER_MS: Ms = 20;
 /// The shortest time between two votes about the same master, and between two attempts of a candidate.
 const MIN_PAUSE_MS: Ms = 500;
-/// How long a candidate waits at most after so many refusals that it cannot win: masters failed together, and voters
-/// gave their vote in this epoch to the replica of another one.
+/// The maximum delay before a candidate retries after so many refusals that it cannot win: masters failed together, and
+/// voters gave their vote in this epoch to another master's replica.
 const SPLIT_VOTE_MS: Ms = 40;
-/// How long it waits after fewer refusals. A voter that has not answered by then may be dead as well.
+/// The delay before a candidate retries after refusals that still leave it a chance. A voter that has not answered by
+/// then may be dead as well.
 const CONTESTED_MS: Ms = 300;
-/// The first pause of a candidate whose master forgot or hands over: neither lasts long. A voter that has just started
-/// itself does not vote yet.
+/// The first retry delay of a candidate whose master forgot its data or is handing over: neither state lasts long. A
+/// voter that has just started does not vote yet.
 const URGENT_PAUSE_MS: Ms = 1000;
-/// After so many attempts a candidate no longer hurries.
+/// After this many attempts, refusals no longer make a candidate retry early.
 const HURRIED_ATTEMPTS: u32 = 6;
 
 /// An election, seen from a replica.
 #[derive(Debug, Default)]
 pub(super) struct Election {
-    /// Since when there is a reason to stand.
+    /// The time since which there has been a reason to run for election.
     since: Option<Ms>,
-    /// The place among the siblings that was logged last.
+    /// The last logged rank among the sibling replicas.
     rank: Option<usize>,
-    /// The reason not to stand that was logged last.
+    /// The last logged reason for not running for election.
     obstacle: Option<&'static str>,
     asked: Option<Asked>,
     attempts: u32,
-    /// Those of them that another candidate crossed.
+    /// The number of attempts that collided with another candidate's.
     contested: u32,
-    /// When to ask again.
+    /// The time of the next request for votes.
     again_at: Ms,
 }
 
-/// The votes were asked for.
+/// An outstanding request for votes.
 #[derive(Debug)]
 struct Asked {
     epoch: u64,
@@ -73,12 +75,12 @@ struct Asked {
 }
 
 impl Cluster {
-    /// How long after a vote about a failed master none is given to another of its replicas.
+    /// After a vote for a failed master's replica, the time during which its other replicas get none.
     fn vote_pause(&self) -> Ms {
         (self.config.node_timeout_ms / 2).max(MIN_PAUSE_MS)
     }
 
-    /// Asks the other replicas of our master how far they are, and tells them the same of us.
+    /// Pings the other replicas of our master, to exchange replication offsets with them.
     pub(super) fn hail_siblings(&mut self) {
         let Some(master) = self.members[self.me].master() else { return };
         let siblings: Vec<Key> =
@@ -88,7 +90,7 @@ impl Cluster {
         }
     }
 
-    /// Stands for election if there is a reason and the time has come.
+    /// Starts an election if there is a reason and the time has come.
     pub(super) fn stand_if_due(&mut self) {
         let Some(master) = self.members[self.me].master() else { return };
         let by_hand = self.may_take_over();
@@ -128,7 +130,7 @@ impl Cluster {
         self.can_replace_master() && (self.master_forgot() || has_failed && !self.is_outdated())
     }
 
-    /// Why we do not stand although our master needs a successor, and what an operator can do.
+    /// The reason why we are not a candidate although our master needs a successor, and what an operator can do.
     fn obstacle(&self, master: Key) -> Option<&'static str> {
         if !self.members[master].has_failed() && !self.master_forgot() {
             return None;
@@ -152,7 +154,7 @@ impl Cluster {
         self.members[self.me].standing.master_forgot
     }
 
-    /// Whether our data are older than a replica's may be that takes over.
+    /// Whether our data are too old for this replica to take over.
     fn is_outdated(&self) -> bool {
         let Config {
             node_timeout_ms: timeout,
@@ -160,12 +162,12 @@ impl Cluster {
             replica_ping_period_ms: period,
             ..
         } = self.config;
-        // The time until the master counted as failed is everybody's.
+        // Do not count the node timeout: it passes for every replica before the master counts as failed.
         let age = self.now.ms.saturating_sub(self.master_heard_at).saturating_sub(timeout);
         factor > 0 && (self.master_heard_at == NEVER || age > period + timeout * factor)
     }
 
-    /// Our place among the replicas of a failed master, and when it is our turn.
+    /// Our rank among the replicas of a failed master, and the time at which we may ask for votes.
     fn turn(&self, master: Key) -> (usize, Ms) {
         let since = self.election.since.unwrap_or(self.now.ms);
         let mine = self.merit(self.me);
@@ -175,7 +177,7 @@ impl Cluster {
         };
         let rank = siblings().filter(|(key, _)| self.merit(*key) < mine).count();
         if rank > 0 {
-            // A sibling of Redis ranks by offsets alone, and may wait for us although we are the last choice.
+            // A sibling that runs Redis ranks by offsets alone, and may wait for us although we are the last choice.
             let turns = rank + usize::from(self.members[self.me].standing.may_differ);
             return (rank, since + SECOND_RANK_MS + PER_RANK_MS * turns as Ms);
         }
@@ -209,8 +211,8 @@ impl Cluster {
         let mut header = self.header();
         header.marks.force = by_hand || self.master_forgot();
         self.broadcast(header, Body::VoteRequest);
-        // Voters of Redis do not vote about the same master for two node timeouts: who keeps asking them only drives the
-        // epoch up.
+        // Redis voters do not vote about the same master for two node timeouts, so asking them repeatedly only drives
+        // the epoch up.
         let unanswered = self.election.attempts.saturating_sub(self.election.contested);
         let is_urgent = by_hand || self.master_forgot();
         let first = if is_urgent { self.vote_pause().min(URGENT_PAUSE_MS) } else { self.vote_pause() };
@@ -250,7 +252,7 @@ impl Cluster {
         let voters = self.members.voters().filter(|(_, node)| node.is_up()).count();
         let quorum = self.quorum();
         let Some(asked) = self.election.asked.as_mut().filter(|asked| asked.epoch == epoch) else { return };
-        // Only what another epoch can change is a reason to ask again soon.
+        // Retry early only for refusals that a new epoch can change.
         if matches!(reason, Refusal::Other(_)) || !self.members[from].is_voter() {
             return;
         }
@@ -266,9 +268,9 @@ impl Cluster {
         self.wake_at(again_at);
     }
 
-    /// A replica wants our vote.
+    /// Handles a replica's request for our vote.
     pub(super) fn vote_requested(&mut self, from: Key, header: &Header) {
-        // Until our own takeover is on disk and told, our old master votes for the shard.
+        // Until our own takeover is on disk and announced, our old master votes for the shard.
         let told = self.disk.told().master.is_none();
         if !self.members[self.me].is_voter() || !told || self.is_in_doubt() {
             return;
@@ -303,7 +305,8 @@ impl Cluster {
         }
     }
 
-    /// Whether a request that comes in time deserves a vote: the master that it is about, or why not.
+    /// Decides whether a request with a current epoch gets our vote. Returns the master that it is about, or the reason
+    /// for refusing.
     fn weigh_request(&self, from: Key, header: &Header) -> Result<Key, (Option<Refusal>, String)> {
         let node = &self.members[from];
         if node.is_master() {

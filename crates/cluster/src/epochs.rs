@@ -1,9 +1,9 @@
 //! Epochs: the order in which changes of ownership happened.
 //!
-//! `current_epoch` is the highest epoch that a node has seen; everybody takes over a higher one. A master owns its
-//! slots under a configuration epoch of its own. Normally it wins that epoch in an election. An operator's command may
-//! also give it the next one without asking anybody, and then two masters may end up with the same: of those, the one
-//! with the smaller id takes another.
+//! `current_epoch` is the highest epoch that a node has seen; every node adopts a higher one. A master owns its slots
+//! under a configuration epoch of its own. Normally it wins that epoch in an election. An operator's command may also
+//! give it the next one without a vote, and then two masters may end up with the same epoch: of those, the one with the
+//! smaller id takes another.
 
 use super::members::Key;
 use super::message::Header;
@@ -11,12 +11,13 @@ use super::mistakes::Mistake;
 use super::{Cluster, Level};
 
 impl Cluster {
-    /// Takes over the epochs that a member's message tells.
+    /// Adopts the epochs in a member's message.
     pub(super) fn note_epochs(&mut self, sender: Key, header: &Header) {
         if header.current_epoch > self.current_epoch {
             self.current_epoch = header.current_epoch;
         }
-        // A replica tells its master's epoch. A former master must not hold its old slots under that one (`note_role`).
+        // A replica sends its master's epoch. A former master must not hold its old slots under that epoch
+        // (`note_role`).
         if header.master.is_none() || self.members[sender].is_replica() {
             self.raise_epoch(sender, header.config_epoch);
         }
@@ -31,7 +32,7 @@ impl Cluster {
         }
     }
 
-    /// Takes the next epoch for ourselves, unless ours is the highest already. Says whether it did.
+    /// Takes the next epoch as our configuration epoch, unless ours is already the highest. Returns whether it did.
     pub(super) fn bump_epoch(&mut self) -> bool {
         let highest =
             self.members.iter().map(|(_, node)| node.config_epoch).fold(self.current_epoch, u64::max);
@@ -46,7 +47,7 @@ impl Cluster {
         true
     }
 
-    /// Takes another epoch if `other` has ours and the greater id.
+    /// Takes a new epoch if `other` has the same epoch as ours and a greater id.
     pub(super) fn resolve_collision(&mut self, other: Key, config_epoch: u64) {
         let (me, node) = (&self.members[self.me], &self.members[other]);
         let both = me.is_master() && node.is_master() && config_epoch == me.config_epoch;

@@ -1,21 +1,21 @@
 //! Which nodes are down: suspicions of single nodes, and the verdict of a majority.
 //!
-//! A node suspects another (PFAIL) when it has waited for an answer for a node timeout, and heard nothing else
-//! meanwhile. The wait begins with the first unanswered PING, or with the end of the connection, which comes at once
-//! if only the process died. A suspicion is told at once to those who can do something about it. When a majority of
-//! the masters with slots suspects a node, whoever sees that first tells everybody that it has failed (FAIL). A
-//! suspicion counts for twice the node timeout after it was last told, so two masters that suspected somebody at
-//! different times never add up to a majority.
+//! A node suspects another (PFAIL) when it has waited a node timeout for an answer, and received nothing else
+//! meanwhile. The wait begins with the first unanswered PING, or when the connection closes, which happens at once if
+//! only the process died. A suspicion is sent at once to the nodes that can act on it. When a majority of the masters
+//! with slots suspects a node, the first node to see that broadcasts that it has failed (FAIL). A suspicion counts for
+//! twice the node timeout after it was last reported, so masters that suspected a node at different times never add up
+//! to a majority.
 
 use super::id::NodeId;
 use super::members::{Health, Key};
 use super::message::{Body, Heartbeat};
 use super::{Cluster, Level, Ms};
 
-/// How many masters, besides the replicas of the node concerned, hear of a suspicion at once. The others hear of it
-/// with the next heartbeats.
+/// The number of masters that are notified of a suspicion at once, besides the suspected node's replicas. The others
+/// learn of it from the next heartbeats.
 const FIRST_TOLD: usize = 16;
-/// Suspicions, and failures of masters that nobody replaced, are over after this many node timeouts.
+/// Failure reports, and the FAIL state of a master that was not replaced, expire after this many node timeouts.
 const REPORT_VALIDITY: Ms = 2;
 
 impl Cluster {
@@ -38,7 +38,7 @@ impl Cluster {
         self.weigh_reports(key);
     }
 
-    /// Tells others of new suspicions, of all that came up in the same moment together.
+    /// Notifies other nodes of new suspicions. Those that arose at the same moment are sent together.
     pub(super) fn tell_suspicions(&mut self) {
         if self.suspicions.is_empty() {
             return;
@@ -47,7 +47,8 @@ impl Cluster {
         let mut told = Vec::new();
         if self.members[self.me].is_voter() {
             for &key in suspected.iter().filter(|key| self.members.get(**key).is_some_and(|n| !n.is_up())) {
-                // Everybody begins with the master behind the silent one, so that the reports meet.
+                // Every node starts with the master whose id follows the silent node's, so that the reports reach the
+                // same masters.
                 let id = self.members[key].id;
                 let mut masters: Vec<_> = self.members.voters().filter(|(_, n)| n.is_up()).collect();
                 masters.sort_unstable_by_key(|(_, n)| (n.id < id, n.id));
@@ -69,7 +70,7 @@ impl Cluster {
         }
     }
 
-    /// Takes in what another node says of a third one's health.
+    /// Records one node's report on the health of another.
     pub(super) fn report(&mut self, from: Key, about: Key, ailing: bool) {
         if about == self.me || !self.members[from].is_voter() {
             return;
@@ -91,7 +92,7 @@ impl Cluster {
         self.weigh_reports(about);
     }
 
-    /// How many masters suspect a node, without us.
+    /// The number of masters that suspect a node, not counting us.
     pub(super) fn count_reports(&self, about: Key) -> usize {
         let oldest = self.now.ms.saturating_sub(REPORT_VALIDITY * self.config.node_timeout_ms);
         let valid = |(from, at): &&(Key, Ms)| *at >= oldest && self.members[*from].is_voter();
@@ -123,7 +124,8 @@ impl Cluster {
         self.health_changed();
     }
 
-    /// Health is found out anew at a start, so it asks for no write of `nodes.conf`, behind which a vote would have to wait.
+    /// Notes a change in a node's health. Health is determined anew at startup, so this triggers no write of
+    /// `nodes.conf`, behind which a vote would have to wait.
     fn health_changed(&mut self) {
         self.state.dirty = true;
     }
@@ -137,7 +139,7 @@ impl Cluster {
         }
     }
 
-    /// A node has answered a PING.
+    /// Handles a node's answer to a PING.
     pub(super) fn answered(&mut self, key: Key) {
         self.plan_ping(key);
         let now = self.now.ms;
@@ -148,8 +150,8 @@ impl Cluster {
             Health::Up => return,
             Health::Suspected => {}
             Health::Failed => {
-                // While somebody may be about to take its slots over, a master stays failed: those who would vote need
-                // to see it so.
+                // A master stays failed while a replica may be about to take over its slots: the voters need to see it
+                // as failed.
                 let why = if node.is_replica() {
                     "replica is reachable again"
                 } else if node.slot_count == 0 {

@@ -1,4 +1,4 @@
-//! What heartbeats tell of others, and what is made of it.
+//! Gossip: what heartbeats report about other nodes, and how the receiver uses it.
 //!
 //! A heartbeat names some nodes at random, a tenth of all and at least three, and all that its sender suspects. So news
 //! of a new node, or of a new address, reaches everybody within a few rounds, and suspicions within one.
@@ -11,19 +11,20 @@ use super::message::{Body, Extension, Flags, Gossip, Heartbeat, Message, Text};
 use super::mistakes::Mistake;
 use super::{Cluster, ConnId, Ms};
 
-/// How many nodes a heartbeat names at least, if there are as many.
+/// The minimum number of nodes in a heartbeat's gossip, if that many exist.
 const MIN_NAMED: usize = 3;
 /// How far another node's clock may be ahead of ours for its times to count.
 const CLOCK_TOLERANCE_MS: u64 = 500;
 
 impl Cluster {
-    /// Sends a heartbeat with news; `to` is who gets it, if we know.
+    /// Sends a heartbeat with gossip; `to` is the receiver, if known.
     pub(super) fn heartbeat(&mut self, conn: ConnId, to: Option<Key>, kind: Heartbeat) {
         let reads_extensions = to.is_some_and(|to| self.members[to].extensions);
         self.heartbeat_with(conn, to, kind, reads_extensions);
     }
 
-    /// As [`Cluster::heartbeat`]; a stranger's question tells whether it reads extensions.
+    /// Like [`Cluster::heartbeat`], but the caller says whether the receiver reads extensions: for an unknown node,
+    /// only its PING shows that.
     pub(super) fn heartbeat_with(
         &mut self,
         conn: ConnId,
@@ -41,7 +42,8 @@ impl Cluster {
         let count = self.members.len();
         let from = self.random(count as Ms) as usize;
         let wanted = (count / 10).max(MIN_NAMED);
-        // A node without an address is named only to say that it is down: the others need that to declare it failed.
+        // A node without an address is gossiped about only to report that it is down: the others need that to declare
+        // it failed.
         let hush = self.planted.is(Mistake::NoAddressNoFailure);
         let is_known = |node: &Node| !node.handshake && (node.has_address() || !node.is_up() && !hush);
         let worth = |(key, node): &(Key, &Node)| {
@@ -53,7 +55,7 @@ impl Cluster {
                     || node.is_replica() && node.has_failed()
                     || node.reachable().is_some())
         };
-        // A run from a random place: no node is named twice, and each as often as any other.
+        // Take consecutive nodes from a random position: no node is named twice, and each as often as any other.
         let members = &self.members;
         let others = members.iter().skip(from).chain(members.iter().take(from)).filter(worth).take(wanted);
         let suspected = members
@@ -80,12 +82,12 @@ impl Cluster {
         if self.config.tls { (node.tls_port, node.tcp_port) } else { (node.tcp_port, node.tls_port) }
     }
 
-    /// The ports without and with TLS, from what a peer calls the first and the other one.
+    /// Converts the main and the secondary port that a peer sent into the plain and the TLS port.
     pub(super) fn ports_told(&self, port: u16, other_port: u16) -> (u16, u16) {
         if self.config.tls { (other_port, port) } else { (port, other_port) }
     }
 
-    /// A time of the monotonic clock as the wall clock would have shown it.
+    /// Converts a monotonic time to wall-clock time.
     pub(super) fn unix_ms(&self, at: Ms) -> u64 {
         (self.clocks.unix_ms + at).saturating_sub(self.clocks.ms)
     }
@@ -104,12 +106,13 @@ impl Cluster {
             self.forgotten.iter().map(|(&node, until)| Extension::Forgotten { node, ttl_s: left(until) }),
         );
         all.push(Extension::Shard(me.shard));
-        // Redis logs a warning for each extension that it does not know. It does not understand refusals either.
+        // Redis logs a warning for each unknown extension. It does not understand vote refusals either, so that flag
+        // tells it apart.
         let is_rival = |node: &Node| node.refusals && me.is_replica() && node.master() == me.master();
         if self.config.replica_priority != 0 && to.is_some_and(|to| is_rival(&self.members[to])) {
             all.push(Extension::Priority(self.config.replica_priority));
         }
-        // After a failover, a node of our shard follows us before we have heard of that.
+        // Select by shard: after a failover, a node of our shard becomes our replica before we learn of it.
         let is_of_shard = |node: &Node| node.refusals && node.shard == me.shard;
         if self.disk.told().master.is_none() && to.is_some_and(|to| is_of_shard(&self.members[to])) {
             all.extend(self.open_slot_extensions());
@@ -117,7 +120,7 @@ impl Cluster {
         all
     }
 
-    /// Takes in the news that a member of our cluster has of others.
+    /// Processes a member's gossip about other nodes.
     pub(super) fn take_gossip(&mut self, from: Key, gossip: &[Gossip]) {
         for news in gossip {
             let ailing = news.flags.any(Flags::SUSPECTED | Flags::FAILED);
@@ -135,7 +138,7 @@ impl Cluster {
         }
     }
 
-    /// In a large cluster an answer that another node got counts like one of our own, which saves most PINGs.
+    /// In a large cluster a PONG that another node received counts like one of our own, which saves most PINGs.
     fn take_pong_time(&mut self, about: Key, pong_received_s: u32) {
         if self.members.len() < LARGE || self.count_reports(about) > 0 {
             return;
@@ -163,11 +166,11 @@ impl Cluster {
         self.move_node(about, news.ip.clone(), [tcp_port, tls_port, news.bus_port]);
     }
 
-    /// Takes up a node that others know. Its address may be another's by now, so it must prove its id: the first answer
-    /// from there tells (`membership`).
+    /// Adds a node that we know only from gossip. Its address may belong to another node by now, so the first answer
+    /// from there must confirm its id (`membership`).
     fn hear_of(&mut self, news: &Gossip) {
-        // A node that is down may have been forgotten here, by a command that the sender slept through. It matters only as the
-        // possible owner of slots that we know no owner of.
+        // A node that is down may have been forgotten here, by a command that the sender missed. It matters only as the
+        // possible owner of slots for which we know no owner.
         let never_answered = news.ping_sent_s != 0 && news.pong_received_s == 0;
         let is_down = news.flags.any(Flags::SUSPECTED | Flags::FAILED) || never_answered;
         if is_down && (news.flags.any(Flags::REPLICA) || self.is_covered())
@@ -177,7 +180,7 @@ impl Cluster {
             return;
         }
         let (tcp_port, tls_port) = self.ports_told(news.port, news.other_port);
-        // Until it tells its shard, which older versions never do, everybody names that by the node's id.
+        // Until a node reports its shard id, which older versions never do, all nodes use its node id instead.
         let mut node = Node::new(news.node, news.node, self.now.ms);
         (node.ip, node.tcp_port, node.tls_port, node.bus_port) =
             (news.ip.clone(), tcp_port, tls_port, news.bus_port);
@@ -193,7 +196,7 @@ impl Cluster {
         }
     }
 
-    /// Takes in what a member tells of itself besides the header.
+    /// Processes the extensions of a member's heartbeat.
     pub(super) fn take_extensions(&mut self, from: Key, extensions: &[Extension]) {
         let (mut hostname, mut nodename, mut shard) = (Text::default(), Text::default(), None);
         let mut priority = 0;
@@ -210,9 +213,9 @@ impl Cluster {
                 }
             }
         }
-        // A node sends none until it knows that we read them: it has its names all the same.
+        // A node sends no extensions until it knows that we read them, so their absence must not clear its names.
         let Some(node) = self.members.get(from).filter(|_| !extensions.is_empty()) else { return };
-        // A replica belongs to the shard of its master, of which it may not have heard yet.
+        // A replica belongs to its master's shard, even if it has not learned that shard's id yet.
         let shard = node.master().map(|master| self.members[master].shard).or(shard).unwrap_or(node.shard);
         if (&node.hostname, &node.nodename, node.shard) != (&hostname, &nodename, shard) {
             let node = &mut self.members[from];

@@ -7,12 +7,12 @@ use rand::Rng;
 /// The length of an id, in characters.
 pub const ID_LEN: usize = 40;
 
-/// An id of a node or a shard: 40 characters, digits and small letters.
+/// The id of a node or a shard: 40 digits and lowercase letters.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId([u8; ID_LEN]);
 
 impl NodeId {
-    /// The id that `bytes` spell, or nothing if they are no id.
+    /// Parses an id; `None` if `bytes` are not a valid one.
     pub fn parse(bytes: &[u8]) -> Option<NodeId> {
         let id: [u8; ID_LEN] = bytes.try_into().ok()?;
         id.iter().all(|b| b.is_ascii_digit() || b.is_ascii_lowercase()).then_some(NodeId(id))
@@ -27,7 +27,7 @@ impl NodeId {
         NodeId(id)
     }
 
-    /// The characters.
+    /// The id as bytes.
     pub fn as_bytes(&self) -> &[u8; ID_LEN] {
         &self.0
     }

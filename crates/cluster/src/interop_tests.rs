@@ -17,7 +17,7 @@ use super::*;
 const TIMEOUT_MS: Ms = 1000;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What the threads of the connections say.
+/// An event from the threads that read the connections.
 enum Event {
     Opened(ConnId, TcpStream),
     Closed(ConnId),
@@ -88,7 +88,7 @@ impl Redis {
     }
 }
 
-/// Our node.
+/// The node under test: our state machine with its driver.
 struct Node {
     cluster: Cluster,
     conns: BTreeMap<ConnId, TcpStream>,
@@ -129,7 +129,7 @@ impl Node {
         self.carry_out();
     }
 
-    /// Goes on until `done`.
+    /// Drives the node until `done` returns true.
     fn run_until(&mut self, what: &str, mut done: impl FnMut(&Node) -> bool) {
         let from = Instant::now();
         while !done(self) {
@@ -156,7 +156,7 @@ impl Node {
     fn take(&mut self, event: Event) {
         let input = match event {
             Event::Opened(conn, stream) => {
-                // The other side may have left already.
+                // The peer may have disconnected already.
                 let (Ok(local), Ok(peer)) = (stream.local_addr(), stream.peer_addr()) else {
                     if let ConnId::Out(_) = conn {
                         self.cluster.handle(self.now(), Input::Disconnected { conn });
@@ -263,7 +263,7 @@ fn form(serves: bool) -> (Node, Vec<Redis>) {
         let (port, bus_port) = (server.port.to_string(), server.bus_port.to_string());
         servers[0].cluster(&["meet", "127.0.0.1", &port, &bus_port]);
     }
-    // One way or the other: the one who is met does not know who will come.
+    // Test MEET in both directions: its receiver does not know the sender beforehand.
     if serves {
         let (port, bus_port) = (node.port.to_string(), node.bus_port.to_string());
         servers[0].cluster(&["meet", "127.0.0.1", &port, &bus_port]);
@@ -286,7 +286,7 @@ fn with_redis_server_our_master_votes_for_its_replica() {
     servers[2].cluster(&["replicate", old.as_str()]);
     let replicates = |node: &Node| node.cluster.describe_nodes(false).contains(&format!("slave {old}"));
     node.run_until("the replica says so", replicates);
-    // One that never had data does not stand.
+    // A replica that never had data does not run for election.
     let in_step = |_: &Node| servers[2].command("INFO", &["replication"]).contains("master_link_status:up");
     node.run_until("it has the data", in_step);
     // Two masters are left, and both have to vote.
@@ -306,7 +306,7 @@ fn with_redis_server_our_replica_takes_over_from_its_master() {
     let offset = Input::Replication { offset: 1 << 40, master_heard_at: node.now().ms };
     node.cluster.handle(node.now(), offset);
 
-    // By hand first: the master stops writes and follows us.
+    // First a manual failover: the master stops writes and follows us.
     node.command(Command::Failover(Takeover::Agreed));
     node.run_until("we own its slots", |node| node.owner(0) == Some(me) && node.following.is_none());
     node.run_until("it follows us", |_| servers[0].sees(master).contains(&format!("slave {me}")));
@@ -314,7 +314,7 @@ fn with_redis_server_our_replica_takes_over_from_its_master() {
         servers.iter().all(|server| server.sees(me).contains("0-5460"))
     });
 
-    // Then because it dies: we follow another master and replace it.
+    // Then an automatic failover: we follow another master, and replace it when it dies.
     let other = servers[1].id();
     node.command(Command::SetSlot { slot: 0, change: SlotChange::Stable });
     let gone = servers[0].cluster(&["failover", "takeover"]);

@@ -5,18 +5,18 @@
 //! [`Cluster::poll_output`]. Randomness comes from a seeded generator, so the same inputs give the same outputs, and a
 //! simulator runs whole clusters on virtual time (`sim`).
 //!
-//! It speaks Redis's protocol, and lives in one cluster with nodes of Redis and Valkey. But it acts on the event that
-//! makes an action due, where Redis looks at everything ten times a second. How a master's failure passes through it:
+//! It speaks Redis's protocol, and can share a cluster with Redis and Valkey nodes. But it acts on the event that makes
+//! an action due, whereas Redis checks everything ten times a second. A master's failure is handled in these steps:
 //!
 //! 1. The master dies. Each other node notices that it does not answer, and calls it *suspected* (PFAIL) when that has
 //!    gone on for a node timeout: `links`, `failure`.
-//! 2. Each master tells the others of its suspicion at once. Whoever sees a majority of them suspect the node tells all
-//!    that it has *failed* (FAIL): `failure`, `gossip`.
+//! 2. Each master notifies the others of its suspicion at once. A node that sees a majority of them suspect the master
+//!    broadcasts that it has *failed* (FAIL): `failure`, `gossip`.
 //! 3. The replica with the most data asks all masters for their vote, in a new epoch: `election`.
-//! 4. A master votes once an epoch. The vote leaves when it is on disk: `disk`.
-//! 5. With the votes of a majority the replica owns its master's slots, under the new epoch. It tells everybody when
-//!    that is on disk: `slots`, `disk`.
-//! 6. The old master returns, hears of the newer epoch, and becomes a replica: `slots`.
+//! 4. A master votes once per epoch. The vote is sent when it is on disk: `disk`.
+//! 5. With the votes of a majority the replica owns its master's slots, under the new epoch. It announces that once it
+//!    is on disk: `slots`, `disk`.
+//! 6. The old master returns, learns of the newer epoch, and becomes a replica: `slots`.
 //!
 //! Votes and claims of slots leave only when `nodes.conf` holds them. `strangers` keeps out other clusters, clones and
 //! forgotten nodes. `open_slots` carries open slots through a failover, and `standing` brings what replication knows of
@@ -82,7 +82,7 @@ pub use views::{Audience, Endpoints};
 /// A point on a monotonic clock, or a span of it, in milliseconds.
 pub type Ms = u64;
 
-/// In the place of the time of something that has not happened.
+/// The timestamp of an event that has not happened.
 pub const NEVER: Ms = Ms::MAX;
 
 /// When the two clocks have moved apart by more than this, the wall clock was set or has drifted.
@@ -93,27 +93,27 @@ const CLOCK_JUMP_MS: Ms = 100;
 pub struct Now {
     /// Milliseconds of a monotonic clock. Every timer runs on it.
     pub ms: Ms,
-    /// Milliseconds since 1970. It is only told and written, and may jump.
+    /// Milliseconds since 1970. Used only in messages and files, and may jump.
     pub unix_ms: u64,
 }
 
 /// A connection of the bus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ConnId {
-    /// We opened it, and numbered it in [`Output::Connect`].
+    /// An outbound connection, numbered by us in [`Output::Connect`].
     Out(u64),
-    /// A peer opened it, and the driver numbered it in [`Input::Accepted`].
+    /// An inbound connection, numbered by the driver in [`Input::Accepted`].
     In(u64),
 }
 
-/// What the configuration says. Names and defaults are those of the directives.
+/// The cluster settings. Names and defaults are those of the directives.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
     /// `cluster-node-timeout`.
     pub node_timeout_ms: Ms,
     /// `cluster-ping-interval`; without it, the interval follows from the node timeout and the number of nodes.
     pub ping_interval_ms: Option<Ms>,
-    /// `cluster-replica-validity-factor`; 0 lets replicas stand however old their data are.
+    /// `cluster-replica-validity-factor`; 0 lets replicas run for election however old their data are.
     pub replica_validity_factor: u64,
     /// `repl-ping-replica-period`, in milliseconds.
     pub replica_ping_period_ms: Ms,
@@ -123,21 +123,22 @@ pub struct Config {
     pub allow_replica_migration: bool,
     /// `cluster-replica-no-failover`.
     pub replica_no_failover: bool,
-    /// `cluster-replica-priority`: of replicas with the same data, the one with the lowest number stands first.
+    /// `cluster-replica-priority`: among replicas with the same data, the one with the lowest number runs for election
+    /// first.
     pub replica_priority: u32,
     /// `cluster-seeds`.
     pub seeds: Vec<BusAddress>,
     /// `cluster-require-full-coverage`.
     pub require_full_coverage: bool,
-    /// Whether the bus uses TLS (`tls-cluster`): it decides which of the two ports for clients comes first.
+    /// Whether the bus uses TLS (`tls-cluster`). This decides which of the two client ports comes first.
     pub tls: bool,
     /// `cluster-announce-ip`, or empty: then our address is the one that others reach us at.
     pub announce_ip: Text,
-    /// The port for clients without TLS that others are told, or 0.
+    /// The announced client port without TLS, or 0.
     pub tcp_port: u16,
-    /// The port for clients with TLS that others are told, or 0.
+    /// The announced client port with TLS, or 0.
     pub tls_port: u16,
-    /// The port of the bus that others are told.
+    /// The announced bus port.
     pub bus_port: u16,
     /// `cluster-announce-hostname`, or empty.
     pub hostname: Text,
@@ -169,111 +170,111 @@ impl Default for Config {
     }
 }
 
-/// What happened.
+/// An event that the driver passes to the state machine.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// The connection asked for with [`Output::Connect`] stands.
+    /// The connection requested with [`Output::Connect`] is established.
     Connected {
-        /// The connection.
+        /// The connection to send on.
         conn: ConnId,
     },
     /// A peer connected.
     Accepted {
-        /// The connection.
+        /// The connection to send on.
         conn: ConnId,
-        /// Our end's address, by which the peer knows us.
+        /// The local address of the connection, by which the peer knows us.
         local_ip: Text,
         /// The peer's address.
         peer_ip: Text,
     },
     /// A connection could not be made, or ended.
     Disconnected {
-        /// The connection.
+        /// The connection to send on.
         conn: ConnId,
     },
     /// A message arrived.
     Message {
-        /// The connection.
+        /// The connection to send on.
         conn: ConnId,
-        /// The message.
+        /// The received message.
         message: Arc<Message>,
     },
-    /// How far replication is. The driver tells it before other inputs if it changed.
+    /// The progress of replication. If it has changed, the driver reports it before other inputs.
     Replication {
-        /// The offset: written as a master, applied as a replica.
+        /// The replication offset: written as a master, applied as a replica.
         offset: u64,
         /// As a replica: when the master was last heard from, on the monotonic clock; [`NEVER`] if we do not hold its data.
         master_heard_at: Ms,
     },
-    /// Writes are held back, as [`Output::HoldWrites`] asked; the offset stands still at this.
+    /// Writes are held back, as [`Output::HoldWrites`] asked, so the replication offset no longer advances.
     WritesHeld {
-        /// The offset.
+        /// The offset at which writes stopped.
         offset: u64,
     },
     /// A write of `nodes.conf` ended.
     Persisted {
         /// The number given with [`Output::Persist`].
         seq: u64,
-        /// The error's text if it failed.
+        /// The outcome of the write, with the error's text if it failed.
         result: Result<(), String>,
     },
 }
 
-/// What to do.
+/// An action for the driver to perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
     /// Connect; answer with `Connected` or `Disconnected`.
     Connect {
-        /// Names the connection.
+        /// The id of the new connection.
         conn: ConnId,
-        /// Where to.
+        /// The address to connect to.
         ip: Text,
-        /// The port of the bus.
+        /// The peer's bus port.
         port: u16,
     },
-    /// Close a connection. Nothing of it may be handed in afterwards.
+    /// Close a connection. The driver must pass no further input from it.
     Close {
-        /// The connection.
+        /// The connection to send on.
         conn: ConnId,
     },
     /// Send a message.
     Send {
-        /// The connection.
+        /// The connection to send on.
         conn: ConnId,
-        /// The message; one that goes to many is shared.
+        /// The message to send. One with many receivers is shared.
         message: Arc<Message>,
     },
     /// Write `nodes.conf`, safely against a power cut, and answer with `Persisted`. One at a time.
     Persist {
-        /// Names this write.
+        /// The sequence number of this write.
         seq: u64,
-        /// The whole file.
+        /// The full contents of the file.
         text: String,
     },
-    /// Be a replica of this master.
+    /// Become a replica of this master.
     Follow {
-        /// The master.
+        /// The master's id.
         node: NodeId,
-        /// Its address.
+        /// The master's address.
         ip: Text,
-        /// Its port for clients: with TLS if the bus uses it.
+        /// The master's client port: the TLS port if the bus uses TLS.
         port: u16,
     },
-    /// Be a master, and keep the data.
+    /// Become a master, and keep the data.
     Promote,
     /// Drop all data: the node leaves its cluster.
     DropData,
     /// Drop the keys of slots that now belong to another master.
     DropKeys {
-        /// The slots.
+        /// The slots whose keys are dropped.
         slots: Arc<SlotSet>,
     },
-    /// Hold back writes for so long, and answer with `WritesHeld` when none is under way any more.
+    /// Hold back writes for a limited time, and answer with `WritesHeld` once none is in progress.
     HoldWrites {
-        /// The longest time, in case nobody says [`Output::ReleaseWrites`].
+        /// The maximum duration of the hold, in case no [`Output::ReleaseWrites`] follows.
         for_ms: Ms,
     },
-    /// Take writes again.
+    /// Accept writes again.
     ReleaseWrites,
     /// Slots, nodes or the state changed: route by this map from now on.
     Route(Arc<SlotMap>),
@@ -286,15 +287,16 @@ pub enum Output {
     Log(LogLine),
 }
 
-/// A node's part in its cluster. See the module's head.
+/// The state machine of one node's cluster membership. See the module documentation.
 #[derive(Debug)]
 pub struct Cluster {
     config: Config,
     rng: Xoshiro256PlusPlus,
     now: Now,
-    /// One reading of both clocks, by which past events get their wall time. A fresh one would round differently each time.
+    /// One reading of both clocks, used to convert past events to wall time. A fresh reading would round differently
+    /// each time.
     clocks: Now,
-    /// When to look at the timers again, at the latest.
+    /// The deadline for the next check of the timers.
     due: Ms,
     members: Members,
     me: Key,
@@ -309,7 +311,7 @@ pub struct Cluster {
     forgotten: BTreeMap<NodeId, Ms>,
     offset: u64,
     master_heard_at: Ms,
-    /// When our master may next be asked out of turn who it is.
+    /// The earliest time for the next unscheduled PING that verifies our master's identity.
     next_probe_at: Ms,
     suspicions: Vec<Key>,
     election: election::Election,
@@ -324,8 +326,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// A node that knows what its `nodes.conf` says, or a new one without. `seed` seeds the generator that makes ids
-    /// and pauses.
+    /// Creates a node from its `nodes.conf`, or a new node if there is none. `seed` seeds the generator for ids and
+    /// random delays.
     pub fn new(config: Config, conf: Option<NodesConf>, seed: u64, now: Now) -> Cluster {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut members = Members::default();
@@ -371,11 +373,11 @@ impl Cluster {
         cluster
     }
 
-    /// Takes over changed directives.
+    /// Applies changed settings.
     pub fn configure(&mut self, now: Now, config: Config) {
         self.look_at_clock(now);
         if config.announce_ip != self.config.announce_ip {
-            // Without an announced address, the next PING that arrives tells ours.
+            // Without an announced address, we learn our own from the next PING that arrives.
             self.members[self.me].ip = Text::default();
         }
         self.config = config;
@@ -392,7 +394,7 @@ impl Cluster {
         self.finish();
     }
 
-    /// Takes in what happened, and does all that it makes due.
+    /// Handles an input, and performs all actions that it makes due.
     pub fn handle(&mut self, now: Now, input: Input) {
         self.look_at_clock(now);
         match input {
@@ -415,8 +417,8 @@ impl Cluster {
         self.finish();
     }
 
-    /// Does what the passing of time made due. Pending input is handed in before this is called, so that a message that
-    /// has arrived is never taken for missing.
+    /// Fires the timers that are due. The driver passes pending input first, so that a message that has arrived is
+    /// never treated as missing.
     pub fn handle_timeout(&mut self, now: Now) {
         self.look_at_clock(now);
         self.due = Ms::MAX;
@@ -436,7 +438,7 @@ impl Cluster {
         self.finish();
     }
 
-    /// The next thing to do.
+    /// The next action for the driver, if any.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.out.pop_front()
     }
@@ -451,7 +453,7 @@ impl Cluster {
         self.members[self.me].id
     }
 
-    /// What follows every input: whatever it made due.
+    /// Runs after every input, and performs the actions that it made due.
     fn finish(&mut self) {
         self.tell_suspicions();
         self.advance_hand_over();
@@ -462,8 +464,8 @@ impl Cluster {
         self.publish_map();
     }
 
-    /// Notes the time, and how late we are: who could not look at its clock holds the silence of that time against
-    /// nobody.
+    /// Records the time. If we are running late, the other nodes' silence during that delay is not counted against
+    /// them.
     fn look_at_clock(&mut self, now: Now) {
         let late = now.ms.saturating_sub(self.due.max(self.now.ms));
         self.now = now;
@@ -479,7 +481,7 @@ impl Cluster {
         self.due = self.due.min(at);
     }
 
-    /// What clients are told or the file says has changed.
+    /// Marks the cluster state, the slot map and `nodes.conf` as dirty.
     fn changed(&mut self) {
         self.state.dirty = true;
         self.disk.dirty = true;
@@ -490,12 +492,12 @@ impl Cluster {
         self.out.push_back(Output::Log(LogLine { level, text }));
     }
 
-    /// A number below `n`.
+    /// A random number below `n`.
     fn random(&mut self, n: Ms) -> Ms {
         if n == 0 { 0 } else { self.rng.random_range(0..n) }
     }
 
-    /// How a node is named in the log: its id, and the name that people gave it.
+    /// A node's name in the log: its id, and its human-readable name.
     fn name(&self, key: Key) -> String {
         let node = &self.members[key];
         format!("{} ({})", node.id, node.nodename)

@@ -3,10 +3,11 @@
 //! Each node opens a connection to each other one and sends its PINGs there; the answers come back the same way. So two
 //! connections join any two nodes, and a message to a node may take either.
 //!
-//! The masters decide that a master has failed, so they ask each other a twentieth of the node timeout after the last answer, where
-//! Redis takes a half. The first PING that a dead master leaves unanswered is then sent soon after its death, and the timeout that
-//! begins there ends when it should (`failure`). Other PINGs leave with the first timer after a third of the node timeout or a
-//! second. With many nodes that would be too much traffic: a node sends no more than some 200 PINGs a second.
+//! The masters decide that a master has failed, so they ping each other a twentieth of the node timeout after the last
+//! answer, where Redis waits half of it. The first PING that a dead master leaves unanswered is then sent soon after
+//! its death, and the timeout that begins there ends when it should (`failure`). Other PINGs are sent with the first
+//! timer after a third of the node timeout or a second. With many nodes that would be too much traffic, so a node sends
+//! at most about 200 PINGs a second.
 
 use std::sync::Arc;
 
@@ -17,27 +18,28 @@ use super::{Cluster, ConnId, Level, Ms, Output};
 
 /// Lateness below this is scheduling noise.
 pub(super) const LATENESS_SLACK_MS: Ms = 50;
-/// A stall of the process is logged from half the node timeout on, within these bounds.
+/// A stall of the process is logged if it lasts at least half the node timeout, clamped to these bounds.
 const STALL_MS: std::ops::RangeInclusive<Ms> = 250..=2000;
-/// How long a failed attempt to connect bars the next one: a tenth of the node's silence, within these bounds.
+/// The delay after a failed connection attempt: a tenth of the time for which the node has been silent, within these
+/// bounds.
 const RETRY_MS: Ms = 100;
 const LONGEST_RETRY_MS: Ms = 1000;
-/// The shortest time that a node has to tell its id after a MEET.
+/// The minimum time that a node is given to send its id after a MEET.
 const MIN_HANDSHAKE_MS: Ms = 1000;
-/// How often the node that was silent longest is asked whatever the timeout is, and other slow matters are seen to.
+/// The interval for slow periodic work, such as pinging the longest-silent node regardless of the timeout.
 const ROUND_MS: Ms = 1000;
-/// The time between two PINGs of a node to whomever, at least.
+/// The minimum time between two PINGs that a node sends, to any peers.
 const PING_SPACING_MS: Ms = 5;
-/// From this many nodes on, the answers that others got count as well.
+/// From this cluster size on, PONGs that other nodes received count as well.
 pub(super) const LARGE: usize = 100;
 
-/// A connection that stands.
+/// An established connection.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Conn {
-    /// Who is at the other end, as far as that is known.
+    /// The node at the other end, if known.
     pub node: Option<Key>,
     pub since: Ms,
-    /// When it last brought a message of a member.
+    /// When a member's message last arrived on this connection.
     pub heard_at: Ms,
     pub local_ip: Text,
     pub peer_ip: Text,
@@ -51,7 +53,7 @@ pub(super) struct Traffic {
 }
 
 impl Cluster {
-    /// Does what is due for one node, and notes when something will be.
+    /// Performs the actions that are due for one node, and sets the timer for the next.
     pub(super) fn tend(&mut self, key: Key) {
         let now = self.now.ms;
         let node = &self.members[key];
@@ -74,7 +76,7 @@ impl Cluster {
         let node = &mut self.members[key];
         let Some(link) = node.link else {
             if !node.has_address() {
-                // It cannot be asked, and its silence counts all the same.
+                // A node without an address cannot be pinged, but its silence still counts.
                 node.asked_at.get_or_insert(now);
                 return;
             }
@@ -85,10 +87,10 @@ impl Cluster {
             return self.connect(key);
         };
         let Some(asked_at) = node.asked_at else { return };
-        // Both ends may live, and only the connection be broken: a new one tells.
+        // Both nodes may be alive and only the connection broken: reconnecting shows which.
         let link_timeout = if link.up { timeout } else { timeout / 2 };
         let silent = (link.since + link_timeout).max(asked_at.max(node.heard_at) + timeout / 2);
-        // A node that talks to us and never answers has lost the question.
+        // A node that sends us messages but never answers has lost our PING.
         let end = silent.min(link.since.max(asked_at) + 2 * timeout);
         if end <= now {
             self.close(link.conn);
@@ -103,7 +105,7 @@ impl Cluster {
         let conn = ConnId::Out(self.next_conn);
         let now = self.now.ms;
         let node = &mut self.members[key];
-        // If no connection can be made, no PING will be sent: its silence counts all the same.
+        // If no connection can be made, no PING will be sent, but the node's silence still counts.
         node.asked_at.get_or_insert(now);
         node.link = Some(Link { conn, up: false, since: now });
         let (ip, port) = (node.ip.clone(), node.bus_port);
@@ -112,7 +114,7 @@ impl Cluster {
         self.wake_at(now + self.config.node_timeout_ms / 2);
     }
 
-    /// Closes a connection of either kind.
+    /// Closes an inbound or outbound connection.
     pub(super) fn close(&mut self, conn: ConnId) {
         if self.lose(conn).is_some() {
             self.out.push_back(Output::Close { conn });
@@ -131,14 +133,14 @@ impl Cluster {
         Ok(())
     }
 
-    /// How a connection is named in the log.
+    /// A connection's name in the log.
     pub fn describe_link(&self, conn: ConnId) -> String {
         let direction = if let ConnId::In(_) = conn { "from" } else { "to" };
         let node = self.conns.get(&conn).and_then(|conn| conn.node);
         format!("{direction} node {}", node.map_or("", |key| self.members[key].id.as_str()))
     }
 
-    /// Forgets a connection, and says to whom it was.
+    /// Forgets a connection, and returns the node at its other end.
     fn lose(&mut self, conn: ConnId) -> Option<Option<Key>> {
         let key = self.conns.remove(&conn)?.node;
         if let Some(key) = key {
@@ -165,7 +167,8 @@ impl Cluster {
 
     pub(super) fn disconnected(&mut self, conn: ConnId) {
         let now = self.now.ms;
-        // A proxy in front of a dead node accepts every connection and closes it: only one that brought an answer has stood.
+        // A proxy in front of a dead node accepts every connection and closes it, so a connection counts as established
+        // only if it brought an answer.
         let stood = |node: &Node| {
             node.link.is_some_and(|link| link.conn == conn && link.up && node.pong_at >= Some(link.since))
         };
@@ -195,7 +198,7 @@ impl Cluster {
         }
     }
 
-    /// A node has answered: sets the timer for its next PING, if that has to leave on time.
+    /// After a node has answered, sets the timer for its next PING, if that must be sent on time.
     pub(super) fn plan_ping(&mut self, key: Key) {
         let node = &self.members[key];
         if self.is_watched(node) || self.config.ping_interval_ms.is_some() {
@@ -203,10 +206,11 @@ impl Cluster {
         }
     }
 
-    /// How early a PING leaves. In a large cluster all hear of the same last answer, and would ask that node at the same moment. So
-    /// each pair of nodes has a lead of its own, and the answers to the first few spare the others their PING.
+    /// How much earlier than its interval a PING is sent. In a large cluster all nodes learn of the same last PONG, and
+    /// would ping that node at the same moment. So each pair of nodes has its own lead, and the answers to the first
+    /// few PINGs spare the others theirs.
     fn ping_lead(&self, node: &Node, interval: Ms) -> Ms {
-        // Gossip tells times in whole seconds, so it spares nothing at shorter intervals.
+        // Gossip carries times in whole seconds, so it saves no PINGs at shorter intervals.
         if self.members.len() < LARGE || interval < 2 * ROUND_MS {
             return 0;
         }
@@ -216,7 +220,7 @@ impl Cluster {
         (pair >> 32) % (interval / 3 + 1)
     }
 
-    /// How late a PING may leave. The timer looks at every node, so in a large cluster it sends many at a time.
+    /// How late a PING may be sent. The timer checks every node, so in a large cluster it sends many PINGs at a time.
     fn ping_slack(&self) -> Ms {
         let nodes = self.members.len();
         if nodes < LARGE { 0 } else { (nodes as Ms / 10).min(self.config.node_timeout_ms / 50) }
@@ -243,7 +247,7 @@ impl Cluster {
         self.wake_at(asked_at + self.config.node_timeout_ms / 2);
     }
 
-    /// What can wait for a second.
+    /// Does the periodic work that is due once a second.
     pub(super) fn make_rounds(&mut self) {
         let now = self.now.ms;
         if self.next_round_at <= now {
@@ -262,7 +266,7 @@ impl Cluster {
         self.wake_at(self.next_round_at);
     }
 
-    /// Silence during a time in which we did not listen means nothing.
+    /// Discounts the other nodes' silence during a time in which this process was stalled.
     pub(super) fn excuse(&mut self, late: Ms) {
         let now = self.now.ms;
         for (_, node) in self.members.iter_mut() {
@@ -272,7 +276,7 @@ impl Cluster {
         if late >= self.config.node_timeout_ms / 2 {
             self.state.doubt(now);
         }
-        // Without connections nobody has missed us: a master opens none until it has loaded its data.
+        // Without connections no node has noticed the stall: a master opens none until it has loaded its data.
         if late >= (self.config.node_timeout_ms / 2).clamp(*STALL_MS.start(), *STALL_MS.end())
             && !self.conns.is_empty()
         {
@@ -285,7 +289,7 @@ impl Cluster {
         }
     }
 
-    /// Takes in a message: first what its header tells, then what it is for.
+    /// Processes a message: first its header, then its body.
     pub(super) fn message(&mut self, conn: ConnId, message: &Arc<Message>) {
         let Message { header, body } = &**message;
         if !self.conns.contains_key(&conn) {
@@ -323,8 +327,8 @@ impl Cluster {
         }
     }
 
-    /// Notes who is at the other end of a connection that a peer opened. A newer one takes the place of the older, whose
-    /// end may not have arrived yet.
+    /// Records which node opened an inbound connection. A newer connection replaces the older one, whose close may not
+    /// have arrived yet.
     fn know_link(&mut self, conn: ConnId, sender: Key) {
         if let (ConnId::In(_), Some(known)) = (conn, self.conns.get_mut(&conn))
             && known.node != Some(sender)
@@ -332,7 +336,7 @@ impl Cluster {
             if let Some(other) = known.node.replace(sender) {
                 self.members[other].inbound = None;
             }
-            // A node that connects to us is back: ours to it need not wait for the end of a long pause.
+            // A node that connects to us is back, so our connection to it need not wait out a long retry delay.
             if self.members[sender].link.is_none() {
                 self.members[sender].retry_at = 0;
                 self.wake_at(self.now.ms);
@@ -358,7 +362,7 @@ impl Cluster {
         }
     }
 
-    /// What every message of ours tells.
+    /// Builds the header for our messages.
     pub(super) fn header(&self) -> Header {
         let me = &self.members[self.me];
         let told = self.disk.told();
@@ -399,7 +403,7 @@ impl Cluster {
         self.out.push_back(Output::Send { conn, message });
     }
 
-    /// Sends to one node, if there is a way.
+    /// Sends a message to one node, if there is a connection to it.
     pub(super) fn tell(&mut self, key: Key, body: Body) {
         if let Some(conn) = self.members[key].reachable() {
             self.send(conn, body);
@@ -420,7 +424,7 @@ impl Cluster {
         }
     }
 
-    /// Tells everybody what we own now, unasked.
+    /// Announces our current claim to all nodes, unsolicited.
     pub(super) fn announce(&mut self) {
         let keys: Vec<Key> =
             self.members.iter().filter(|(_, node)| !node.handshake).map(|(key, _)| key).collect();
@@ -431,8 +435,8 @@ impl Cluster {
         }
     }
 
-    /// Hands a message of a client to subscribers elsewhere: to all nodes, or for a sharded channel to those of our
-    /// shard. It takes our own connections only: over two, a later message could overtake it.
+    /// Forwards a client's message to remote subscribers: to all nodes, or for a sharded channel to those of our shard.
+    /// Only outbound connections are used: over two connections, a later message could overtake it.
     pub fn publish(&mut self, sharded: bool, channel: Vec<u8>, message: Vec<u8>) {
         let body = Body::Publish { sharded, channel, message };
 

@@ -1,14 +1,16 @@
 //! CLUSTER FAILOVER: a replica takes over from a master that works, without losing a write.
 //!
 //! 1. The replica tells its master that it wants to take over.
-//! 2. The master holds writes back. When none is under way any more, it tells its offset, which now stands still.
-//! 3. The replica applies the stream up to that offset, and then stands for election. Voters vote although the master
-//!    is up, since the request is marked.
-//! 4. The old master hears of the new epoch, becomes a replica, and lets the held clients go where the slots are.
+//! 2. The master holds writes back. When none is in progress any more, it sends its offset, which no longer advances.
+//! 3. The replica applies the stream up to that offset, and then runs for election. Voters vote although the master is
+//!    up, since the request is marked.
+//! 4. The old master learns of the new epoch, becomes a replica, and redirects the held clients to the slots' new
+//!    owner.
 //!
 //! If that takes too long, the replica gives up a moment before the master takes writes again.
 //!
-//! A master that shuts down can ask a replica to begin. It sends the message of step 1 the other way, where Redis passes over it.
+//! A master that shuts down can ask a replica to begin. It sends the message of step 1 in the opposite direction, which
+//! Redis ignores.
 
 use super::id::NodeId;
 use super::members::Key;
@@ -17,32 +19,32 @@ use super::{Cluster, Level, Ms, NEVER, Now, Output};
 
 /// How long a master waits for its successor.
 const GIVE_MS: Ms = 5000;
-/// How long a replica tries: less, so that its claim is written and told before the master takes writes again. Only a disk or a
-/// network that stalls for the difference breaks that.
+/// The replica's timeout. It is shorter than the master's, so that its claim is written and announced before the master
+/// accepts writes again. Only a disk or a network that stalls for the difference breaks that.
 const TAKE_MS: Ms = 4500;
-/// How long clients are held at most if nobody lets them go, in times of [`GIVE_MS`].
+/// The maximum time for which clients are held if they are never released, in multiples of [`GIVE_MS`].
 const HOLD: Ms = 2;
-/// How often the master repeats where the stream stands.
+/// The interval at which the master resends its paused offset.
 const REPEAT_MS: Ms = 100;
 
 /// A failover that an operator asked for.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum HandOver {
-    /// None.
+    /// No manual failover is in progress.
     None,
-    /// We are the replica.
+    /// This node is the replica that takes over.
     Taking {
         until: Ms,
-        /// Where the master's stream stands still, or nothing while it does not.
+        /// The offset at which the master has paused its stream, or `None` until it has.
         master_offset: Option<u64>,
-        /// Do not ask the master.
+        /// Take over without asking the master.
         forced: bool,
     },
-    /// We are the master.
+    /// This node is the master that hands over.
     Giving {
         until: Ms,
         to: NodeId,
-        /// No write is under way any more.
+        /// Writes are held back, and none is still in progress.
         held: bool,
     },
 }
@@ -58,7 +60,8 @@ impl Cluster {
         let what = if forced { "Forced failover" } else { "Manual failover" };
         self.log(Level::Notice, format!("{what} user request accepted."));
         if !forced && let Some(conn) = self.members[master].reachable() {
-            // The master passes over the request of a node that it does not know as its replica yet.
+            // Send a heartbeat first: the master ignores the request of a node that it does not yet know as its
+            // replica.
             self.heartbeat(conn, Some(master), Heartbeat::Pong);
             self.send(conn, Body::HandOver);
         }
@@ -77,7 +80,7 @@ impl Cluster {
         self.finish();
     }
 
-    /// A master asks us to take over. If we are not in sync, we would only hold up its writes.
+    /// Handles our master's request that we take over. If we are not in sync, we would only hold up its writes.
     pub(super) fn mastership_offered(&mut self, from: Key) {
         let is_ours = self.members[self.me].master() == Some(from);
         if is_ours && self.hand_over == HandOver::None && self.master_heard_at != NEVER {
@@ -86,7 +89,7 @@ impl Cluster {
         }
     }
 
-    /// Whether we may stand for election although our master is up.
+    /// Whether we may run for election although our master is up.
     pub(super) fn may_take_over(&self) -> bool {
         match self.hand_over {
             HandOver::Taking { forced, master_offset, .. } => {
@@ -98,27 +101,29 @@ impl Cluster {
         }
     }
 
-    /// Whether our time is over, though the timer has not told yet: the master may take writes again.
+    /// Whether the takeover's deadline has passed, even if its timer has not fired yet: the master may accept writes
+    /// again.
     pub(super) fn is_late_to_take_over(&self) -> bool {
         matches!(self.hand_over, HandOver::Taking { until, .. } if until <= self.now.ms)
     }
 
-    /// Whether a manual failover waits for replication to reach an offset. The driver then tells each new one at once.
+    /// Whether a manual failover is waiting for replication to reach an offset. The driver then reports each new offset
+    /// at once.
     pub fn awaits_offset(&self) -> bool {
         matches!(self.hand_over, HandOver::Taking { forced: false, .. })
     }
 
-    /// Whether our offset stands still.
+    /// Whether writes are paused, so that our offset does not advance.
     pub(super) fn is_paused(&self) -> bool {
         matches!(self.hand_over, HandOver::Giving { held: true, .. })
     }
 
-    /// One of our replicas wants to take over.
+    /// Handles the request of one of our replicas to take over.
     pub(super) fn hand_over_wanted(&mut self, from: Key) {
         if self.members[from].master() != Some(self.me) || self.members[self.me].is_replica() {
             return;
         }
-        // A hand-over that is under way is replaced, not ended: its end would let the writes go.
+        // A handover in progress is replaced, not ended: ending it would release the writes.
         let until = self.now.ms + GIVE_MS;
         self.hand_over = HandOver::Giving { until, to: self.members[from].id, held: false };
         self.wake_at(until);
@@ -143,7 +148,7 @@ impl Cluster {
         }
     }
 
-    /// Our master told where its stream stands still.
+    /// Handles the offset at which our master has paused its stream.
     pub(super) fn master_paused(&mut self, from: Key, offset: u64) {
         if let HandOver::Taking { master_offset: known @ None, .. } = &mut self.hand_over
             && self.members[self.me].master() == Some(from)
@@ -159,14 +164,14 @@ impl Cluster {
         if let HandOver::Taking { until, forced: false, master_offset: Some(_) } = self.hand_over
             && self.may_take_over()
         {
-            // From here on it is as if no offset had to be waited for.
+            // The offset is reached, so continue as in a forced failover.
             self.hand_over = HandOver::Taking { until, forced: true, master_offset: None };
             let text = "All master replication stream processed, manual failover can start.";
             self.log(Level::Notice, text.into());
         }
     }
 
-    /// Repeats the offset, and gives up when it takes too long.
+    /// Resends the paused offset, and aborts a handover that takes too long.
     pub(super) fn time_hand_over(&mut self) {
         let (HandOver::Taking { until, .. } | HandOver::Giving { until, .. }) = self.hand_over else {
             return;
@@ -182,10 +187,10 @@ impl Cluster {
         }
     }
 
-    /// Ends it, whatever came of it.
+    /// Ends the handover, whatever its outcome.
     pub(super) fn end_hand_over(&mut self) {
         if let HandOver::Giving { .. } = self.hand_over {
-            // Only after the new map: the clients must not write here if the slots are elsewhere now.
+            // Release writes only after the new map is published: clients must not write here if the slots have moved.
             self.map.release_writes = true;
         }
         self.hand_over = HandOver::None;

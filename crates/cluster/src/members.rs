@@ -12,34 +12,34 @@ use super::message::{Flags, Standing, Text};
 use super::strangers::Twin;
 use super::{ConnId, Ms};
 
-/// More nodes than this are not taken up. Each needs a slot to be of use, and there are 16384.
+/// The maximum number of nodes in the table. Each needs a slot to be of use, and there are 16384.
 pub(super) const MAX_NODES: usize = 16384;
 
-/// A node's place in the table, valid as long as the node is known.
+/// A node's index in the table, valid as long as the node is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Key(pub u16);
 
-/// What a node does.
+/// A node's role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// It serves slots, or could.
+    /// The node serves slots, or could.
     Master,
-    /// It follows a master, which may not be known here yet.
+    /// The node follows a master, which may not be known here yet.
     Replica(Option<Key>),
 }
 
-/// How a node does, as seen from here.
+/// A node's health, as seen from here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Health {
-    /// It answers.
+    /// The node answers.
     Up,
-    /// PFAIL: it has not answered this node for the node timeout.
+    /// PFAIL: the node has not answered us for the node timeout.
     Suspected,
-    /// FAIL: a majority of the masters suspects it.
+    /// FAIL: a majority of the masters suspects the node.
     Failed,
 }
 
-/// What is known of a node.
+/// This node's record of a cluster member.
 #[derive(Clone, Debug)]
 pub(super) struct Node {
     pub id: NodeId,
@@ -52,60 +52,60 @@ pub(super) struct Node {
     pub nodename: Text,
     pub role: Role,
     pub health: Health,
-    /// Since when its health is not [`Health::Up`].
+    /// The time since which the node's health has not been [`Health::Up`].
     pub ailing_since: Ms,
-    /// Since when it has failed.
+    /// When the node was marked as failed.
     pub failed_at: Ms,
-    /// Its true id is not known yet; the one here is made up.
+    /// The node's real id is not known yet; the one here is a placeholder.
     pub handshake: bool,
-    /// It does not know us yet: the first message is a MEET.
+    /// The node does not know us yet, so our first message is a MEET.
     pub meet: bool,
     /// The handshake began with an operator's CLUSTER MEET on this node.
     pub by_hand: bool,
-    /// Only gossip has told of it: nothing has come from the node itself.
+    /// The node is known only from gossip: nothing has come from the node itself.
     pub hearsay: bool,
-    /// The other node that last answered at its address.
+    /// The other node that last answered at this node's address.
     pub displaced_by: Option<NodeId>,
-    /// A second process that uses its id.
+    /// A second process that uses this node's id.
     pub twin: Option<Twin>,
     pub no_failover: bool,
-    /// Its `cluster-replica-priority`. Only the replicas of one master tell each other.
+    /// The node's `cluster-replica-priority`. Only replicas of the same master send it to each other.
     pub priority: u32,
-    /// As a replica: what it knows of its data.
+    /// For a replica: what it reports about its data.
     pub standing: Standing,
     pub migrate_to: bool,
-    /// It reads extensions of heartbeats.
+    /// The node reads heartbeat extensions.
     pub extensions: bool,
-    /// It understands refused votes.
+    /// The node understands vote refusals.
     pub refusals: bool,
     pub config_epoch: u64,
-    /// When its epoch was last seen to rise.
+    /// When the node's epoch was last seen to rise.
     pub epoch_rose_at: Ms,
     pub slots: Arc<SlotSet>,
     pub slot_count: u16,
-    /// The slots in its last heartbeat. They are kept only while this node takes part in a migration.
+    /// The slots in the node's last heartbeat. They are kept only while we take part in a migration.
     pub claimed: Option<Arc<SlotSet>>,
     pub created_at: Ms,
-    /// Since when an answer is awaited: since a PING was sent, or could not be sent for want of a connection.
+    /// The time since which we await an answer: when a PING was sent, or could not be sent for lack of a connection.
     pub asked_at: Option<Ms>,
     pub pong_at: Option<Ms>,
-    /// When it last answered us at its present address. Unlike `pong_at`, gossip never moves this.
+    /// When the node last answered us at its current address. Unlike `pong_at`, gossip never updates this.
     pub answered_at: Option<Ms>,
-    /// When anything last came from it.
+    /// When any message last came from the node.
     pub heard_at: Ms,
     pub offset: u64,
     pub offset_at: Ms,
-    /// Which of its replicas got our vote last, and when.
+    /// The replica of this master that last got our vote, and when.
     pub voted: Option<(Key, Ms)>,
-    /// Since when this master has slots, and no replica that works.
+    /// The time since which this master has had slots but no working replica.
     pub orphaned_since: Option<Ms>,
-    /// Which masters suspect it, and when they last said so.
+    /// The masters that suspect the node, and when each last reported it.
     pub reports: Vec<(Key, Ms)>,
-    /// Our connection to it.
+    /// Our outbound connection to the node.
     pub link: Option<Link>,
-    /// When to connect again.
+    /// The time of the next connection attempt.
     pub retry_at: Ms,
-    /// Its connection to us.
+    /// The node's inbound connection to us.
     pub inbound: Option<ConnId>,
 }
 
@@ -180,7 +180,7 @@ impl Node {
         }
     }
 
-    /// Whether it takes part in decisions: those are made by the masters that have slots.
+    /// Whether the node has a vote: only masters with slots do.
     pub fn is_voter(&self) -> bool {
         self.is_master() && self.slot_count > 0
     }
@@ -197,12 +197,12 @@ impl Node {
         !self.ip.is_empty() && self.bus_port != 0
     }
 
-    /// The connection to reach it over, if one stands: rather ours than its.
+    /// An established connection to the node, if any: preferably the outbound one.
     pub fn reachable(&self) -> Option<ConnId> {
         self.link.filter(|link| link.up).map(|link| link.conn).or(self.inbound)
     }
 
-    /// What is told and shown of it, besides `MYSELF`.
+    /// The node's flags as sent and shown, except `MYSELF`.
     pub fn flags(&self) -> Flags {
         let role = if self.is_master() { Flags::MASTER } else { Flags::REPLICA };
         let health = match self.health {
@@ -210,7 +210,7 @@ impl Node {
             Health::Suspected => Flags::SUSPECTED,
             Health::Failed => Flags::FAILED,
         };
-        // What it does is known only after the handshake.
+        // The node's role is known only after the handshake.
         let role = Flags::when(role, !self.handshake);
         role | health
             | Flags::when(Flags::HANDSHAKE, self.handshake)
@@ -220,7 +220,7 @@ impl Node {
     }
 }
 
-/// All nodes, by place and by id.
+/// All nodes, by index and by id.
 #[derive(Debug, Default)]
 pub(super) struct Members {
     table: Slab<Node>,
@@ -228,7 +228,7 @@ pub(super) struct Members {
 }
 
 impl Members {
-    /// Takes a node up, unless there is no room. Its id must be new.
+    /// Adds a node, unless the table is full. Its id must be new.
     pub fn add(&mut self, node: Node) -> Option<Key> {
         if self.table.len() >= MAX_NODES {
             return None;
@@ -240,14 +240,14 @@ impl Members {
         Some(key)
     }
 
-    /// Drops a node. The caller has removed all that refers to it.
+    /// Removes a node. The caller has removed all references to it.
     pub fn remove(&mut self, key: Key) -> Node {
         let node = self.table.remove(key.0.into());
         self.ids.remove(&node.id);
         node
     }
 
-    /// Gives a node its true id.
+    /// Replaces a node's placeholder id with its real one.
     pub fn rename(&mut self, key: Key, id: NodeId) {
         let old = std::mem::replace(&mut self[key].id, id);
         self.ids.remove(&old);
@@ -290,7 +290,7 @@ impl Members {
         self.iter().filter(move |(_, node)| node.role == Role::Replica(Some(master)))
     }
 
-    /// The masters that decide.
+    /// The masters that have a vote.
     pub fn voters(&self) -> impl Iterator<Item = (Key, &Node)> {
         self.iter().filter(|(_, node)| node.is_voter())
     }

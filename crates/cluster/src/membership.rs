@@ -1,8 +1,9 @@
-//! Who belongs to the cluster: how nodes meet, move, change roles, and are forgotten.
+//! Cluster membership: how nodes meet, move, change roles, and are forgotten.
 //!
-//! A node joins through a handshake. Somebody is told its address (CLUSTER MEET) and sends a MEET there; the receiver
-//! sends a PING back over a connection of its own. Until the answer tells its id, a node stands in the table under a
-//! made-up one. From then on the two trust each other's gossip, so both clusters become one. `strangers` says who is kept out.
+//! A node joins through a handshake. A member is given its address (CLUSTER MEET) and sends a MEET there; the receiver
+//! sends a PING back over a connection of its own. Until the answer reveals its id, a node is listed in the table under
+//! a placeholder id. From then on the two trust each other's gossip, so both clusters become one. `strangers` says
+//! which nodes are kept out.
 
 use std::sync::Arc;
 
@@ -14,11 +15,12 @@ use super::message::{Extension, Flags, Gossip, Header, Heartbeat, Text};
 use super::nodes_conf::{NodeLine, NodesConf};
 use super::{Cluster, ConnId, Level, Ms, Output};
 
-/// How long a forgotten node is not taken up again, so that an operator can tell all others to forget it.
+/// The time during which a forgotten node is not added again, so that an operator can tell all other nodes to forget
+/// it.
 const FORGET_FOR_MS: Ms = 60_000;
 
 impl Cluster {
-    /// Begins to make a node known to us and us to it. Nothing happens if that is under way.
+    /// Starts a handshake with the node at this address, unless one is in progress.
     pub(super) fn meet(&mut self, ip: Text, [tcp_port, tls_port, bus_port]: [u16; 3], first_word: bool) {
         let under_way = |node: &Node| {
             node.handshake && node.ip == ip && node.bus_port == bus_port && node.tcp_port == tcp_port
@@ -34,7 +36,7 @@ impl Cluster {
         }
     }
 
-    /// Takes in a PING, PONG or MEET, and answers it if it asks.
+    /// Processes a PING, PONG or MEET, and answers a PING or MEET.
     pub(super) fn take_heartbeat(
         &mut self,
         conn: ConnId,
@@ -74,13 +76,13 @@ impl Cluster {
             self.resolve_collision(sender, header.config_epoch);
             self.take_gossip(sender, gossip);
             self.take_extensions(sender, extensions);
-            // An extension may have had the sender forgotten.
+            // An extension may have caused the sender to be forgotten.
             if self.members.get(sender).is_some() {
                 self.follow_successor(sender, former_master);
                 self.copy_open_slots(conn, sender, extensions);
             }
         }
-        // What the sender must know of its own claims went out before this, so it reads that first.
+        // Any correction of the sender's claims was sent before this PONG, so the sender reads it first.
         if asks && self.conns.contains_key(&conn) {
             let to = sender.filter(|key| self.members.get(*key).is_some());
             let reads_extensions =
@@ -112,7 +114,7 @@ impl Cluster {
         }
     }
 
-    /// Holds who answers on a connection of ours against whom we wanted to reach.
+    /// Checks that the node answering on an outbound connection is the one that we meant to reach.
     fn check_identity(
         &mut self,
         conn: ConnId,
@@ -129,7 +131,7 @@ impl Cluster {
             return Err(Stranger);
         }
         if let Some(known) = sender {
-            // We knew it under its id all the time, perhaps at another address.
+            // The node was already known under its real id, perhaps at another address.
             let place = &self.members[wanted];
             let (ip, ports) = (place.ip.clone(), [place.tcp_port, place.tls_port, place.bus_port]);
             self.drop_node(wanted);
@@ -155,7 +157,7 @@ impl Cluster {
         self.note_epochs(key, header);
     }
 
-    /// A message with our own id: we met ourselves, or a copy of our `nodes.conf` is in use elsewhere.
+    /// Handles a message with our own id: we met ourselves, or a copy of our `nodes.conf` is in use elsewhere.
     pub(super) fn heard_myself(&mut self, conn: ConnId) {
         let wanted = self.conns.get(&conn).and_then(|c| c.node);
         match wanted {
@@ -197,7 +199,7 @@ impl Cluster {
     /// Notes whether the sender is a master, or whose replica it is.
     fn note_role(&mut self, sender: Key, header: &Header) {
         let Some(master) = header.master else {
-            // Without slots it may have been reset, which lowers its epoch as well.
+            // A sender without slots may have been reset, which also lowers its epoch.
             if !self.is_overtaken(sender, header) || header.slots.is_empty() {
                 self.set_master_role(sender);
             }
@@ -207,7 +209,7 @@ impl Cluster {
         let node = &self.members[sender];
         if node.is_master() {
             let same_shard = master.is_some_and(|master| self.members[master].shard == node.shard);
-            // Two connections join us, so an older message may come after a newer one.
+            // There are two connections between us and the sender, so an older message may arrive after a newer one.
             if same_shard && node.slot_count > 0 && node.config_epoch > header.config_epoch {
                 return;
             }
@@ -232,7 +234,8 @@ impl Cluster {
         }
     }
 
-    /// A former master speaks for its new one, so that the slots are not without an owner until that one is heard.
+    /// Gives a former master's slots to its new master, so that they are not unowned until that master's own claim
+    /// arrives.
     fn pass_slots_on(&mut self, former: Key, master: Key, header: &Header) {
         let (old, new) = (&self.members[former], &self.members[master]);
         if old.shard != new.shard && old.slots.common(&header.slots).is_empty() {
@@ -242,7 +245,7 @@ impl Cluster {
             let id = new.id;
             self.updated(&id, header.config_epoch, &header.slots);
         } else if new.config_epoch == header.config_epoch && old.config_epoch < new.config_epoch {
-            // A message without claims has told us the new master's epoch already.
+            // We already learned the new master's epoch from a message without claims.
             let mut slots = old.slots.common(&header.slots);
             slots.extend(&new.slots.without(&self.table.unclaimed));
             self.set_master_role(master);
@@ -253,13 +256,14 @@ impl Cluster {
     pub(super) fn set_master_role(&mut self, key: Key) {
         if let Role::Replica(master) = self.members[key].role {
             self.set_role(key, Role::Master);
-            // It had a master with replicas, so the slots are meant to have some.
+            // The promoted node's shard had replicas, so it is a target for replica migration.
             self.members[key].migrate_to = master.is_some();
             self.changed();
         }
     }
 
-    /// Changes what a node is. A master that has had replicas is meant to have some, unless they left it for another.
+    /// Changes a node's role. A master that has had replicas is a target for replica migration, unless they left it for
+    /// another master.
     pub(super) fn set_role(&mut self, key: Key, role: Role) {
         let before = std::mem::replace(&mut self.members[key].role, role);
         if key == self.me {
@@ -274,7 +278,7 @@ impl Cluster {
         }
     }
 
-    /// Removes a node and all that refers to it.
+    /// Removes a node and all references to it.
     pub(super) fn drop_node(&mut self, key: Key) {
         let node = &self.members[key];
         let conns = [node.link.map(|link| link.conn), node.inbound];
@@ -294,7 +298,7 @@ impl Cluster {
         }
     }
 
-    /// Drops a node, and does not take it up again for a while. Others are told to do the same.
+    /// Removes a node, and does not add it again for a while. Other nodes are told to do the same.
     pub(super) fn forget(&mut self, key: Key) {
         self.forgotten.insert(self.members[key].id, self.now.ms + FORGET_FOR_MS);
         self.drop_node(key);
@@ -309,7 +313,7 @@ impl Cluster {
         }
     }
 
-    /// Takes over what `nodes.conf` says. How the others do is found out anew.
+    /// Loads the state from `nodes.conf`. The other nodes' health is determined anew.
     pub(super) fn load(&mut self, conf: NodesConf) {
         let now = self.now.ms;
         self.current_epoch = conf.nodes.iter().map(|n| n.config_epoch).fold(conf.current_epoch, u64::max);
@@ -338,7 +342,7 @@ impl Cluster {
             if line.flags.any(Flags::REPLICA) {
                 self.set_role(key, Role::Replica(master));
             }
-            // Files of Redis 7.0 and older know no shards: a replica belongs to its master's.
+            // Files of Redis 7.0 and older have no shard ids: a replica belongs to its master's shard.
             let of_master =
                 conf.nodes.iter().find(|n| Some(n.id) == line.master).map(|m| m.shard.unwrap_or(m.id));
             self.members[key].shard = line.shard.or(of_master).unwrap_or(line.id);
@@ -356,7 +360,7 @@ impl Cluster {
         }
     }
 
-    /// What `nodes.conf` is to say.
+    /// The contents to write to `nodes.conf`.
     pub(super) fn conf(&self) -> NodesConf {
         NodesConf {
             current_epoch: self.current_epoch,
@@ -370,7 +374,7 @@ impl Cluster {
         }
     }
 
-    /// What `nodes.conf` and CLUSTER NODES say of a node.
+    /// A node's line in `nodes.conf` and CLUSTER NODES.
     pub(super) fn line(&self, key: Key) -> NodeLine {
         let node = &self.members[key];
         let mine = key == self.me;
@@ -399,7 +403,8 @@ impl Cluster {
         }
     }
 
-    /// Leaves the cluster: an empty master that knows nobody. `hard` takes a new id and begins with epoch 0 as well.
+    /// Leaves the cluster and becomes an empty master that knows no other node. `hard` also takes a new id and resets
+    /// the epoch to 0.
     pub(super) fn reset(&mut self, hard: bool) {
         if self.members[self.me].is_replica() {
             self.set_master_role(self.me);
@@ -418,7 +423,7 @@ impl Cluster {
         self.electorate = 0;
         let me = &mut self.members[self.me];
         (me.migrate_to, me.health) = (false, Health::Up);
-        // Its old shard goes on without it.
+        // Take a new shard id: the old shard continues without this node.
         me.shard = NodeId::random(&mut self.rng);
         if hard {
             (self.current_epoch, self.last_vote_epoch) = (0, 0);
@@ -433,10 +438,10 @@ impl Cluster {
     }
 }
 
-/// Who answers is not whom we wanted to reach.
+/// The error for an answer from a node other than the one that we meant to reach.
 struct Stranger;
 
-/// What a node owns, or whose replica it is: the part of its state that others act on.
+/// A node's slots, or its master if it is a replica: the part of its state that other nodes act on.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Claim {
     pub master: Option<NodeId>,
@@ -445,7 +450,7 @@ pub(super) struct Claim {
 }
 
 impl Cluster {
-    /// What we own now; of a replica, what its master owns.
+    /// Our current claim. A replica claims what its master owns.
     pub(super) fn claim(&self) -> Claim {
         let me = &self.members[self.me];
         match me.master() {

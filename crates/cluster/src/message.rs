@@ -10,70 +10,70 @@ use redoubt_wire::slot_set::SlotSet;
 
 use super::id::NodeId;
 
-/// Short text that many messages share: an address or a name. Empty where a peer told none, or none that is usable.
+/// A short string that many messages share: an address or a name. Empty if the peer sent none, or an unusable one.
 pub type Text = Arc<str>;
 
-/// A message.
+/// A message on the cluster bus.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Message {
-    /// What every message tells of its sender.
+    /// The information about its sender that every message carries.
     pub header: Header,
-    /// What it is for.
+    /// The part that depends on the message's type.
     pub body: Body,
 }
 
-/// What every message tells of its sender.
+/// The information about its sender that every message carries.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Header {
-    /// The sender.
+    /// The sender's id.
     pub sender: NodeId,
     /// The highest epoch that the sender has seen.
     pub current_epoch: u64,
-    /// The epoch under which the sender claims its slots; of a replica, that of its master.
+    /// The epoch under which the sender claims its slots; for a replica, that of its master.
     pub config_epoch: u64,
-    /// How much of the stream of replication the sender has: written as a master, applied as a replica.
+    /// The sender's replication offset: written as a master, applied as a replica.
     pub offset: u64,
-    /// The slots that the sender claims; of a replica, those of its master.
+    /// The slots that the sender claims; for a replica, those of its master.
     pub slots: Arc<SlotSet>,
     /// The sender's master, if the sender is a replica.
     pub master: Option<NodeId>,
-    /// The address that the sender announces, or empty: then it is that of the connection.
+    /// The address that the sender announces. If it is empty, the connection's address applies.
     pub ip: Text,
     /// The port for clients: with TLS if the bus uses TLS, else without.
     pub port: u16,
     /// The other of the two ports for clients, 0 if there is none.
     pub other_port: u16,
-    /// The port of the bus.
+    /// The sender's bus port.
     pub bus_port: u16,
-    /// What the sender says it is.
+    /// The sender's own node flags.
     pub flags: Flags,
     /// Whether the cluster's state is ok for the sender.
     pub state_ok: bool,
-    /// What concerns this message alone.
+    /// Flags that apply to this message only.
     pub marks: Marks,
 }
 
-/// What a message is for.
+/// A message's type and payload.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Body {
-    /// PING, PONG and MEET: a sign of life with news of others.
+    /// PING, PONG and MEET: a sign of life with gossip about other nodes.
     Heartbeat {
-        /// Which of the three.
+        /// Whether this is a PING, a PONG or a MEET.
         kind: Heartbeat,
-        /// News of some other nodes.
+        /// Gossip about some other nodes.
         gossip: Vec<Gossip>,
-        /// News of the sender that the header has no room for.
+        /// Information about the sender that the header has no room for.
         extensions: Vec<Extension>,
     },
-    /// A majority of the masters cannot reach this node.
+    /// FAIL: a majority of the masters cannot reach the given node.
     Fail(NodeId),
     /// A message for subscribers.
     Publish {
         /// Whether the channel belongs to a slot.
         sharded: bool,
-        /// The channel.
+        /// The pub/sub channel.
         channel: Vec<u8>,
-        /// The message.
+        /// The published payload.
         message: Vec<u8>,
     },
     /// FAILOVER_AUTH_REQUEST: the sender, a replica, wants to be elected in its current epoch.
@@ -82,18 +82,18 @@ pub enum Body {
     Vote,
     /// FAILOVER_AUTH_NACK: the sender does not vote for the receiver. Valkey 9.2 and Redoubt know it.
     VoteRefused {
-        /// The epoch of the request.
+        /// The epoch of the refused request.
         epoch: u64,
-        /// Why.
+        /// The reason for the refusal.
         reason: Refusal,
     },
-    /// Newer claims of a node than the receiver seems to know.
+    /// UPDATE: a node has newer claims than the receiver seems to know.
     Update {
-        /// The node.
+        /// The forgotten node's id.
         node: NodeId,
-        /// The epoch of its claims.
+        /// The epoch of that node's claims.
         config_epoch: u64,
-        /// Its slots.
+        /// The slots that the node claims.
         slots: Arc<SlotSet>,
     },
     /// MFSTART: the sender, a replica, asks its master to hold back writes, so that it can take over.
@@ -113,10 +113,10 @@ pub enum Heartbeat {
     Meet,
 }
 
-/// Why a vote is refused, as far as another epoch can change it.
+/// The reason why a vote is refused, for refusals that a new epoch can change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The request's epoch is over.
+    /// The request's epoch is out of date.
     OldEpoch,
     /// The voter has voted in this epoch.
     AlreadyVoted,
@@ -126,88 +126,88 @@ pub enum Refusal {
     Other(u8),
 }
 
-/// News of a node that is not the sender.
+/// A gossip entry about a node other than the sender.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Gossip {
-    /// The node.
+    /// The forgotten node's id.
     pub node: NodeId,
-    /// When the PING was sent that the node has not answered, in seconds since 1970, or 0.
+    /// When the PING that the node has not answered was sent, in seconds since 1970, or 0.
     pub ping_sent_s: u32,
-    /// When its last PONG came, in seconds since 1970.
+    /// When the node's last PONG came, in seconds since 1970.
     pub pong_received_s: u32,
-    /// Its address.
+    /// The node's IP address.
     pub ip: Text,
-    /// Its port for clients, as in [`Header::port`].
+    /// The node's client port, as in [`Header::port`].
     pub port: u16,
-    /// Its other port for clients.
+    /// The node's other client port.
     pub other_port: u16,
-    /// Its port of the bus.
+    /// The node's bus port.
     pub bus_port: u16,
-    /// What the sender thinks of it.
+    /// The node's flags, as the sender sees them.
     pub flags: Flags,
 }
 
-/// What a heartbeat may tell besides.
+/// Optional extra information in a heartbeat.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Extension {
     /// The sender's announced host name.
     Hostname(Text),
-    /// The name that people gave the sender.
+    /// The sender's human-readable name.
     Nodename(Text),
-    /// A node that must not be taken up again for a while.
+    /// A forgotten node, which must not be added again for a while.
     Forgotten {
-        /// The node.
+        /// The forgotten node's id.
         node: NodeId,
-        /// For how long.
+        /// The remaining time of the ban, in seconds.
         ttl_s: u64,
     },
     /// The sender's shard.
     Shard(NodeId),
     /// The sender's `cluster-replica-priority`, unless it is 0.
     Priority(u32),
-    /// Slots that move key by key between the sender and another master. A master tells its replicas.
+    /// Slots that move key by key between the sender and another master. A master sends this to its replicas.
     OpenSlots {
         /// Whether the keys come to the sender, or leave it.
         importing: bool,
-        /// The other master.
+        /// The master at the other end of the move.
         peer: NodeId,
-        /// The slots.
+        /// The open slots.
         slots: Arc<SlotSet>,
     },
-    /// What a newer version tells, by its number.
+    /// An extension of a newer version, by its type number.
     Unknown(u16),
 }
 
-/// What a node is and how it does, as a set of bits.
+/// A node's role and health, as a set of bits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flags(pub u16);
 
 impl Flags {
-    /// It is a master.
+    /// The node is a master.
     pub const MASTER: Flags = Flags(1);
-    /// It is a replica.
+    /// The node is a replica.
     pub const REPLICA: Flags = Flags(1 << 1);
-    /// PFAIL: the sender cannot reach it.
+    /// PFAIL: the sender cannot reach the node.
     pub const SUSPECTED: Flags = Flags(1 << 2);
-    /// FAIL: a majority cannot.
+    /// FAIL: a majority of the masters cannot reach the node.
     pub const FAILED: Flags = Flags(1 << 3);
-    /// It is the sender itself.
+    /// The node is the sender itself.
     pub const MYSELF: Flags = Flags(1 << 4);
-    /// Its id is not known yet.
+    /// The node's id is not known yet.
     pub const HANDSHAKE: Flags = Flags(1 << 5);
-    /// Its address is not known.
+    /// The node's address is not known.
     pub const NO_ADDRESS: Flags = Flags(1 << 6);
-    /// It is to be sent a MEET.
+    /// The node is to be sent a MEET.
     pub const MEET: Flags = Flags(1 << 7);
     /// A master to which spare replicas may migrate.
     pub const MIGRATE_TO: Flags = Flags(1 << 8);
-    /// A replica that does not stand for election by itself.
+    /// A replica that does not run for election by itself.
     pub const NO_FAILOVER: Flags = Flags(1 << 9);
-    /// It reads extensions of heartbeats.
+    /// The node reads heartbeat extensions.
     pub const EXTENSIONS: Flags = Flags(1 << 10);
     /// A replica that knows that its master has failed.
     pub const MASTER_FAILED: Flags = Flags(1 << 13);
-    /// It understands [`Body::VoteRefused`].
+    /// The node understands [`Body::VoteRefused`].
     pub const REFUSALS: Flags = Flags(1 << 14);
 
     /// Whether one of `bits` is set.
@@ -215,12 +215,12 @@ impl Flags {
         self.0 & bits.0 != 0
     }
 
-    /// These flags, less `bits`.
+    /// These flags, with `bits` cleared.
     pub fn without(self, bits: Flags) -> Flags {
         Flags(self.0 & !bits.0)
     }
 
-    /// `bits` if `set`, else nothing: to put flags together.
+    /// `bits` if `set`, else no flags. Used to combine flags.
     pub fn when(bits: Flags, set: bool) -> Flags {
         if set { bits } else { Flags(0) }
     }
@@ -239,24 +239,24 @@ impl BitOrAssign for Flags {
     }
 }
 
-/// What concerns one message alone.
+/// Flags that apply to one message only.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Marks {
-    /// The sender holds back writes, so its offset stands still.
+    /// The sender holds back writes, so its offset does not advance.
     pub paused: bool,
     /// Vote although the master is not known to have failed: an operator wants it.
     pub force: bool,
     /// The sender reads extensions.
     pub extensions: bool,
-    /// What the sender, a replica, knows of its own data.
+    /// The state of the sender's data, if it is a replica.
     pub standing: Standing,
 }
 
-/// What a replica knows of its data besides their offset. Only Redoubt tells it, in bits that Redis and Valkey pass over.
+/// The state of a replica's data, besides its offset. Only Redoubt sends it, in bits that Redis and Valkey ignore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
-    /// Its master has restarted with less than the replica has.
+    /// The replica's master has restarted with less data than the replica has.
     pub master_forgot: bool,
-    /// Its data may differ from its master's at the same offset.
+    /// The replica's data may differ from its master's at the same offset.
     pub may_differ: bool,
 }

@@ -1,35 +1,37 @@
 //! Mistakes that the simulator must notice: each takes away a rule that keeps a cluster right.
 //!
 //! A simulator that finds nothing proves nothing until it is seen to find something. Outside of tests no mistake can be
-//! planted, and the questions about them are constants.
+//! planted, and the checks for them are constants.
 
-/// A rule left out.
+/// A rule that is deliberately broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mistake {
-    /// A vote leaves before it is on disk.
+    /// A vote is sent before it is on disk.
     VoteBeforeDisk,
-    /// A master votes for everybody who asks in an epoch.
+    /// A master votes for every candidate that asks in an epoch.
     VoteTwice,
     /// A replica takes over with one vote less than a majority.
     NoMajority,
     /// A vote counts for whichever election is under way when it arrives.
     LateVotes,
-    /// Masters with the same epoch leave it at that.
+    /// Masters with the same epoch do not resolve the collision.
     NoCollisions,
-    /// Who claims slots under an old epoch gets them.
+    /// A node that claims slots under an old epoch gets them.
     OldClaims,
-    /// What a node owns is told before it is on disk.
+    /// A node announces its claim before it is on disk.
     ClaimBeforeDisk,
-    /// Nobody tells of a node without an address, so it never fails.
+    /// No node gossips about a node without an address, so that node is never marked as failed.
     NoAddressNoFailure,
     /// A master that loads keys of another shard's slot imports that slot.
     ImportStrayKeys,
     /// An open slot stays with the two nodes that opened it.
     OpenSlotsStay,
-    /// A replica copies whoever answers at its master's address. The simulator's model of replication makes this mistake.
+    /// A replica copies any node that answers at its master's address. The simulator's model of replication makes this
+    /// mistake.
     #[cfg(test)]
     CopyStranger,
-    /// A replica copies a master that has restarted with less. The model makes this one too.
+    /// A replica copies a master that has restarted with less data. The simulator's model of replication makes this
+    /// mistake.
     #[cfg(test)]
     CopyForgetful,
     /// The source of a migration serves again when the handover's connection breaks.
@@ -52,5 +54,5 @@ pub(super) enum Mistake {
     FailedSyncIgnored,
 }
 
-/// Which mistake is planted.
+/// The planted mistake, if any.
 pub(super) type Planted = redoubt_planted::Planted<Mistake>;

@@ -23,7 +23,7 @@ use super::codec::{is_address_char, is_name_char};
 use super::id::NodeId;
 use super::message::{Flags, Text};
 
-/// How far the port of the bus is from that of the clients, where a file or an operator names only the latter.
+/// The offset of the bus port from the client port, used when a file or an operator gives only the client port.
 pub const BUS_PORT_OFFSET: u16 = 10000;
 
 /// The names of flags, in the order in which they are written.
@@ -38,53 +38,53 @@ const FLAG_NAMES: [(Flags, &str); 8] = [
     (Flags::NO_FAILOVER, "nofailover"),
 ];
 
-/// The content of a file.
+/// The contents of a `nodes.conf` file.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodesConf {
     /// The highest epoch that the node has seen.
     pub current_epoch: u64,
-    /// The epoch in which it voted last.
+    /// The epoch in which the node last voted.
     pub last_vote_epoch: u64,
-    /// The nodes that it knows, itself among them.
+    /// All known nodes, including this one.
     pub nodes: Vec<NodeLine>,
 }
 
-/// What a file tells of one node.
+/// One node's line in `nodes.conf`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeLine {
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// Its address, empty if it is not known.
+    /// The node's address, empty if it is not known.
     pub ip: Text,
-    /// Its port for clients without TLS, 0 if there is none.
+    /// The node's client port without TLS, 0 if there is none.
     pub tcp_port: u16,
-    /// Its port for clients with TLS, 0 if there is none.
+    /// The node's client port with TLS, 0 if there is none.
     pub tls_port: u16,
-    /// Its port of the bus.
+    /// The node's bus port.
     pub bus_port: u16,
-    /// Its announced host name, or empty.
+    /// The node's announced host name, or empty.
     pub hostname: Text,
-    /// The name that people gave it, or empty.
+    /// The node's human-readable name, or empty.
     pub nodename: Text,
-    /// Its shard. Files of Redis 7.0 and older do not tell.
+    /// The node's shard id. Files of Redis 7.0 and older have none.
     pub shard: Option<NodeId>,
-    /// What it is and how it does.
+    /// The node's role and health.
     pub flags: Flags,
-    /// Its master, if it is a replica.
+    /// The node's master, if it is a replica.
     pub master: Option<NodeId>,
-    /// When the PING was sent that it has not answered, in milliseconds since 1970, or 0.
+    /// When the PING that the node has not answered was sent, in milliseconds since 1970, or 0.
     pub ping_sent_ms: u64,
-    /// When its last PONG came, in milliseconds since 1970, or 0.
+    /// When the node's last PONG came, in milliseconds since 1970, or 0.
     pub pong_received_ms: u64,
-    /// The epoch of its claims; of a replica, that of its master.
+    /// The epoch of the node's claims; for a replica, that of its master.
     pub config_epoch: u64,
-    /// Whether there is a connection to it.
+    /// Whether there is a connection to the node.
     pub connected: bool,
-    /// The slots that it owns.
+    /// The slots that the node owns.
     pub slots: SlotSet,
-    /// Slots on their way to another node. Only the line of the node itself has them.
+    /// Slots that are migrating to another node. Only the `myself` line has them.
     pub migrating: Vec<(u16, NodeId)>,
-    /// Slots on their way from another node. Only the line of the node itself has them.
+    /// Slots that are being imported from another node. Only the `myself` line has them.
     pub importing: Vec<(u16, NodeId)>,
 }
 
@@ -113,14 +113,14 @@ impl NodeLine {
     }
 }
 
-/// Who reads a description: the file has more than clients are told.
+/// The audience of a node's line: the file has more fields than clients get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reader {
     /// The node itself, when it starts again.
     File,
     /// A client that asked for CLUSTER NODES.
     Client {
-        /// Whether it uses TLS, and so wants that port.
+        /// Whether the client uses TLS, and so wants the TLS port.
         tls: bool,
     },
 }
@@ -129,14 +129,14 @@ pub enum Reader {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("Unrecoverable error: corrupted cluster config file, line {line}: {what}")]
 pub struct NodesConfError {
-    /// The line, from 1; 0 if the whole file is meant.
+    /// The line number, from 1; 0 if the error concerns the whole file.
     pub line: usize,
-    /// What is wrong with it.
+    /// A description of the error.
     pub what: String,
 }
 
 impl NodesConf {
-    /// Reads a file. `tls` says that the bus uses TLS: old files tell only the port that goes with it.
+    /// Parses a file. `tls` says whether the bus uses TLS: old files have only the client port that matches it.
     pub fn parse(text: &str, tls: bool) -> Result<NodesConf, NodesConfError> {
         let mut conf = NodesConf::default();
         for (at, line) in text.lines().enumerate() {
@@ -157,7 +157,7 @@ impl NodesConf {
         self.nodes.iter().find(|n| n.flags.any(Flags::MYSELF))
     }
 
-    /// The whole file.
+    /// Formats the whole file.
     pub fn to_text(&self) -> String {
         let mut out = String::with_capacity(self.nodes.len() * 160 + 64);
         for node in &self.nodes {
@@ -178,7 +178,7 @@ impl NodesConf {
             let target = match name.to_ascii_lowercase().as_str() {
                 "currentepoch" => &mut self.current_epoch,
                 "lastvoteepoch" => &mut self.last_vote_epoch,
-                // A newer version may remember more.
+                // Skip unknown variables: a newer version may store more.
                 _ => continue,
             };
             *target = value.parse().map_err(|_| format!("'{value}' is no epoch"))?;
@@ -186,7 +186,7 @@ impl NodesConf {
         Ok(())
     }
 
-    /// What no single line shows.
+    /// Checks the rules that span several lines, such as unique ids and one owner per slot.
     fn check(&self) -> Result<(), String> {
         match self.nodes.iter().filter(|n| n.flags.any(Flags::MYSELF)).count() {
             0 => return Err("no node has the flag 'myself'".into()),
@@ -209,7 +209,7 @@ impl NodesConf {
 }
 
 impl NodeLine {
-    /// Appends the node's line, without its end.
+    /// Appends the node's line, without a line break.
     pub fn describe(&self, reader: Reader, out: &mut String) {
         let port = match reader {
             Reader::Client { tls: true } => self.tls_port,
@@ -273,7 +273,7 @@ fn read_id(word: &str) -> Result<NodeId, String> {
     NodeId::parse(word.as_bytes()).ok_or_else(|| format!("'{word}' is no node id"))
 }
 
-/// `ip:port[@bus port][,hostname[,aux=value…]]`.
+/// Parses `ip:port[@bus port][,hostname[,aux=value…]]`.
 fn read_address(node: &mut NodeLine, word: &str, tls: bool) -> Result<(), String> {
     let mut parts = word.split(',');
     let address = parts.next().unwrap_or_default();
@@ -284,7 +284,8 @@ fn read_address(node: &mut NodeLine, word: &str, tls: bool) -> Result<(), String
             aux.split_once('=').ok_or_else(|| format!("'{aux}' is not of the form name=value"))?;
         match name {
             "shard-id" => node.shard = Some(read_id(value)?),
-            // The name serves only the log, so one that we could not write back is no reason to refuse the file.
+            // The node name is only used in the log, so one that we could not write back is no reason to refuse the
+            // file.
             "nodename" => node.nodename = read_text(value, is_name_char).unwrap_or_default(),
             "tcp-port" => tcp_port = Some(read_port(value)?),
             "tls-port" => tls_port = Some(read_port(value)?),
@@ -323,7 +324,7 @@ fn read_port(word: &str) -> Result<u16, String> {
     word.parse().map_err(|_| format!("'{word}' is no port"))
 }
 
-/// `slot`, `first-last`, `[slot->-node]` or `[slot-<-node]`.
+/// Parses `slot`, `first-last`, `[slot->-node]` or `[slot-<-node]`.
 fn read_slots(node: &mut NodeLine, word: &str) -> Result<(), String> {
     let bad = || format!("'{word}' names no slots");
     let slot = |text: &str| text.parse().ok().filter(|slot| *slot < SLOT_COUNT).ok_or_else(bad);

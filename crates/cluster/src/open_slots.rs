@@ -1,8 +1,9 @@
 //! Slots that move key by key, when a master at either end is replaced.
 //!
-//! While a slot is open its keys lie in two shards, and only the marks MIGRATING and IMPORTING lead clients to all of them. So the
-//! marks belong to the shards. A master tells its replicas of them in every heartbeat; a replica keeps them in `nodes.conf`, and
-//! acts on them once it is promoted. A mark that names a replaced master passes to that master's successor.
+//! While a slot is open its keys lie in two shards, and only the marks MIGRATING and IMPORTING lead clients to all of
+//! them. So the marks belong to the shards. A master sends them to its replicas in every heartbeat; a replica keeps
+//! them in `nodes.conf`, and acts on them once it is promoted. A mark that names a replaced master passes to that
+//! master's successor.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use super::mistakes::Mistake;
 use super::{Cluster, ConnId, Level};
 
 impl Cluster {
-    /// Our open slots, as our replicas are told them.
+    /// The heartbeat extensions that send our open slots to our replicas.
     pub(super) fn open_slot_extensions(&self) -> impl Iterator<Item = Extension> {
         let mut groups: BTreeMap<(bool, Key), SlotSet> = BTreeMap::new();
         for (importing, open) in [(false, &self.table.migrating), (true, &self.table.importing)] {
@@ -30,10 +31,11 @@ impl Cluster {
         })
     }
 
-    /// Takes over the open slots that a heartbeat tells, if it comes from our master.
+    /// Copies the open slots from a heartbeat, if it comes from our master.
     pub(super) fn copy_open_slots(&mut self, conn: ConnId, sender: Key, extensions: &[Extension]) {
         let node = &self.members[sender];
-        // Only the master's own connection counts while it stands: over two, an older list could overtake a newer one.
+        // While the connection that the master opened is up, only that one counts: over two, an older list could
+        // overtake a newer one.
         let is_in_order = node.inbound.is_none_or(|inbound| inbound == conn);
         // A node sends no extensions until it knows that we read them.
         let is_silent = node.refusals && extensions.is_empty();
@@ -56,7 +58,7 @@ impl Cluster {
         }
     }
 
-    /// We have taken over. Of the marks that our master told last, those stay that fit the slots that we own now.
+    /// After a takeover, keeps those of our master's last marks that fit the slots that we own now.
     pub(super) fn inherit_open_slots(&mut self) {
         let mine = self.members[self.me].slots.clone();
         self.table.migrating.retain(|slot, _| mine.contains(*slot));
@@ -68,7 +70,7 @@ impl Cluster {
         }
     }
 
-    /// Has the marks that name a replaced master name its successor. A replica leaves that to its master.
+    /// Points the marks that name a replaced master to its successor. A replica leaves that to its master.
     pub(super) fn redirect_open_slots(&mut self) {
         if !self.map.dirty || self.members[self.me].is_replica() || self.planted.is(Mistake::OpenSlotsStay) {
             return;
@@ -88,7 +90,7 @@ impl Cluster {
         }
     }
 
-    /// The master that has taken the place of `former` in another shard than ours.
+    /// The master that has replaced `former` in a shard other than ours.
     fn successor_of(&self, former: Key) -> Option<Key> {
         let shard = self.members[former].shard;
         if self.members[former].is_voter() || shard == self.members[self.me].shard {

@@ -1,4 +1,4 @@
-//! Replicas that move to where one is missing.
+//! Replica migration: spare replicas move to masters that have none.
 //!
 //! A master whose last replica died is an orphan: if it dies too, its slots are gone. So a replica of the master that has
 //! the most of them becomes the orphan's, if its own master keeps enough (`cluster-migration-barrier`). All replicas
@@ -9,11 +9,12 @@ use std::collections::BTreeMap;
 use super::members::Key;
 use super::{Cluster, Level, Ms};
 
-/// How long a master must be an orphan. After a failover its replicas need some time to say that they follow.
+/// How long a master must be an orphan before a replica migrates to it. After a failover its replicas need some time to
+/// announce that they follow it.
 const ORPHAN_MS: Ms = 5000;
 
 impl Cluster {
-    /// Moves to an orphaned master if that is up to us.
+    /// Migrates to an orphaned master if this replica is the one that should.
     pub(super) fn migrate_if_due(&mut self) {
         let now = self.now.ms;
         // How many working replicas each master has.

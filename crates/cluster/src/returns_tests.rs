@@ -1,4 +1,4 @@
-//! Nodes that return changed, late or twice, and what the others make of them, played on one state machine.
+//! Nodes that return changed, late or twice, and how the others react, played on one state machine.
 
 use super::driven_tests::{INBOUND, at, connect, hear, last_map, pong, requests, save, started};
 use super::message::{Body, Extension, Flags, Gossip, Header, Heartbeat};
@@ -27,7 +27,7 @@ fn seen(cluster: &Cluster, host: usize) -> &Node {
     &cluster.members[cluster.members.find(&id(host)).unwrap()]
 }
 
-/// The warnings that have come out, in one text.
+/// The warnings that the node has logged, joined into one string.
 fn warnings(cluster: &mut Cluster) -> String {
     let text = |output| match output {
         Output::Log(LogLine { level: Level::Warning, text }) => Some(text + "\n"),
@@ -161,7 +161,7 @@ fn a_dead_node_is_not_learned_from_a_member_that_slept_through_its_removal() {
     let mut master = started(0);
     hear(&mut master, INBOUND, 1, heartbeat(Heartbeat::Pong, dead.into()));
     assert_eq!(master.members.len(), 6);
-    // The sleeper may still take it for well.
+    // A member that missed the node's failure may still report it as healthy.
     hear(&mut master, INBOUND, 1, heartbeat(Heartbeat::Pong, vec![news(20, Flags::REPLICA)]));
     assert_eq!(master.members.len(), 7);
     pass_time(&mut master, 7000);
@@ -208,7 +208,7 @@ fn open_slots_pass_to_the_successor_of_the_other_master() {
     );
 }
 
-/// A node for which host 0 has no slots.
+/// A node in whose view host 0 has no slots.
 fn beside_an_empty_shard(host: usize) -> Cluster {
     let mut cluster = started(host);
     cluster.command(at(1), Command::DelSlots((0..=5460).collect())).unwrap();
@@ -256,7 +256,7 @@ fn a_past_event_keeps_its_time_until_the_wall_clock_is_set() {
     }
 }
 
-/// Replication gives its data up to a master that forgot as soon as the answer is no.
+/// As soon as `can_replace_master` is false, replication gives up its data to a master that forgot them.
 #[test]
 fn a_replica_that_has_won_can_replace_its_master_while_that_is_not_on_disk_yet() {
     let mut replica = started(3);

@@ -1,22 +1,23 @@
-//! Whether a command is carried out here, or where its client is sent.
+//! Command routing: whether a command runs here, or where its client is redirected.
 //!
-//! A command works on the keys of one slot. It is carried out where that slot is owned. While the keys of a slot move to
-//! another node, the old owner answers for those that it still has and sends clients on for the others (ASK), and the new
-//! one takes only commands that were sent on to it (ASKING). The texts are Redis's: clients read them.
+//! A command works on the keys of one slot. It runs where that slot is owned. While the keys of a slot move to another
+//! node, the old owner answers for those that it still has and redirects clients for the others (ASK), and the new one
+//! accepts only commands that were redirected to it (ASKING). The error texts are Redis's, because clients parse them.
 
 use redoubt_wire::slots::key_slot;
 
 use super::slot_map::{Endpoint, SlotMap};
 use super::views::{Audience, Endpoints};
 
-/// What matters of a command and its client, besides the keys. For EXEC: of all commands in its queue.
+/// The properties of a command and its client that routing needs, besides the keys. For EXEC, those of all queued
+/// commands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Request {
-    /// It may write.
+    /// The command may write.
     pub writes: bool,
-    /// It concerns channels of sharded pub/sub, which are no keys.
+    /// The command concerns channels of sharded pub/sub, which are not keys.
     pub sharded_pubsub: bool,
-    /// It is MIGRATE, which moves keys out of open slots.
+    /// The command is MIGRATE, which moves keys out of open slots.
     pub migrates: bool,
     /// The client was sent here by an ASK (ASKING).
     pub asking: bool,
@@ -24,7 +25,7 @@ pub struct Request {
     pub reads_replicas: bool,
 }
 
-/// What is served while the cluster is down.
+/// The kinds of commands that are served while the cluster is down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WhenDown {
     /// `cluster-allow-reads-when-down`.
@@ -36,7 +37,7 @@ pub struct WhenDown {
 /// Why a command is not carried out here.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Refused<'a> {
-    /// Its keys belong to several slots.
+    /// The command's keys belong to several slots.
     CrossSlot,
     /// The slot has no owner.
     NotServed,
@@ -44,7 +45,7 @@ pub enum Refused<'a> {
     Down,
     /// The cluster is down, and only reads are served.
     DownForWrites,
-    /// Some of its keys have moved already, others have not.
+    /// Some of the command's keys have already moved, others have not.
     TryAgain,
     /// The slot is owned by another node.
     Moved(u16, &'a Endpoint),
@@ -73,7 +74,7 @@ impl Refused<'_> {
 }
 
 impl Endpoints {
-    /// Where clients are told that a node is.
+    /// Picks a node's IP address or host name to give to clients, by the preferred endpoint type.
     pub(super) fn choose<'a>(self, ip: &'a str, hostname: &'a str) -> &'a str {
         match self {
             Endpoints::Ip => ip,
@@ -85,8 +86,8 @@ impl Endpoints {
 }
 
 impl SlotMap {
-    /// Decides about a command, and gives its slot if it has keys. `holds` tells whether a key is here; it is asked only while the
-    /// slot's keys move.
+    /// Routes a command, and returns its slot if it has keys. `holds` says whether a key is here; it is called only
+    /// while the slot's keys move.
     pub fn route<'k>(
         &self,
         keys: impl Iterator<Item = &'k [u8]> + Clone,
@@ -146,7 +147,8 @@ mod tests {
     use crate::{Cluster, Command, Now, Output, SlotChange};
 
     const DOWN: WhenDown = WhenDown { reads: false, sharded_pubsub: true };
-    /// Their slots are 12182, 5061 and 866: of the third, the first and the first of three masters.
+    /// Test keys in slots 12182, 5061 and 866. Of three masters, the third owns the first key, and the first owns the
+    /// other two.
     const FOO: &[u8] = b"foo";
     const BAR: &[u8] = b"bar";
     const HELLO: &[u8] = b"hello";

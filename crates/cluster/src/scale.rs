@@ -15,18 +15,18 @@ use super::{Cluster, Config, ConnId, Input, Ms, Now, Output, codec};
 const VICTIM: usize = 0;
 const UNIX_START_MS: u64 = 1_700_000_000_000;
 
-/// What a run has measured. Traffic is what one node sends, on average. Times count from the loss of power.
+/// The measurements of a run. Traffic is what one node sends, on average. Times count from the loss of power.
 #[derive(Debug, Serialize)]
 pub struct Figures {
     /// The size of the cluster.
     pub nodes: usize,
-    /// Messages a second.
+    /// Messages sent per second.
     pub messages_per_s: f64,
-    /// Bytes a second.
+    /// Bytes sent per second.
     pub bytes_per_s: f64,
-    /// Until every node knows that the master has failed.
+    /// The time until every node knows that the master has failed.
     pub agreed_ms: Ms,
-    /// Until every node knows its successor.
+    /// The time until every node knows the failed master's successor.
     pub replaced_ms: Ms,
 }
 
@@ -54,7 +54,7 @@ pub fn measure(nodes: usize, node_timeout_ms: Ms) -> Result<Figures, String> {
 struct Bus {
     machines: Vec<Cluster>,
     now: Ms,
-    /// What arrives in the next millisecond, and where.
+    /// The inputs that arrive in the next millisecond, each with its receiver.
     under_way: Vec<(usize, Input)>,
     dead: Option<usize>,
     messages: usize,
@@ -98,7 +98,7 @@ impl Bus {
         self.now += 1;
         let (now, dead) = (clock(self.now), self.dead);
         let mut arrivals = std::mem::take(&mut self.under_way);
-        // One node after the other, while its table is in the processor's cache.
+        // Deliver to one node after the other, while its table is in the CPU cache.
         arrivals.sort_by_key(|(at, _)| *at);
         for (at, input) in arrivals.into_iter().filter(|(at, _)| dead != Some(*at)) {
             self.machines[at].handle(now, input);
@@ -163,7 +163,7 @@ fn give_roles(model: &mut Cluster) {
     model.current_epoch = masters as u64;
 }
 
-/// Gives a machine the model's table, and standing connections with everybody. The bitmaps of slots stay shared.
+/// Gives a machine the model's table, and established connections to all nodes. The slot bitmaps stay shared.
 fn join(machine: &mut Cluster, me: Key, model: &Cluster) {
     let now = machine.now.ms;
     (machine.members, machine.me, machine.table) = (Members::default(), me, model.table.clone());

@@ -1,14 +1,16 @@
 //! How a cluster finds itself again when its machines come back with new addresses.
 //!
-//! A node that moves alone needs no help: it connects to the others, and they take the address of its PING. When all have moved, nobody
-//! knows where to connect. So a node that has lost members *knocks*: it sends one PING to a place where a member may be. The places are
-//! the host names in `nodes.conf`, `cluster-seeds`, and addresses that gossip names. For nodes A and B and a seed S:
+//! A node that moves alone needs no help: it connects to the others, and they take its address from its PING. When all
+//! have moved, no node knows where to connect. So a node that has lost members *knocks*: it sends one PING to an
+//! address where a member may be. The addresses are the host names in `nodes.conf`, `cluster-seeds`, and those that
+//! gossip names. For nodes A and B and a seed S:
 //!
 //! 1. A knocks at S. S knows A's id, takes A's new address, and connects there.
 //! 2. S's PING tells A where S is. B does the same.
 //! 3. S's gossip tells A where B is. A knocks there, and steps 1 and 2 join the two.
 //!
-//! A knock is no MEET. A node that does not know our id takes nothing from it, so a wrong name never joins two clusters.
+//! A knock is not a MEET. A node that does not know our id learns nothing from it, so a wrong name never joins two
+//! clusters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,13 +20,14 @@ use super::members::Node;
 use super::message::{Body, Heartbeat, Message, Text};
 use super::{Cluster, ConnId, Level, Ms, Output};
 
-/// The pause between two rounds of knocks doubles within these bounds. The first is also the silence after which a member is lost.
+/// The delay between two rounds of knocks (probing PINGs) doubles within these bounds. The lower bound is also the
+/// silence after which a member counts as lost.
 const FIRST_PAUSE_MS: Ms = 250;
 const LONGEST_PAUSE_MS: Ms = 5000;
-/// A knock is given up after this time, which leaves room for a slow name service.
+/// The timeout for a knock (a probing PING). It leaves room for a slow name service.
 const KNOCK_TIMEOUT_MS: Ms = 10_000;
 
-/// A host's name or address, and a port of the bus.
+/// A host name or IP address, and a bus port.
 pub type BusAddress = (Text, u16);
 
 #[derive(Debug, Default)]
@@ -32,7 +35,8 @@ pub(super) struct Search {
     knocks: BTreeMap<BusAddress, Knock>,
     next_round_at: Ms,
     pause_ms: Ms,
-    /// While our own address is only what `nodes.conf` says: the connections that have brought a member's PING.
+    /// The connections that have brought a member's PING. Tracked only while our own address is known just from
+    /// `nodes.conf`.
     pinged_over: Option<BTreeSet<ConnId>>,
 }
 
@@ -50,7 +54,7 @@ impl Search {
 }
 
 impl Cluster {
-    /// Knocks wherever lost members may be, if a round is due.
+    /// Probes all addresses where lost members may be, if a round is due.
     pub(super) fn search_if_due(&mut self) {
         let now = self.now.ms;
         if now < self.search.next_round_at {
@@ -81,14 +85,14 @@ impl Cluster {
         addresses.into_iter().for_each(|address| self.knock(address));
     }
 
-    /// A connection stands. Sends the PING if it is a knock.
+    /// Handles an established connection: sends the PING if the connection is for a knock.
     pub(super) fn knock_connected(&mut self, conn: ConnId) {
         if self.conns.get(&conn).is_some_and(|conn| conn.node.is_none()) {
             self.heartbeat(conn, None, Heartbeat::Ping);
         }
     }
 
-    /// Takes from a heartbeat what helps the search.
+    /// Uses a heartbeat in the search for lost members.
     pub(super) fn search_in(&mut self, conn: ConnId, message: &Message) {
         let Body::Heartbeat { kind, gossip, .. } = &message.body else { return };
         let sender = message.header.sender;
@@ -102,7 +106,8 @@ impl Cluster {
         if *kind == Heartbeat::Ping {
             self.check_own_address(conn);
         }
-        // The pause has grown only if somebody is lost. A sender that awaits an answer may name an old address.
+        // The delay has grown only if a member is lost. A sender that still awaits a node's answer may name its old
+        // address.
         let searching = self.search.pause_ms > FIRST_PAUSE_MS;
         for news in gossip.iter().take_while(|_| searching).filter(|news| news.ping_sent_s == 0) {
             let Some(node) = self.members.find(&news.node).map(|key| &self.members[key]) else { continue };
@@ -115,7 +120,8 @@ impl Cluster {
         }
     }
 
-    /// After a restart, our address is the one at which a member keeps asking. A single PING may be a knock, which came by any way.
+    /// After a restart, our address is the one at which a member pings us repeatedly. A single PING may be a knock,
+    /// which can come by any route.
     fn check_own_address(&mut self, conn: ConnId) {
         let Some(pinged_over) = &mut self.search.pinged_over else { return };
         pinged_over.retain(|conn| self.conns.contains_key(conn));
@@ -125,7 +131,7 @@ impl Cluster {
         }
     }
 
-    /// Whether no connection of ours has brought an answer from the node, for a while.
+    /// Whether the node has been silent for a while, and our connection to it has brought no answer.
     fn is_lost(&self, node: &Node) -> bool {
         let answers = node.link.is_some_and(|link| link.up && node.pong_at >= Some(link.since));
         !answers && !node.handshake && node.id != self.id() && node.heard_at + FIRST_PAUSE_MS <= self.now.ms
@@ -134,7 +140,8 @@ impl Cluster {
     fn knock(&mut self, address: BusAddress) {
         let now = self.now.ms;
         if let Some(last) = self.search.knocks.get(&address) {
-            // A node keeps one connection from us, so a knock at a member that we reach would close a good one.
+            // A node keeps only one connection from us, so probing a member that we already reach would close a good
+            // one.
             let found = last.answered_by.and_then(|id| self.members.find(&id));
             let is_reached = found.is_some_and(|key| !self.is_lost(&self.members[key]));
             if is_reached || self.conns.contains_key(&last.conn) || now < last.at + self.search.pause_ms / 2 {

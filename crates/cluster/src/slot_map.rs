@@ -1,7 +1,7 @@
-//! The map by which clients are routed: who owns which slot, and where that is.
+//! The map by which clients are routed: which node owns each slot, and how to reach it.
 //!
-//! A map never changes. The state machine publishes a new one when something in it does, and whoever serves clients
-//! takes the newest when it suits, without a lock.
+//! A map is immutable. The state machine publishes a new one when something changes, and the code that serves clients
+//! picks up the newest when convenient, without a lock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::message::Text;
 use super::slots::Table;
 use super::{Cluster, Output};
 
-/// Where slots are served.
+/// The routing table from slots to nodes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SlotMap {
     /// Whether the cluster is ok. If not, most commands are refused.
@@ -23,7 +23,7 @@ pub struct SlotMap {
     owners: Arc<Vec<Option<Key>>>,
     /// Of our slots, those that are on disk as ours: a crash could give others back to their old owner.
     served: Arc<SlotSet>,
-    /// Of those, the slots on which any command may run: the cluster is ok, and their keys do not move.
+    /// The served slots on which any command may run: the cluster is ok, and their keys are not moving.
     settled: SlotSet,
     /// Our slots, or our master's.
     of_shard: Arc<SlotSet>,
@@ -35,22 +35,22 @@ pub struct SlotMap {
 /// How clients reach a node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Endpoint {
-    /// The node.
+    /// The node's id.
     pub id: NodeId,
-    /// Its address.
+    /// The node's IP address.
     pub ip: Text,
-    /// Its host name, or empty.
+    /// The node's host name, or empty.
     pub hostname: Text,
-    /// Its port without TLS, or 0.
+    /// The node's port without TLS, or 0.
     pub tcp_port: u16,
-    /// Its port with TLS, or 0.
+    /// The node's port with TLS, or 0.
     pub tls_port: u16,
-    /// Its master, if it is a replica.
+    /// The node's master, if it is a replica.
     pub master: Option<NodeId>,
 }
 
 impl Default for SlotMap {
-    /// The map of a node that knows nobody.
+    /// The map of a node that knows no other node.
     fn default() -> Self {
         SlotMap {
             ok: false,
@@ -78,7 +78,7 @@ impl SlotMap {
         self.of_shard.contains(slot)
     }
 
-    /// This node.
+    /// This node's own endpoint.
     pub fn me(&self) -> Option<&Endpoint> {
         self.node(self.me)
     }
@@ -94,12 +94,12 @@ impl SlotMap {
         self.owners[usize::from(slot)] == Some(self.me) && self.served.contains(slot)
     }
 
-    /// Where a slot of this node is on its way to.
+    /// The node to which a slot of this node is migrating.
     pub fn migrating_to(&self, slot: u16) -> Option<&Endpoint> {
         self.find(&self.migrating, slot)
     }
 
-    /// From where a slot is on its way to this node.
+    /// The node from which this node is importing a slot.
     pub fn importing_from(&self, slot: u16) -> Option<&Endpoint> {
         self.find(&self.importing, slot)
     }
@@ -109,7 +109,7 @@ impl SlotMap {
         self.node(self.key_of(id)?)
     }
 
-    /// Routes slots to `owner`, or to nobody: a master's migration knows that before the bus does.
+    /// Routes slots to `owner`, or to no node. A master's migration knows the new owner before the bus does.
     pub fn give(&mut self, slots: &SlotSet, owner: Option<NodeId>) {
         let owner = owner.and_then(|id| self.key_of(id));
         let owners = Arc::make_mut(&mut self.owners);
@@ -140,17 +140,17 @@ impl SlotMap {
     }
 }
 
-/// What was published last.
+/// The most recently published slot map.
 #[derive(Debug, Default)]
 pub(super) struct Published {
     pub dirty: bool,
-    /// Clients are let go once the next map is out.
+    /// Release the held writes once the next map is published.
     pub release_writes: bool,
     last: Option<Arc<SlotMap>>,
 }
 
 impl Cluster {
-    /// Publishes a new map if clients would be routed otherwise than by the last one.
+    /// Publishes a new map if it would route clients differently from the last one.
     pub(super) fn publish_map(&mut self) {
         if std::mem::take(&mut self.map.dirty) {
             let map = self.slot_map();
@@ -172,7 +172,7 @@ impl Cluster {
             nodes.resize(usize::from(key.0) + 1, None);
             nodes[usize::from(key.0)] = Some(self.endpoint(node));
         }
-        // A replica only keeps its master's open slots, and routes as if there were none.
+        // A replica only stores its master's open slots, and routes as if there were none.
         let is_master = self.members[self.me].is_master();
         let open = |slots: &BTreeMap<u16, Key>| -> Vec<(u16, Key)> {
             slots.iter().filter(|_| is_master).map(|(slot, key)| (*slot, *key)).collect()
@@ -190,7 +190,8 @@ impl Cluster {
         };
         let mine = &self.members[self.me].slots;
         if let Some(last) = &self.map.last {
-            // A slot that is not on disk as ours yet is routed as before: clients follow a redirection, and fail at an error.
+            // A slot that is not yet on disk as ours is routed as before: clients follow a redirection, but fail on an
+            // error.
             for slot in mine.without(&map.served).iter() {
                 Arc::make_mut(&mut map.owners)[usize::from(slot)] = last.owners[usize::from(slot)];
                 map.importing.extend(last.importing.iter().find(|(open, _)| *open == slot));

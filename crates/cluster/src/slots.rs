@@ -1,11 +1,11 @@
-//! Who owns which slot.
+//! Slot ownership: which node owns which slot.
 //!
-//! Every heartbeat claims slots under an epoch. A slot goes to whoever claims it under a higher epoch than its owner
-//! has, and to anybody if nobody owns it or its owner has stopped claiming it. Epochs are unique, so all nodes come to
-//! the same table in whatever order they hear the claims.
+//! Every heartbeat claims slots under an epoch. A slot goes to a node that claims it under a higher epoch than its
+//! owner has, and to any claimant if it has no owner or its owner has stopped claiming it. Epochs are unique, so all
+//! nodes reach the same table in whatever order they receive the claims.
 //!
-//! A master that loses its last slot has been replaced, and becomes a replica of who did it. Who claims slots under an
-//! epoch that is over is told the newer claim (UPDATE).
+//! A master that loses its last slot has been replaced, and becomes a replica of the node that took it. A node that
+//! claims slots under an outdated epoch is sent the newer claim (UPDATE).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,12 +25,13 @@ use super::{Cluster, Level, Output};
 pub(super) struct Table {
     /// The owner of each slot. It is shared with the maps that clients are routed by.
     pub owners: Arc<Vec<Option<Key>>>,
-    /// Slots that their owner no longer claims. They stay with it until somebody else does, so that clients are not
-    /// turned away in between, but nobody is told any more that they are its own.
+    /// Slots that their owner no longer claims. They stay with it until another node claims them, so that clients are
+    /// not refused in between, but other nodes are no longer told that it owns them.
     pub unclaimed: SlotSet,
-    /// Slots of ours on their way to another node. On a replica, this and `importing` are its master's (`open_slots`).
+    /// Our slots that are migrating to another node. On a replica, this and `importing` are its master's
+    /// (`open_slots`).
     pub migrating: BTreeMap<u16, Key>,
-    /// Slots on their way to us.
+    /// The slots that we are importing.
     pub importing: BTreeMap<u16, Key>,
     /// While this node takes part in atomic migrations: the slots that its shard has just taken.
     pub defended: Option<SlotSet>,
@@ -67,7 +68,7 @@ impl Table {
 }
 
 impl Cluster {
-    /// Gives slots to a node, or to nobody.
+    /// Assigns slots to a node, or leaves them unowned.
     pub(super) fn assign(&mut self, slots: &SlotSet, to: Option<Key>) {
         if slots.is_empty() {
             return;
@@ -87,7 +88,7 @@ impl Cluster {
         }
         if let Some(to) = to {
             let first = self.members[to].slot_count == 0;
-            // Where masters have replicas, a new one is meant to have some too.
+            // In a cluster that has replicas, a new master becomes a target for replica migration.
             let replicated = first && self.members.iter().any(|(_, node)| node.master().is_some());
             let node = &mut self.members[to];
             let all = Arc::make_mut(&mut node.slots);
@@ -107,15 +108,16 @@ impl Cluster {
         owned == usize::from(SLOT_COUNT)
     }
 
-    /// How many masters are a majority. While slots have no owner, some master may not be known as one: a replica that
-    /// has just taken over, say. So the count is not less then than when all slots last had owners.
+    /// The number of masters that make a majority. While slots have no owner, some master may not be known as one: a
+    /// replica that has just taken over, say. So the quorum then stays at least what it was when all slots last had
+    /// owners.
     pub(super) fn quorum(&self) -> usize {
         let voters = self.members.voters().count();
         let all = if self.is_covered() { voters } else { voters.max(self.electorate) };
         all / 2 + 1
     }
 
-    /// Holds the claims in a heartbeat against the table.
+    /// Compares the claims in a heartbeat with the slot table.
     pub(super) fn weigh_claims(&mut self, sender: Key, header: &Header) {
         self.members[sender].claimed = self.table.defended.as_ref().map(|_| header.slots.clone());
         let node = &self.members[sender];
@@ -131,7 +133,7 @@ impl Cluster {
         self.correct(sender, header);
     }
 
-    /// Two connections join us, so an older message may come after a newer one.
+    /// Whether a newer message has overtaken this one. That can happen because two connections join us to the sender.
     pub(super) fn is_overtaken(&self, sender: Key, header: &Header) -> bool {
         let node = &self.members[sender];
         header.config_epoch < node.config_epoch
@@ -145,13 +147,14 @@ impl Cluster {
         for slot in header.slots.without(&held).iter() {
             let Some(owner) = self.table.owner(slot) else { continue };
             let known = newer.contains(&owner) || self.table.unclaimed.contains(slot);
-            // Of ourselves nobody hears what is not on disk.
+            // Never announce a claim of our own that is not on disk.
             let told = owner != self.me || self.disk.told().master.is_none();
             if owner != sender && !known && told && self.claim_of(owner).config_epoch > header.config_epoch {
                 newer.push(owner);
             }
         }
-        // A replica that has not heard of its master's first slots claims none that could be corrected.
+        // A replica that does not know of its master's first slots claims none that could be corrected, so send it its
+        // master's claim.
         let master = self.members[sender].master().filter(|_| header.slots.is_empty());
         newer.extend(
             master.filter(|key| *key != self.me && self.members[*key].config_epoch > header.config_epoch),
@@ -170,7 +173,7 @@ impl Cluster {
         }
     }
 
-    /// What others may hear that a master owns.
+    /// The claim of a master that may be announced to other nodes.
     fn claim_of(&self, owner: Key) -> Claim {
         if owner == self.me {
             return self.disk.told().clone();
@@ -179,7 +182,7 @@ impl Cluster {
         Claim { master: None, config_epoch: node.config_epoch, slots: node.slots.clone() }
     }
 
-    /// Another node's word that `node` owns more, or under a newer epoch, than we seem to know.
+    /// Handles another node's report that `node` owns more slots, or has a newer epoch, than we seem to know.
     pub(super) fn updated(&mut self, node: &NodeId, config_epoch: u64, slots: &SlotSet) {
         let Some(key) = self.members.find(node) else { return };
         if key == self.me || self.members[key].config_epoch >= config_epoch {
@@ -190,7 +193,7 @@ impl Cluster {
         self.take_claims(key, config_epoch, slots);
     }
 
-    /// Gives a node the slots that it claims and may have, and draws the consequences for ourselves.
+    /// Gives a node those of its claimed slots that it may have, and applies the consequences to this node.
     pub(super) fn take_claims(&mut self, of: Key, config_epoch: u64, claimed: &SlotSet) {
         if of == self.me {
             return;
@@ -239,8 +242,8 @@ impl Cluster {
         }
     }
 
-    /// The master with slots in the shard of `former`. It need not be the `last_taker` of its slots: we may hear last of some that the
-    /// shard gave away before its failover.
+    /// The master with slots in the shard of `former`. It need not be the `last_taker` of its slots: the last ones that
+    /// we learn of may be some that the shard gave away before its failover.
     fn heir(&self, former: Key, last_taker: Key) -> Option<Key> {
         let mut masters = std::iter::once(last_taker).chain(self.members.voters().map(|(key, _)| key));
         masters.find(|key| self.members[*key].shard == self.members[former].shard)
@@ -294,7 +297,7 @@ impl Cluster {
         self.follow_master();
     }
 
-    /// Has replication go to where our master is.
+    /// Points replication at our master's current address.
     pub(super) fn follow_master(&mut self) {
         let Some(master) = self.members[self.me].master().map(|master| &self.members[master]) else { return };
         if master.has_address() {
@@ -304,7 +307,7 @@ impl Cluster {
         }
     }
 
-    /// Takes the slots of our master, under an epoch that is ours already.
+    /// Takes over our master's slots, under an epoch that we already hold.
     pub(super) fn take_over(&mut self) {
         let Some(master) = self.members[self.me].master() else { return };
         let slots = self.members[master].slots.clone();

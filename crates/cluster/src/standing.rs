@@ -1,8 +1,8 @@
 //! What replication tells the bus of a replica's data, and what it asks about the replica's master.
 //!
-//! An offset says how far a replica is only while all share one history. Two facts go beyond it, and travel in every message:
-//! the master has restarted with less than the replica has, or the replica's data may differ from the master's. The first is a
-//! reason to stand for election, and both decide the order of candidates (`election`).
+//! An offset shows how far a replica is only while all share one history. Two facts go beyond it, and travel in every
+//! message: the master has restarted with less than the replica has, or the replica's data may differ from the
+//! master's. The first is a reason to run for election, and both decide the order of candidates (`election`).
 
 use std::cmp::Reverse;
 
@@ -14,12 +14,12 @@ use super::{Cluster, Level, Ms, Now};
 /// The shortest time between two PINGs that replication asks for.
 const PROBE_SPACING_MS: Ms = 50;
 
-/// A replica's place among its siblings. The smallest is the best successor; the fields count in their order.
+/// A replica's rank among its siblings. The smallest is the best successor; the fields are compared in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Merit {
     /// The master has forgotten data, and this replica does not have them either.
     lacks_forgotten: bool,
-    /// It has not copied its master yet. Data that may differ are better than none.
+    /// The replica has not copied its master yet. Data that may differ are better than none.
     is_empty: bool,
     may_differ: bool,
     offset: Reverse<u64>,
@@ -33,10 +33,11 @@ impl Cluster {
         self.members[self.me].master().map(|master| self.members[master].id)
     }
 
-    /// Our master has restarted with less than we have, or that no longer holds. Meanwhile this replica stands for election
-    /// although the master answers. A change of role or master ends it.
+    /// Sets whether our master has restarted with less data than we have. While that holds, this replica runs for
+    /// election although the master answers. A change of role or master clears it.
     ///
-    /// The caller makes sure that it speaks of [`Cluster::master_id`], and keeps telling the offset of the data that it holds.
+    /// The caller makes sure that it means [`Cluster::master_id`], and keeps reporting the offset of the data that it
+    /// holds.
     pub fn set_master_forgot(&mut self, now: Now, forgot: bool) {
         self.look_at_clock(now);
         let me = &mut self.members[self.me];
@@ -50,7 +51,7 @@ impl Cluster {
                     format!("Master {name} has restarted with less data than this replica has."),
                 );
                 self.election = Default::default();
-                // Its answer tells its new offset, by which the siblings that have copied it are known.
+                // The master's answer carries its new offset, which identifies the siblings that have copied it.
                 self.ping(master, Heartbeat::Ping);
             }
             self.tell_shard();
@@ -58,7 +59,7 @@ impl Cluster {
         self.finish();
     }
 
-    /// Our data may differ from our master's, or no longer do. Such a replica is the last choice as a successor.
+    /// Sets whether our data may differ from our master's. Such a replica is the last choice as a successor.
     pub fn set_may_differ(&mut self, now: Now, differs: bool) {
         self.look_at_clock(now);
         if std::mem::replace(&mut self.members[self.me].standing.may_differ, differs) != differs {
@@ -67,8 +68,8 @@ impl Cluster {
         self.finish();
     }
 
-    /// Whether this replica could be elected in its master's place at all. It stays true once the replica has won: replication
-    /// hears of that only after a write of `nodes.conf`, and must keep the data meanwhile.
+    /// Whether this replica could be elected to replace its master at all. It stays true once the replica has won:
+    /// replication is notified of that only after a write of `nodes.conf`, and must keep the data meanwhile.
     pub fn can_replace_master(&self) -> bool {
         // A master without slots is replaced too: its shard may be in the middle of receiving its first ones.
         let has_voters = self.members.voters().next().is_some();
@@ -76,8 +77,8 @@ impl Cluster {
             || !self.config.replica_no_failover && self.master_id().is_some() && has_voters
     }
 
-    /// Whether our master has answered on the bus, under its id and at its present address, at or after `since`. If not, it is
-    /// asked now, unless a question is under way or was just sent; the caller looks again later.
+    /// Whether our master has answered on the bus, under its id and at its current address, at or after `since`. If
+    /// not, it is pinged now, unless a PING is outstanding or was just sent; the caller checks again later.
     pub fn master_answered_since(&mut self, now: Now, since: Ms) -> bool {
         self.look_at_clock(now);
         let Some(master) = self.members[self.me].master() else { return false };
@@ -91,7 +92,7 @@ impl Cluster {
         answered
     }
 
-    /// How good a successor a replica is, we or another one.
+    /// Ranks a replica, this node or another, as a successor.
     pub(super) fn merit(&self, key: Key) -> Merit {
         let node = &self.members[key];
         let Standing { master_forgot, may_differ } = node.standing;
@@ -113,7 +114,7 @@ impl Cluster {
         }
     }
 
-    /// Sends a heartbeat to the other nodes of our shard, which act on our standing and our open slots.
+    /// Sends a heartbeat to the other nodes of our shard, which act on the state of our data and on our open slots.
     pub(super) fn tell_shard(&mut self) {
         let head = self.members[self.me].master().unwrap_or(self.me);
         let shard: Vec<Key> = self.members.replicas_of(head).map(|(key, _)| key).chain([head]).collect();

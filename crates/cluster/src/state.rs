@@ -2,11 +2,11 @@
 //!
 //! It is not if a slot has no working owner (unless `cluster-require-full-coverage no`), or if this node cannot reach a
 //! majority of the masters. The second rule keeps the minority's side of a partition from taking writes that would be
-//! lost. A master there counts from the last that it heard of the others, and they from the first that it did not answer,
-//! which comes later: so it has stopped by the time at which they can have replaced it.
+//! lost. A master there times out from the last message that it received from the others, and they from the first PING
+//! that it did not answer, which comes later: so it has stopped serving before they can have replaced it.
 //!
 //! A master that was out of the majority's reach, or has just started, waits a while before it serves again: it may
-//! have been replaced, and is about to hear of it.
+//! have been replaced, and be about to learn of it.
 
 use redoubt_wire::slot_set::SlotSet;
 
@@ -14,27 +14,27 @@ use super::members::{Key, Node};
 use super::mistakes::Mistake;
 use super::{Cluster, Level, Ms, Now};
 
-/// How long a master that has just started waits.
+/// How long a master that has just started waits before it serves.
 const AFTER_START_MS: Ms = 2000;
-/// How long a master waits that was cut off: the node timeout, within these bounds.
+/// How long a master that was cut off waits before it serves again: the node timeout, within these bounds.
 const AFTER_RETURN_MS: std::ops::RangeInclusive<Ms> = 500..=5000;
 
 #[derive(Debug)]
 pub(super) struct State {
     /// Whether clients are served.
     pub ok: bool,
-    /// It has to be judged anew.
+    /// The cluster state must be evaluated again.
     pub dirty: bool,
-    /// When to look again although nothing happens.
+    /// When to evaluate the state again even if nothing happens.
     pub due: Ms,
-    /// A dataset is being loaded. A promotion would call that off, and leave the shard empty.
+    /// A dataset is being loaded. A promotion would cancel the load, and leave the shard empty.
     pub loading: bool,
     started_at: Ms,
     /// We have won an election in this run, so our role is newer than our start.
     pub was_elected: bool,
     /// Whether a majority is out of reach.
     cut_off: bool,
-    /// When we last came back to it.
+    /// When we last regained contact with the majority.
     returned_at: Option<Ms>,
 }
 
@@ -52,7 +52,7 @@ impl State {
         }
     }
 
-    /// We did not run for so long that we may have been replaced.
+    /// Records that this process was stalled for so long that it may have been replaced.
     pub fn doubt(&mut self, now: Ms) {
         self.returned_at = Some(now);
         self.dirty = true;
@@ -65,7 +65,7 @@ impl Cluster {
         self.state.ok
     }
 
-    /// The node begins or ends to load a dataset. Meanwhile it does not stand for election.
+    /// Sets whether the node is loading a dataset. While it is, it does not run for election.
     pub fn set_loading(&mut self, now: Now, loading: bool) {
         self.look_at_clock(now);
         self.state.loading = loading;
@@ -132,7 +132,7 @@ impl Cluster {
         self.state.due = Ms::MAX;
         let timeout = self.config.node_timeout_ms;
         let size = self.members.voters().count();
-        // When each master that is up will have been silent for too long; the latest first.
+        // For each master that is up, the time at which it will have been silent for too long; the latest first.
         let until =
             |(key, node): (Key, &Node)| if key == self.me { Ms::MAX } else { node.heard_at + timeout };
         let mut reach: Vec<Ms> = self.members.voters().filter(|(_, node)| node.is_up()).map(until).collect();

@@ -1,4 +1,4 @@
-//! Who is kept out: nodes that look like members and are none.
+//! Keeps out nodes that look like members but are not.
 //!
 //! The bus has no authentication, so these rules guard against accidents, not against attacks:
 //!
@@ -6,16 +6,18 @@
 //! - A MEET comes from, or goes to, *another cluster*. Merged, each slot would go to the higher epoch, and the loser would drop its
 //!   keys. So no handshake is made.
 //! - A *twin* runs on a copy of a member's files, at another address. The address that answers stays.
-//! - A *ghost* is a dead node that was forgotten, and of which a member still tells. It is dropped when it never speaks.
+//! - A *ghost* is a dead node that was forgotten, but that a member still gossips about. It is dropped if it never
+//!   sends anything itself.
 
 use super::id::NodeId;
 use super::members::{Key, Node};
 use super::message::{Gossip, Header, Heartbeat, Text};
 use super::{Cluster, ConnId, Level, Ms};
 
-/// How often the warning about a twin is repeated.
+/// The interval between warnings about a twin (a second process with a member's id).
 const TWIN_WARNING_MS: Ms = 60_000;
-/// The shortest time that a node of which only gossip has told gets to speak. Otherwise it has two node timeouts.
+/// The minimum time that a node known only from gossip gets to send something itself. Normally it has two node
+/// timeouts.
 const MIN_HEARSAY_MS: Ms = 5000;
 
 /// A second process with a member's id.
@@ -26,7 +28,8 @@ pub(super) struct Twin {
 }
 
 impl Cluster {
-    /// Another node has answered at a member's address. The member's new one will come with a PING or with gossip.
+    /// Clears a member's address, because another node has answered there. The new address will come with a PING or
+    /// with gossip.
     pub(super) fn lose_address(&mut self, conn: ConnId, key: Key, stranger: NodeId) {
         self.close(conn);
         // Gossip may bring the old address back for a while.
@@ -39,7 +42,7 @@ impl Cluster {
             self.log(Level::Warning, text);
         }
         let node = &mut self.members[key];
-        // A name needs its port to find the node again (`search`).
+        // Keep the bus port if the node has a host name: `search` needs both to find it again.
         let bus_port = if node.hostname.is_empty() { 0 } else { node.bus_port };
         (node.ip, node.tcp_port, node.tls_port, node.bus_port) = (Text::default(), 0, 0, bus_port);
         node.answered_at = None;
@@ -47,8 +50,8 @@ impl Cluster {
         self.wake_at(self.now.ms);
     }
 
-    /// Whether a heartbeat of an unknown node is passed over because it comes from another cluster. Its PINGs get no answer either:
-    /// a node of Redis would complete its own handshake with it.
+    /// Whether a heartbeat of an unknown node is ignored because it comes from another cluster. Its PINGs get no answer
+    /// either: a Redis node would complete its own handshake with the answer.
     pub(super) fn refuses_to_join(
         &mut self,
         conn: ConnId,
@@ -59,7 +62,8 @@ impl Cluster {
         let wanted =
             self.conns.get(&conn).and_then(|conn| conn.node).filter(|_| matches!(conn, ConnId::Out(_)));
         let ip = wanted.map_or_else(|| self.sender_ip(conn, header), |key| self.members[key].ip.clone());
-        // A node whose MEET we took may have learned our slots since, and nothing else.
+        // A node whose MEET we accepted may since have learned our slots and nothing else, and so look like another
+        // cluster.
         let was_let_in = self.members.iter().any(|(_, node)| {
             node.handshake && !node.by_hand && node.ip == ip && node.bus_port == header.bus_port
         });
@@ -99,7 +103,7 @@ impl Cluster {
             .then(|| "it is in a working cluster with nodes that are unknown here".into())
     }
 
-    /// A handshake has had its time.
+    /// Abandons a handshake that has timed out.
     pub(super) fn give_up_handshake(&mut self, key: Key) {
         if let Node { by_hand: true, ip, bus_port, .. } = &self.members[key] {
             let text = format!(
@@ -111,8 +115,8 @@ impl Cluster {
         self.drop_node(key);
     }
 
-    /// Whether a new connection speaks under a member's id from another address, while the member still works at its own. A node
-    /// that has moved has left its old connection behind, closed or silent.
+    /// Whether a new connection uses a member's id from another address, while the member still works at its own. The
+    /// old connection of a node that has really moved is closed or silent.
     pub(super) fn is_twin(&mut self, conn: ConnId, sender: Key, header: &Header) -> bool {
         let (now, timeout) = (self.now.ms, self.config.node_timeout_ms);
         let node = &self.members[sender];
@@ -146,7 +150,8 @@ impl Cluster {
         true
     }
 
-    /// Whether only gossip has told of a node, long ago, and nothing depends on it. Gossip brings it back if it lives.
+    /// Whether a node has long been known only from gossip, and nothing depends on it. If it is alive, gossip brings it
+    /// back after its removal.
     pub(super) fn is_ghost(&self, node: &Node) -> bool {
         let is_its_replica =
             |other: &Node| other.master().is_some_and(|master| self.members[master].id == node.id);

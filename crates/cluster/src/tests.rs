@@ -1,4 +1,4 @@
-//! The state machine, one node at a time: what clients are told, and what it makes of nonsense.
+//! Tests of the state machine, one node at a time: what clients are told, and how it handles nonsense.
 
 use proptest::prelude::*;
 use rand::{Rng, SeedableRng};
@@ -8,7 +8,7 @@ use super::message::{Body, Extension, Flags, Gossip, Header, Heartbeat, Marks, R
 use super::sim::plan::{Plan, id, ip};
 use super::*;
 
-/// A node of a cluster of three masters and three replicas, which has heard nobody yet.
+/// A node of a cluster of three masters and three replicas, which has not received any message yet.
 pub(super) fn node(host: usize, now: Now) -> Cluster {
     let plan = Plan::small(3, 1);
     Cluster::new(plan.config(host), Some(NodesConf::parse(&plan.files()[host], false).unwrap()), 1, now)
@@ -172,8 +172,8 @@ fn a_vote_waits_for_the_disk_and_a_failed_write_is_tried_again() {
     assert_eq!(written(&out), None, "one vote an epoch");
 }
 
-/// It may have been replaced meanwhile. Its vote would be a second one of its shard, and a new epoch would take the slots
-/// back from its successor.
+/// A master that has just started may have been replaced meanwhile. Its vote would be a second one of its shard, and a
+/// new epoch would take the slots back from its successor.
 #[test]
 fn a_master_that_has_just_started_gives_no_vote_and_takes_no_epoch() {
     let now = Now { ms: 10, unix_ms: 0 };
@@ -192,12 +192,12 @@ fn a_master_that_has_just_started_gives_no_vote_and_takes_no_epoch() {
     assert_eq!((master.current_epoch, master.last_vote_epoch), (9, 0));
 }
 
-/// All that comes out now.
+/// Drains the pending outputs.
 pub(super) fn outputs(cluster: &mut Cluster) -> Vec<Output> {
     std::iter::from_fn(|| cluster.poll_output()).collect()
 }
 
-/// What others hear of a takeover must be what a crash would leave.
+/// A takeover must be announced only as far as it would survive a crash.
 #[test]
 fn an_update_never_tells_what_is_not_on_disk() {
     let mut replica = node(3, Now::default());
@@ -226,7 +226,7 @@ fn an_update_never_tells_what_is_not_on_disk() {
     assert_eq!(updates(&mut replica), 1);
 }
 
-/// A master that has just been replaced may be missing for a moment, but not in the count of a majority.
+/// A master that has just been replaced may be missing for a moment, but that must not shrink the majority.
 #[test]
 fn slots_without_an_owner_do_not_make_the_majority_smaller() {
     let plan = Plan::small(4, 1);
@@ -265,7 +265,7 @@ fn who_talks_and_never_answers_is_asked_over_a_new_connection() {
     assert!(cluster.members[peer].is_up(), "who talks is not down");
 }
 
-/// Messages that make little sense, from members and strangers.
+/// A random message that makes little sense, from a member or a stranger.
 fn nonsense(rng: &mut Xoshiro256PlusPlus) -> Message {
     let who = |rng: &mut Xoshiro256PlusPlus| id(rng.random_range(0..8));
     let slots = |rng: &mut Xoshiro256PlusPlus| -> Arc<SlotSet> {

@@ -15,21 +15,21 @@ use super::{Cluster, ConnId};
 /// How clients are told where a node is: `cluster-preferred-endpoint-type`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Endpoints {
-    /// By its address.
+    /// Nodes are given by IP address.
     #[default]
     Ip,
-    /// By its host name, or `?` if it has none.
+    /// Nodes are given by host name, or as `?` if they have none.
     Hostname,
-    /// Not at all: where the client reached this node, it reaches the others.
+    /// No endpoint is given: the client reaches the other nodes where it reached this one.
     Unknown,
 }
 
-/// Who asks.
+/// The properties of the requesting client that affect the reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Audience {
-    /// Whether the client uses TLS, and so wants that port.
+    /// Whether the client uses TLS, and so wants the TLS port.
     pub tls: bool,
-    /// How it is told where nodes are.
+    /// The form in which the client is given the nodes' addresses.
     pub endpoints: Endpoints,
 }
 
@@ -67,7 +67,7 @@ impl Cluster {
 
     fn describe_node(&self, key: Key, tls: bool, out: &mut String) {
         let mut line = self.line(key);
-        // Tools take an open slot on any node for one that they have to close there.
+        // Hide a replica's open slots: tools assume that they must close an open slot on any node that shows it.
         if self.members[key].is_replica() {
             (line.migrating, line.importing) = Default::default();
         }
@@ -151,7 +151,7 @@ impl Cluster {
         }
     }
 
-    /// Where a node is, the way that is preferred first, then the others.
+    /// Writes a node's endpoint into the reply: the preferred form first, then the others.
     fn reply_node(&self, node: &Node, Audience { tls, endpoints }: Audience, reply: &mut Reply) {
         reply.array(4);
         match endpoints {
@@ -235,7 +235,7 @@ impl Cluster {
     pub fn reply_links(&self, buffered: impl Fn(ConnId) -> usize, reply: &mut Reply) {
         let mut known: Vec<_> =
             self.conns.iter().filter_map(|(id, conn)| Some((*id, conn, conn.node?))).collect();
-        // The two links of a peer stand side by side, ours first.
+        // List the two links of a peer together, the outbound one first.
         known.sort_unstable_by_key(|(id, _, node)| (self.members[*node].id, *id));
         reply.array(known.len());
         for (id, conn, node) in known {

@@ -1,10 +1,11 @@
-//! The one door to a value: how commands find, open, replace and remove objects, and how a
-//! change becomes known.
+//! The access layer, the only way to a value: how commands find, open, replace and remove objects, and how a change is
+//! published.
 //!
-//! A read is lazily expired here. A write opens the object (the keyspace shows it to a snapshot
-//! first), changes it, and ends in [`Engine::commit`] if and only if something really changed,
-//! which tells those who watch, wait for or have cached the key (`key_index.rs`), publishes keyspace events and counts the change, and in [`Engine::effect`],
-//! which appends what replays it. Debug builds check that a command did both or neither.
+//! A read expires its key lazily here. A write opens the object (the keyspace shows it to a snapshot first), changes
+//! it, and ends in two calls if and only if something really changed: [`Engine::commit`], which notifies the clients
+//! that watch, wait for or have cached the key (`key_index.rs`), publishes keyspace events and counts the change, and
+//! [`Engine::effect`], which appends the command that replays it. Debug builds check that a command did both or
+//! neither.
 
 use redoubt_keyspace::object::{Kind, Object, ValueMut, ValueRef};
 use redoubt_keyspace::table::Opened;
@@ -17,20 +18,20 @@ use super::load::Loading;
 use crate::config::KeyspaceEvents;
 use crate::parts::{Running, Settings};
 
-/// How an access counts for the object's access field and the statistics.
+/// How a key lookup affects the object's access field (LRU or LFU) and the hit statistics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
     /// A command's read: counts as hit or miss and refreshes the access field.
     Read,
-    /// A question about the key (TYPE, TTL, EXISTS): counts as hit or miss, and is no use of it.
+    /// A query about the key (TYPE, TTL, EXISTS): counts as hit or miss, but does not refresh the access field.
     Ask,
-    /// A question about the object (OBJECT): the same, but a miss is no event.
+    /// A query about the object (OBJECT): counts like `Ask`, but a miss publishes no keyspace event.
     Inspect,
-    /// A look that leaves no trace.
+    /// A lookup that changes neither the statistics nor the access field.
     Peek,
 }
 
-/// The Unix time in ms up to which objects are past their time; none if no object is.
+/// The Unix time in ms before which an expiry counts as passed; `None` if no object counts as expired.
 #[derive(Clone, Copy)]
 struct Instant(Option<i64>);
 
@@ -42,8 +43,8 @@ impl Instant {
 }
 
 impl Engine {
-    /// The live object at `key`, or `None` if there is none or its time is over. A miss or a
-    /// hit is counted unless it is a [`Access::Peek`].
+    /// The live object at `key`, or `None` if there is none or it has expired. A miss or a hit is counted unless it is
+    /// a [`Access::Peek`].
     pub fn read(&mut self, db: usize, key: &[u8], access: Access) -> Option<&Object> {
         let tells_misses = self.settings.events().has(KeyspaceEvents::KEY_MISS);
         if self.expire_if_past(db, key) || tells_misses && self.dataset.keyspace.find(db, key).is_none() {
@@ -87,14 +88,15 @@ impl Engine {
         self.is_master() && self.dataset.loading == Loading::No && !self.writes_paused()
     }
 
-    /// The effect of an expiry reaches everybody, whatever the script that came upon it has chosen for its own writes.
+    /// Propagates an expiry to replicas and the append-only file, whatever the script that triggered it has chosen for
+    /// its own writes.
     pub(super) fn effect_of_expiry(&mut self, db: usize, args: &[&[u8]]) {
         let reach = std::mem::take(&mut self.effects.reach);
         self.effect(db, args);
         self.effects.reach = reach;
     }
 
-    /// Deletes `key`, whose time is over, with event and effect.
+    /// Deletes the expired `key`, with its keyspace event and effect.
     pub fn expire_now(&mut self, db: usize, key: &[u8]) {
         let Some(object) = self.dataset.keyspace.remove(db, key) else { return };
         self.dataset.keyspace.discard(object);
@@ -116,7 +118,7 @@ impl Engine {
         Some(object)
     }
 
-    /// Whether `key` is there and its time is over. A master deletes it then; a replica waits for its master's DEL.
+    /// Whether `key` exists but has expired. A master deletes it then; a replica waits for its master's DEL.
     #[inline]
     pub fn expire_if_past(&mut self, db: usize, key: &[u8]) -> bool {
         self.dataset.keyspace.table(db).expiring() > 0 && self.check_expiry(db, key)
@@ -131,9 +133,8 @@ impl Engine {
         past
     }
 
-    /// Deletes `key`, which is about to be written, if its time is over: on a writable replica too,
-    /// which otherwise would write to what its readers do not see. Returns whether it was there and
-    /// past its time.
+    /// Deletes `key` before a write if it has expired: on a writable replica too, which otherwise would write to a
+    /// value that its readers do not see. Returns whether it existed and had expired.
     #[inline]
     pub fn expire_before_write(&mut self, db: usize, key: &[u8]) -> bool {
         let past = self.expire_if_past(db, key);
@@ -143,7 +144,7 @@ impl Engine {
         past
     }
 
-    /// Puts `object` at its key, whatever was there before; a new key is announced as such.
+    /// Stores `object` at its key, replacing any old value; a new key is announced as such.
     pub fn put(&mut self, db: usize, mut object: Object) {
         if object.expires() {
             self.expiry_was_set(db, object.key());
@@ -159,8 +160,8 @@ impl Engine {
         }
     }
 
-    /// Sets `key` to a string, in place where the old value's allocation allows. `keep_ttl` keeps
-    /// an expiry that is there, else `expiry_ms` takes its place.
+    /// Sets `key` to a string, in place if the old value's allocation allows. `keep_ttl` keeps an existing expiry;
+    /// otherwise `expiry_ms` replaces it.
     pub fn set_string(
         &mut self,
         db: usize,
@@ -193,7 +194,7 @@ impl Engine {
         }
     }
 
-    /// Takes the live object at `key` out.
+    /// Removes the live object at `key` and returns it.
     pub fn take(&mut self, db: usize, key: &[u8]) -> Option<Object> {
         if self.expire_before_write(db, key) {
             return None;
@@ -201,21 +202,21 @@ impl Engine {
         self.dataset.keyspace.remove(db, key)
     }
 
-    /// Deletes the live object at `key`; its memory goes back at once or later, as its size
-    /// asks. Returns whether there was one.
+    /// Deletes the live object at `key`; its memory is freed at once or later, depending on its size. Returns whether
+    /// there was one.
     pub fn delete(&mut self, db: usize, key: &[u8]) -> bool {
         let Some(object) = self.take(db, key) else { return false };
         self.dataset.keyspace.discard(object);
         true
     }
 
-    /// What the live object at `key` holds. Leaves no trace, and an object past its time where it is.
+    /// The type of the live object at `key`. Has no side effects, and does not delete an expired object.
     pub fn live_kind(&self, db: usize, key: &[u8]) -> Option<Kind> {
         let object = self.dataset.keyspace.find(db, key)?;
         (!self.running.instant().is_past(object)).then(|| object.kind())
     }
 
-    /// Sets or takes away the expiry of the live object at `key`.
+    /// Sets or removes the expiry of the live object at `key`.
     pub fn set_expiry(&mut self, db: usize, key: &[u8], expiry_ms: Option<i64>) -> bool {
         if expiry_ms.is_some() {
             self.expiry_was_set(db, key);
@@ -223,7 +224,8 @@ impl Engine {
         self.dataset.keyspace.set_expiry(db, key, expiry_ms)
     }
 
-    /// `key` has really changed: dirty count, WATCH, keyspace event of `class`.
+    /// Records a real change of `key`: raises the dirty count, triggers WATCH, and publishes a keyspace event of
+    /// `class`.
     #[inline]
     pub fn commit(&mut self, db: usize, key: &[u8], class: KeyspaceEvents, event: &str) {
         self.running.commits += 1;
@@ -231,7 +233,8 @@ impl Engine {
         self.tell_of(db, key, class, event);
     }
 
-    /// [`Engine::commit`] for so many `elements` of `key`, one at least. Each counts as a change for the `save` rules.
+    /// [`Engine::commit`] for a number of `elements` of `key`, at least one. Each counts as a change for the `save`
+    /// rules.
     #[inline]
     pub fn commit_many(
         &mut self,
@@ -245,7 +248,7 @@ impl Engine {
         self.commit(db, key, class, event);
     }
 
-    /// A second key that has changed with the one that was committed: the two count as one change.
+    /// Commits a second key that changed together with an already committed one: the two count as one change.
     pub fn commit_with(&mut self, db: usize, key: &[u8], class: KeyspaceEvents, event: &str) {
         self.running.commits += 1;
         self.tell_of(db, key, class, event);
@@ -261,8 +264,8 @@ impl Engine {
         }
     }
 
-    /// Appends an effect: the command that replays the change on database `db`. A writable
-    /// replica keeps its own changes to itself: its stream is its master's.
+    /// Appends an effect: the command that replays the change on database `db`. A writable replica does not propagate
+    /// its own changes: it passes on its master's stream.
     #[inline]
     pub fn effect(&mut self, db: usize, args: &[&[u8]]) {
         self.running.effects_seen += 1;
@@ -275,7 +278,7 @@ impl Engine {
         }
     }
 
-    /// Publishes a keyspace event, if its class is asked for.
+    /// Publishes a keyspace event, if its class is enabled.
     pub fn notify_event(&mut self, db: usize, key: &[u8], class: KeyspaceEvents, event: &str) {
         if !self.settings.events().has(class) {
             return;
@@ -291,7 +294,7 @@ impl Engine {
         }
     }
 
-    /// Delivers a message to all who listen to `channel`; returns how many did.
+    /// Delivers a message to all subscribers of `channel`; returns how many there were.
     pub fn publish(&mut self, channel: &[u8], message: &[u8]) -> usize {
         if self.clients.pubsub.is_empty() {
             return 0;
@@ -339,15 +342,14 @@ impl Engine {
 impl Running {
     /// The instant that decides what is expired for the running command.
     ///
-    /// The stream of a master sees every object: the master decides when keys expire, and its
-    /// DEL will follow.
+    /// Commands from a master's stream see every object: the master decides when keys expire, and its DEL will follow.
     fn instant(&self) -> Instant {
         Instant((!self.applying).then_some(self.now_ms))
     }
 }
 
 impl Settings {
-    /// How the stream names the deletion of a key whose time is over.
+    /// The command with which the stream deletes an expired key.
     pub(super) fn expiry_verb(&self) -> &'static [u8] {
         if self.config.lazyfree_lazy_expire { b"UNLINK" } else { b"DEL" }
     }

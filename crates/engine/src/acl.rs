@@ -1,10 +1,9 @@
-//! Who may do what: the users, the gate that holds calls against their rules, and the log of what
-//! it denied.
+//! Access control: the users, the gate that checks calls against their rules, and the log of denials.
 //!
-//! The rules themselves are `wire`'s; here they meet the command table and the clients. A session holds
-//! its user and one flag, whether that user may do everything: for such a client the gate is
-//! one look at the flag. A user that changes is a new value, so whoever changes one hands it to
-//! the sessions that have the old one ([`Engine::user_changed`]); no check looks a user up by name.
+//! The rules themselves are in `wire`; here they are applied to the command table and the clients. A session holds its
+//! user and one flag, whether that user may do everything: for such a client the gate only tests the flag. A changed
+//! user is a new value, so code that changes one hands it to the sessions that have the old one
+//! ([`Engine::user_changed`]); no check looks a user up by name.
 
 use std::sync::{Arc, LazyLock};
 
@@ -21,14 +20,14 @@ use super::session::{ClientId, Session};
 use crate::config::{AclPubsubDefault, Config};
 use crate::parts::Clients;
 
-/// The node's commands, as rules speak of them: a command's number is that of its row. Rules may also
-/// name those of Redis that are not here.
+/// The node's commands as ACL rules refer to them: a command's number is its row's index. Rules may also name Redis
+/// commands that this node lacks.
 pub static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
     let rows = COMMANDS.rows().iter().map(|row| (row.full_name.as_str(), row.spec.categories()));
     Catalog::new(rows, redis::NAMES)
 });
 
-/// The users and what they were denied.
+/// The ACL users and the record of their denials.
 #[derive(Debug)]
 pub struct Acl {
     pub(super) users: Users,
@@ -36,7 +35,7 @@ pub struct Acl {
 }
 
 impl Acl {
-    /// The default user alone, with the password of `requirepass`.
+    /// Creates the ACL state with only the default user, whose password is `requirepass`.
     pub fn new(config: &Config) -> Acl {
         let mut users = Users::new(&CATALOG, all_channels(config));
         users.set_default_password(requirepass(config));
@@ -48,7 +47,7 @@ impl Acl {
         &self.users
     }
 
-    /// How often something was denied.
+    /// The counts of ACL denials.
     pub fn denials(&self) -> &Denials {
         self.log.denials()
     }
@@ -59,21 +58,20 @@ pub fn requirepass(config: &Config) -> Option<&[u8]> {
     config.requirepass.as_ref().map(|secret| secret.0.as_slice())
 }
 
-/// What `acl-pubsub-default` says of the channels of new users.
+/// Whether `acl-pubsub-default` gives new users all channels.
 pub fn all_channels(config: &Config) -> bool {
     config.acl_pubsub_default == AclPubsubDefault::AllChannels
 }
 
 impl Command {
-    /// What the rules see of a call of this command, which has passed the check of its arity.
+    /// A call of this command in the form that ACL rules check. The call must have passed the arity check.
     fn seen<'a>(&self, words: &'a [&'a [u8]], keys: &'a dyn Fn() -> KeyUses) -> Call<'a> {
         let channels = ChannelUses::of(self.spec.channels, words.len());
         let before_login = self.has(Flags::NO_AUTH);
         Call { command: self.index, before_login, words, keys, channels }
     }
 
-    /// The keys of a call, and what it does with them. A call that is not of the command's form has
-    /// none: its handler answers with an error.
+    /// The keys of a call, and how it uses them. A malformed call has none: its handler answers with an error.
     fn key_uses(&self, words: &[&[u8]]) -> KeyUses {
         let Some(keys) = self.spec.keys_of(words) else { return KeyUses::new() };
         let changes = [KeyFlags::INSERT, KeyFlags::UPDATE, KeyFlags::DELETE];
@@ -90,17 +88,17 @@ impl Command {
     /// Whether `user` may make this call.
     ///
     /// # Errors
-    /// What of it the user's rules deny.
+    /// The part of the call that the user's rules deny.
     pub(super) fn check(&self, user: &User, words: &[&[u8]]) -> Result<(), Denied> {
         user.check(&self.seen(words, &|| self.key_uses(words)))
     }
 }
 
 impl Engine {
-    /// The gate: whether the rules of the client's user allow a call. What they deny is logged.
+    /// The ACL gate: checks a call against the rules of the client's user, and logs a denial.
     ///
     /// # Errors
-    /// What they deny.
+    /// The user's rules deny the call.
     #[inline]
     pub(super) fn permit(
         &mut self,
@@ -130,7 +128,7 @@ impl Engine {
         })
     }
 
-    /// Whether the client may read any key by a call whose keys follow from data.
+    /// Whether the client may read all keys, as needed for a call whose keys depend on the data.
     pub(super) fn may_read_all_keys(&self, session: &Session, command: &Command, words: &[&[u8]]) -> bool {
         let keys = || command.key_uses(words);
         session.is_unrestricted()
@@ -167,13 +165,12 @@ impl Engine {
         }
     }
 
-    /// The users that a node starts with, from its configuration or its ACL file.
+    /// Installs the users that a node starts with, from its configuration or its ACL file.
     pub fn start_with_users(&mut self, users: Users) {
         self.clients.acl.users = users;
     }
 
-    /// What follows `user` on the lines of a rewritten configuration: nothing with an ACL file, where
-    /// the users are then.
+    /// The arguments of the `user` lines of a rewritten configuration; none if the users are kept in an ACL file.
     pub fn user_lines(&self) -> Vec<Vec<u8>> {
         match self.settings.config.aclfile {
             Some(_) => Vec::new(),
@@ -188,15 +185,15 @@ impl Engine {
         }
     }
 
-    /// ACL LOAD by `client`: takes over the text of the ACL file, named `file`. As in Redis, whoever is
-    /// logged in as another user than the default one is closed, whether that user has changed or not.
+    /// ACL LOAD by `client`: loads the text of the ACL file, named `file`. As in Redis, every client logged in as a
+    /// user other than the default one is closed, whether that user has changed or not.
     ///
     /// # Errors
-    /// All that is wrong with the text; then nothing has changed.
+    /// All problems found in the text; nothing has changed then.
     pub fn load_users(&mut self, client: ClientId, text: &[u8], file: &str) -> Result<(), String> {
         self.clients.acl.users.load(text, file)?;
         let now = self.clients.acl.users.default_user().clone();
-        // Without what it was before: Redis closes no listener here.
+        // Omit the user's previous rules: Redis closes no subscriber here.
         self.user_changed(None, &Change { before: None, now: now.clone() });
         let Some(mut running) = self.clients.sessions.take(client) else { return Ok(()) };
         self.close_clients_of(&mut running, |user| user.name() != now.name());
@@ -204,7 +201,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Follows a change of the configuration from `previous` to the one in force.
+    /// Updates the ACL state after the configuration has changed from `previous` to the current one.
     pub(super) fn follow_acl_config(&mut self, previous: &Config, running: Option<&mut Session>) {
         self.clients.acl.log.trim(self.settings.config.acllog_max_len as usize);
         self.clients.acl.users.set_all_channels(all_channels(&self.settings.config));
@@ -214,8 +211,8 @@ impl Engine {
         }
     }
 
-    /// Hands a user's new rules to the sessions that have the old ones. Who listens to what the user
-    /// may no longer listen to is closed.
+    /// Hands a user's new rules to the sessions that have the old ones. Closes clients subscribed to a channel that the
+    /// user may no longer use.
     pub(super) fn user_changed(&mut self, running: Option<&mut Session>, change: &Change) {
         let listeners_stay = change.keeps_channels();
         let mut lost = Vec::new();
@@ -239,7 +236,7 @@ impl Engine {
         lost.into_iter().for_each(|client| self.kill(client));
     }
 
-    /// Closes the clients of users that are gone. The running one still gets its reply, as nobody.
+    /// Closes the clients of deleted users. The running client is logged out, and still gets its reply.
     pub(super) fn close_clients_of(&mut self, running: &mut Session, is_gone: impl Fn(&User) -> bool) {
         let victims: Vec<ClientId> = self
             .clients
@@ -263,7 +260,7 @@ impl Clients {
         session.authenticated || self.acl.users.default_user().is_open()
     }
 
-    /// The session is again what it was before its client logged in.
+    /// Returns the session to its state before the client logged in.
     pub(super) fn log_out(&self, session: &mut Session) {
         let default = self.acl.users.default_user().clone();
         session.authenticated = default.is_open();
@@ -271,7 +268,7 @@ impl Clients {
     }
 }
 
-/// Whether what the client listens to is all allowed by its user.
+/// Whether the client's user allows all of its subscriptions.
 fn may_go_on_listening(session: &Session) -> bool {
     let user: &Arc<User> = session.user();
     session
@@ -282,7 +279,7 @@ fn may_go_on_listening(session: &Session) -> bool {
         && session.patterns.iter().all(|pattern| user.may_listen(pattern, true))
 }
 
-/// Where a command that is refused stands.
+/// The context of a denied command, for the ACL log: MULTI or top level.
 pub(super) fn context_of(session: &Session) -> Context {
     if session.tx.open { Context::Multi } else { Context::TopLevel }
 }

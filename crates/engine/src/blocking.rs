@@ -1,4 +1,4 @@
-//! Commands that wait for a key: BLPOP and its kin, and whatever else blocks on keys.
+//! Commands that wait for a key: BLPOP and all others that block on keys.
 //!
 //! Such a command tries what its plain form does. If there is nothing to be had it calls `Cx::wait_for_keys` and writes no
 //! reply. Nothing else is needed for it: when one of its keys has changed, the engine runs the whole command again, with the
@@ -12,7 +12,7 @@
 //!                                             reply: through the outbox of client 7 (`EndOfWait::Answer`)
 //! ```
 //!
-//! The handler of a new one (`zpop` stands for the plain form) is as short as this:
+//! The handler of a new blocking command (`zpop` stands for the non-blocking form) is as short as this:
 //!
 //! ```text
 //! fn bzpopmin(cx, args, reply) -> Handled {
@@ -49,33 +49,33 @@ use super::session::{ClientId, Session};
 use super::transaction::Queued;
 use crate::parts::Clients;
 
-/// What a command waits for.
+/// The keys, type and deadline that a blocking command waits for.
 #[derive(Debug)]
 pub struct WaitForKeys<'a> {
-    /// The keys; one of them is enough.
+    /// The keys to wait for; one of them is enough.
     pub keys: &'a [&'a [u8]],
-    /// What a key has to hold for the command to try again.
+    /// The type that a key must hold for the command to retry.
     pub kind: Kind,
-    /// The command tries again as well when a key is gone or holds something else, since it has an answer to that (XREADGROUP).
+    /// The command also retries when a key is deleted or changes type, since it has a reply for that (XREADGROUP).
     pub on_loss: bool,
     /// Unix time at which the wait ends with a null, in ms; `None` for never.
     pub deadline_ms: Option<i64>,
 }
 
-/// A session's wait.
+/// The state of a session that is blocked on keys.
 #[derive(Debug)]
 pub struct KeyWait {
-    /// Runs again when a key has changed.
+    /// The blocked command, which runs again when a key has changed.
     command: Queued,
     db: usize,
     keys: Vec<(Arc<[u8]>, Ticket)>,
     kind: Kind,
     on_loss: bool,
-    /// Unix time at which it ends, in ms.
+    /// Unix time at which the wait ends, in ms.
     pub deadline_ms: Option<i64>,
     /// CLIENT REPLY has switched the answer off.
     pub(super) silent: bool,
-    /// The bytes that it takes, here and in the index of keys.
+    /// The memory that the wait uses, here and in the key index, in bytes.
     pub(super) memory: usize,
 }
 
@@ -91,7 +91,7 @@ pub fn deadline_in_seconds(arg: &[u8], now_ms: i64) -> Result<Option<i64>, Comma
         .ok_or_else(|| CommandError::new("ERR timeout is not a float or out of range"))?;
     let size = arg.strip_prefix(b"-").unwrap_or(arg);
     let is_zero = LongDouble::parse(size) == Some(LongDouble::ZERO);
-    // In decimal digits nothing is lost by the factor of 1000.
+    // Multiply by 1000 on the decimal digits, which loses no precision.
     let text = seconds.to_string();
     let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
     if text.starts_with('-') {
@@ -165,11 +165,11 @@ impl Engine {
     /// Serves the clients that wait for keys that have changed. To be called between units, with no session taken out.
     pub(super) fn serve_waiting(&mut self) {
         if self.clients.pauses.any() && self.clients.pauses.holds(self.running.now_ms).is_some() {
-            // They are looked at again when the pause is over.
+            // The ready keys are checked again when the pause is over.
             return;
         }
         while let Some((db, key)) = self.clients.watch.take_ready() {
-            // Who begins to wait from now on has seen what there is.
+            // Skip clients that block from now on: they have already seen the key's current value.
             let (mut ticket, last) = (0, self.clients.watch.last_ticket());
             while let Some((next, client)) = self.clients.watch.next_waiting(db, &key, ticket, last) {
                 ticket = next;
@@ -185,7 +185,7 @@ impl Engine {
         }
     }
 
-    /// Runs the command again that a client waits in, and answers it unless it goes on to wait.
+    /// Reruns a client's blocked command, and sends the reply unless it blocks again.
     fn serve(&mut self, client: ClientId) {
         let Some(mut session) = self.clients.sessions.take(client) else { return };
         let Some(wait) = session.wait.take() else { return self.clients.sessions.put(session) };
@@ -243,7 +243,7 @@ impl Engine {
         self.clients.sessions.put(session);
     }
 
-    /// Ends a wait with this reply, and the pushes in it.
+    /// Ends a client's wait with this reply, including any pushes in it.
     fn answer(&mut self, session: &mut Session, wait: &KeyWait, reply: Reply) {
         self.clients.forget_wait(session.id, wait);
         session.blocked = false;
@@ -261,7 +261,7 @@ impl Engine {
         self.answer(session, wait, reply);
     }
 
-    /// Ends the wait of a client for keys otherwise than by serving it. Returns whether it was in one.
+    /// Unblocks a client that waits for keys without serving it. Returns whether it was waiting.
     pub fn end_wait(&mut self, client: ClientId, how: Unblock) -> bool {
         let Some(mut session) = self.clients.sessions.take(client) else { return false };
         let wait = session.wait.take();
@@ -277,7 +277,7 @@ impl Engine {
                     reply.error("UNBLOCKED client unblocked via CLIENT UNBLOCK");
                 }
                 Unblock::Timeout => {
-                    // That there was nothing is news about keys too.
+                    // An empty reply also reveals something about the keys.
                     self.running.saw_keys |= self.replication.feed.insync.replies_wait();
                     reply.null_array();
                 }
@@ -288,8 +288,8 @@ impl Engine {
         wait.is_some()
     }
 
-    /// The node follows another master: nothing will come any more of what clients wait for, and they have to find out where the
-    /// master is.
+    /// Unblocks all clients when the node follows another master: the data they wait for will not come, and they must
+    /// find the new master.
     pub fn end_all_waits(&mut self) {
         if self.has_handed_over() {
             let waiting = self.clients.sessions.iter().filter(|session| session.wait.is_some());
@@ -304,7 +304,7 @@ impl Engine {
         }
     }
 
-    /// Ends the waits for which `judge` has an error; it is shown one key of each. Returns their clients.
+    /// Ends the waits for which `judge`, given the first key of each, returns an error. Returns their clients.
     pub(super) fn refuse_waits(
         &mut self,
         judge: impl Fn(&Session, &Command, &[u8]) -> Option<CommandError>,
@@ -341,14 +341,14 @@ impl Clients {
         debug_assert!(self.sessions.get(client).is_none_or(|session| session.wait.is_none()));
     }
 
-    /// The session is gone, and its wait with it.
+    /// Removes the wait of a session that has closed.
     pub(super) fn drop_wait(&mut self, session: &mut Session) {
         if let Some(wait) = session.wait.take() {
             self.forget_wait(session.id, &wait);
         }
     }
 
-    /// What INFO tells of clients that wait for keys or cache them.
+    /// INFO's figures on clients that wait for keys or cache them.
     pub fn key_figures(&self) -> KeyFigures {
         self.watch.figures()
     }

@@ -1,7 +1,7 @@
 //! The registry of sessions, and sets of clients.
 //!
-//! A client's number never comes back in the life of a process. What belongs to the connection
-//! itself (socket, outbox) is the driver's, under the same number.
+//! A client's id is never reused in the life of a process. The driver keeps the connection's own state (socket, outbox)
+//! under the same id.
 //!
 //! INFO must not visit every session, so the registry keeps a [`Census`]. A session is counted when it is put in, and uncounted
 //! when it is taken out or lent for a change.
@@ -15,7 +15,7 @@ use super::Engine;
 use super::session::{Class, ClientId, Session};
 use crate::config::Share;
 
-/// The largest buffers of late are those of the last one or two periods of this length.
+/// The recent peak sizes of buffers cover the last one or two periods of this length.
 const PEAK_PERIOD_MS: u64 = 4000;
 
 /// All sessions but the one whose batch runs.
@@ -23,13 +23,13 @@ const PEAK_PERIOD_MS: u64 = 4000;
 pub struct Sessions {
     sessions: HashMap<ClientId, Box<Session>, ahash::RandomState>,
     next_id: ClientId,
-    /// Our address on the newest connection, which most others share.
+    /// The local address of the newest connection, which most others share.
     laddr: Arc<str>,
     /// The sums over all sessions but `lent`.
     census: Census,
     /// The session that [`Sessions::get_mut`] gave out last, and that may have changed since.
     lent: Option<ClientId>,
-    /// The largest input and output of the period before this one.
+    /// The peak input and output buffer sizes of the previous period.
     earlier_peaks: (usize, usize),
     period_began_ms: u64,
     /// Bytes of buffers whose clients were evicted, and which their connections have yet to free. The driver keeps it up to date.
@@ -38,22 +38,22 @@ pub struct Sessions {
     pub spare_bytes: usize,
 }
 
-/// What INFO tells of all clients together.
+/// INFO's totals over all clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Census {
-    /// Clients that are no replicas.
+    /// The number of clients, excluding replicas.
     pub connected: usize,
     /// Clients that wait for something other than their own input.
     pub blocked: usize,
-    /// Clients that wait for keys and have a limit.
+    /// Clients that wait for keys with a timeout.
     pub waits_with_deadline: usize,
     /// The memory of ordinary clients.
     pub normal_bytes: usize,
     /// The memory of replicas' connections.
     pub replica_bytes: usize,
-    /// The most unparsed input that a client has had of late.
+    /// The largest unparsed input that any client has had recently.
     pub peak_input: usize,
-    /// The most replies that have waited for a client of late.
+    /// The largest pending output that any client has had recently.
     pub peak_output: usize,
 }
 
@@ -85,13 +85,13 @@ impl Census {
 }
 
 impl Sessions {
-    /// The number of the next client.
+    /// Allocates the id of the next client.
     pub fn next_id(&mut self) -> ClientId {
         self.next_id += 1;
         self.next_id
     }
 
-    /// The text of our address on a connection, in the memory that the last connection's has if it is the same.
+    /// A connection's local address as a string, shared with the previous connection if it is the same.
     pub fn share_laddr(&mut self, laddr: &str) -> Arc<str> {
         if *self.laddr != *laddr {
             self.laddr = Arc::from(laddr);
@@ -105,18 +105,18 @@ impl Sessions {
         self.sessions.insert(session.id, session);
     }
 
-    /// Takes a session out, for its batch or for good.
+    /// Removes a session from the registry, for its batch or permanently.
     pub fn take(&mut self, id: ClientId) -> Option<Box<Session>> {
         self.count_lent();
         self.sessions.remove(&id).inspect(|session| self.census.subtract(session))
     }
 
-    /// A session by its number.
+    /// The session with this id.
     pub fn get(&self, id: ClientId) -> Option<&Session> {
         self.sessions.get(&id).map(|s| &**s)
     }
 
-    /// A session by its number, to change it.
+    /// The session with this id, mutably.
     pub fn get_mut(&mut self, id: ClientId) -> Option<&mut Session> {
         self.count_lent();
         let session = self.sessions.get_mut(&id)?;
@@ -145,7 +145,7 @@ impl Sessions {
         census
     }
 
-    /// Forgets the largest buffers of long ago, if that is due at the monotonic time `now_ms`.
+    /// Forgets old buffer peaks, if that is due at the monotonic time `now_ms`.
     pub fn age_peaks(&mut self, now_ms: u64) {
         if now_ms.saturating_sub(self.period_began_ms) >= PEAK_PERIOD_MS {
             let mut census = Census::default();
@@ -155,7 +155,7 @@ impl Sessions {
         }
     }
 
-    /// All sessions in the registry, in order of their numbers.
+    /// All sessions in the registry, ordered by id.
     pub fn sorted(&self) -> Vec<&Session> {
         let mut all: Vec<&Session> = self.iter().collect();
         all.sort_unstable_by_key(|s| s.id);
@@ -167,7 +167,7 @@ impl Sessions {
         self.sessions.values().inspect(|_| step()).map(|s| &**s)
     }
 
-    /// Lets `change` work on all sessions in the registry, in no order.
+    /// Calls `change` on all sessions in the registry, in no order.
     pub fn change_all(&mut self, mut change: impl FnMut(&mut Session)) {
         self.count_lent();
         for session in self.sessions.values_mut() {
@@ -182,15 +182,15 @@ impl Sessions {
         self.sessions.len()
     }
 
-    /// No session.
+    /// Whether the registry holds no session.
     pub fn is_empty(&self) -> bool {
         self.sessions.is_empty()
     }
 }
 
 impl Engine {
-    /// The bytes that all clients together may hold now, if there is a limit. One that nobody has set applies only near
-    /// `maxmemory`, where their memory would cost keys or refuse writes.
+    /// The current memory limit of all clients together, in bytes, if any. The default limit applies only near
+    /// `maxmemory`, where client memory would cause evictions or refused writes.
     #[inline]
     pub fn clients_limit(&self) -> Option<usize> {
         let is_near = |limit: &usize| {
@@ -203,12 +203,12 @@ impl Engine {
     }
 }
 
-/// Clients in the order of their numbers. One joins or leaves in a few steps, however many there are.
+/// A set of clients ordered by id. Insertion and removal take a few steps, however many there are.
 #[derive(Debug, Default)]
 pub struct ClientSet(BTreeSet<Counted<ClientId>>);
 
 impl ClientSet {
-    /// No client.
+    /// An empty set of clients.
     pub const fn new() -> ClientSet {
         ClientSet(BTreeSet::new())
     }
@@ -218,7 +218,7 @@ impl ClientSet {
         self.0.insert(Counted(client));
     }
 
-    /// Takes a client out, if it is there.
+    /// Removes a client, if it is in the set.
     pub fn remove(&mut self, client: ClientId) {
         self.0.remove(&Counted(client));
     }
@@ -231,22 +231,22 @@ impl ClientSet {
         }
     }
 
-    /// Whether the client is there.
+    /// Whether the client is in the set.
     pub fn contains(&self, client: ClientId) -> bool {
         self.0.contains(&Counted(client))
     }
 
-    /// How many there are.
+    /// The number of clients in the set.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Whether the set has no clients.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// All of them.
+    /// All clients in the set.
     pub fn iter(&self) -> impl Iterator<Item = &ClientId> {
         self.into_iter()
     }
@@ -272,7 +272,7 @@ mod tests {
     use super::*;
     use crate::testing::Harness;
 
-    /// Connects `count` clients, each of which sends `line` with its number in the place of `{}`.
+    /// Connects `count` clients, each of which sends `line` with `{}` replaced by its number.
     fn crowd(count: usize, line: &str) -> (Harness, Vec<ClientId>) {
         let mut h = Harness::new();
         let clients: Vec<_> = (0..count).map(|_| h.connect()).collect();

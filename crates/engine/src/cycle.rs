@@ -1,5 +1,4 @@
-//! What the driver's timer has the engine do: steps of bounded work, each answering whether
-//! there is more.
+//! The engine's periodic work for the driver's timer: bounded steps, each returning whether there is more.
 
 use super::Engine;
 use super::load::Loading;
@@ -7,15 +6,15 @@ use super::request::Output;
 use super::session::ClientId;
 
 impl Engine {
-    /// Rehashes some buckets of each table that is being resized; whether any still is.
+    /// Rehashes some buckets of each table that is being resized; returns whether any still is.
     pub fn rehash_step(&mut self, buckets: usize) -> bool {
-        // The room that was made for a load is not too much.
+        // Do not resize during a load: the tables were sized in advance, and are not too large.
         self.dataset.loading == Loading::No && self.dataset.keyspace.rehash_step(buckets)
     }
 
-    /// One step of the active expiry cycle on database `db`: looks at the keys with an
-    /// expiry in some buckets that have any, and deletes those past it, and some expired fields. Returns how many it looked at and
-    /// how many it deleted. On a replica it looks at those alone that it expires itself.
+    /// One step of the active expiry cycle on database `db`: checks the keys with an expiry in some buckets that have
+    /// any, and deletes the expired ones, and some expired fields. Returns how many it checked and how many it deleted.
+    /// A replica checks only the keys that it expires itself.
     pub fn expire_step(&mut self, db: usize, buckets: usize) -> (usize, usize) {
         if !self.dataset.own_expiring.is_empty() && !self.writes_paused() {
             return self.expire_own(buckets);
@@ -26,7 +25,7 @@ impl Engine {
         let sample = self.dataset.keyspace.sample_expiring(db, buckets, self.running.now_ms);
         for key in &sample.expired {
             self.expire_now(db, key);
-            // One unit a key: a replica need not apply a whole cycle at once.
+            // Each key gets a unit of its own: a replica need not apply a whole cycle at once.
             self.effects.end_unit();
         }
         if sample.sampled > 0 {
@@ -38,7 +37,7 @@ impl Engine {
         (sample.sampled + fields, sample.expired.len() + fields)
     }
 
-    /// Has the driver close a client at once.
+    /// Asks the driver to close a client at once.
     pub fn close_client(&mut self, client: ClientId) {
         self.output(Output::Close { client, after_reply: false });
     }
@@ -54,7 +53,7 @@ mod tests {
     use crate::config::MaxmemoryPolicy;
     use crate::testing::Harness;
 
-    /// 100 keys that expire in a second, among others that stay.
+    /// A harness with 100 keys that expire in a second, among others that never do.
     fn few_among(others: usize, layout: Layout) -> Harness {
         let mut h = Harness::new();
         h.engine.dataset.keyspace = Keyspace::with_layout(layout, 1, [1, 2, 3, 4]);

@@ -1,19 +1,18 @@
 //! The stream of effects: what commands changed, as the commands that replay it.
 //!
-//! A handler appends its effect once, already rewritten where determinism asks for it. The
-//! effects of one command (or one EXEC) form a unit; a unit of more than one effect is wrapped
-//! in MULTI and EXEC, so that a replica applies it whole or not at all. SELECT stands in the
-//! stream wherever the database changes, inside the MULTI. The driver takes the bytes after
-//! each batch, before any reply of that batch goes out.
+//! A handler appends its effect once, already rewritten where determinism asks for it. The effects of one command (or
+//! one EXEC) form a unit; a unit of more than one effect is wrapped in MULTI and EXEC, so that a replica applies it
+//! whole or not at all. SELECT is inserted wherever the database changes, inside the MULTI. The driver takes the bytes
+//! after each batch, before any reply of that batch goes out.
 //!
-//! Each unit also says whom it is for and in which database it begins, since replicas and the append-only file read the same
-//! bytes and each leaves out what is not for it (`stream/mod.rs`). On a replica, whose stream is its master's, what clients write is
-//! for the node's own file alone.
+//! Each unit also records its audience and the database in which it begins, since replicas and the append-only file
+//! read the same bytes and each skips the units that are not for it (`crates/replication/src/stream/`). On a replica,
+//! whose stream is its master's, clients' writes are for the node's own file alone.
 
 use redoubt_replication::stream::{Audience, Part, Stretch, join};
 use redoubt_wire::resp::value::encode_command;
 
-/// Who gets the effects of a script's commands (`redis.set_repl`).
+/// The recipients of the effects of a script's commands (`redis.set_repl`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reach {
     /// Replicas and the append-only file.
@@ -23,14 +22,14 @@ pub enum Reach {
     File,
     /// Replicas alone.
     Replicas,
-    /// Neither.
+    /// Neither replicas nor the append-only file.
     Nobody,
 }
 
 /// The stream of effects since the driver last took it.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// Who gets what is appended.
+    /// The recipients of the effects that are appended now.
     pub reach: Reach,
     bytes: Vec<u8>,
     /// Where the open unit starts in `bytes`, and how many effects it holds.
@@ -42,29 +41,29 @@ pub struct Effects {
     unit_from: Option<usize>,
     /// The open unit selects a database that its reader may be in already.
     selects_again: bool,
-    /// Whom the finished units are for.
+    /// The audiences of the finished units.
     parts: Vec<Stretch>,
     /// Units are for the append-only file alone.
     own: bool,
-    /// Somebody reads the stream. Otherwise effects are counted and not encoded.
+    /// The stream has a reader. Otherwise effects are counted and not encoded.
     wanted: bool,
-    /// The replication offset after the last byte appended: what WAIT waits for. Without a
-    /// reader an effect moves it by one, so that it still tells that there was a write.
+    /// The replication offset after the last byte appended, which WAIT waits for. Without a reader each effect advances
+    /// it by one, so that it still shows that there was a write.
     offset: u64,
 }
 
 impl Effects {
-    /// Whether somebody reads the stream (there is a backlog, or an append-only file).
+    /// Sets whether the stream has a reader (there is a backlog, or an append-only file).
     pub fn set_wanted(&mut self, wanted: bool) {
         self.wanted = wanted;
     }
 
-    /// Whether what is written is for the append-only file alone, as on a replica.
+    /// Sets whether effects are for the append-only file alone, as on a replica.
     pub fn set_own(&mut self, own: bool) {
         self.own = own;
     }
 
-    /// Whether somebody reads the stream.
+    /// Whether the stream has a reader.
     pub fn wanted(&self) -> bool {
         self.wanted
     }
@@ -74,7 +73,7 @@ impl Effects {
         self.offset
     }
 
-    /// The offset as a sync, a promotion or the master's stream sets it.
+    /// Sets the replication offset, for a sync, a promotion or the master's stream.
     pub fn set_offset(&mut self, offset: u64) {
         self.offset = offset;
     }
@@ -95,7 +94,7 @@ impl Effects {
         if self.reach == Reach::All { self.add(db, args) } else { self.add_for_some(db, args) }
     }
 
-    /// A unit has one audience, so this effect is a unit of its own.
+    /// Appends an effect with a restricted audience. A unit has one audience, so this effect is a unit of its own.
     #[cold]
     fn add_for_some(&mut self, db: usize, args: &[&[u8]]) {
         let audience = match self.reach {
@@ -121,7 +120,8 @@ impl Effects {
         let start = self.bytes.len();
         if self.unit_effects == 1 {
             if self.own {
-                // What the master's stream has selected counts for nothing here: the file is told the database.
+                // The database that the master's stream has selected does not matter here: the file is given the unit's
+                // database separately.
                 self.selected = Some(db);
             }
             self.unit_start = start;
@@ -137,15 +137,15 @@ impl Effects {
         self.count(start);
     }
 
-    /// Moves the offset over what was appended at `start`.
+    /// Advances the offset by the bytes appended since `start`.
     fn count(&mut self, start: usize) {
         if !self.own {
             self.offset += (self.bytes.len() - start) as u64;
         }
     }
 
-    /// Appends what changes no data and needs no database (PUBLISH). Within a unit it goes where the unit goes, else to
-    /// replicas alone.
+    /// Appends a command that changes no data and needs no database (PUBLISH). Within a unit it has the unit's
+    /// audience; otherwise it is for replicas alone.
     pub fn append_bare(&mut self, args: &[&[u8]]) {
         if self.wanted && !self.own && matches!(self.reach, Reach::All | Reach::Replicas) {
             let start = self.bytes.len();
@@ -192,26 +192,26 @@ impl Effects {
         effects
     }
 
-    /// The bytes that wait to be taken.
+    /// The encoded effects that the driver has not taken yet.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Whom they are for.
+    /// The audiences of the pending bytes.
     pub fn parts(&self) -> &[Stretch] {
         &self.parts
     }
 
-    /// They were taken; the capacity stays.
+    /// Clears the effects after the driver has taken them; the capacity stays.
     pub fn clear(&mut self) {
         debug_assert_eq!(self.unit_effects, 0, "taken in the middle of a unit");
         self.bytes.clear();
-        // One long value must not take its size from `maxmemory` for ever.
+        // Shrink the buffer, so that one long value does not count against `maxmemory` for ever.
         self.bytes.shrink_to(4 << 20);
         self.parts.clear();
     }
 
-    /// Nothing to take.
+    /// Whether there are no effects to take.
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }

@@ -1,7 +1,7 @@
 //! The errors a command can answer with, in Redis's words.
 //!
-//! Clients match on the first word and people search for the rest, so each text stands
-//! here once, as Redis 7.2 spells it.
+//! Clients match on the first word and people search for the rest, so each text is defined here once, as Redis 7.2
+//! spells it.
 
 use std::borrow::Cow;
 
@@ -9,21 +9,22 @@ use std::borrow::Cow;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandError(pub Cow<'static, str>);
 
-/// What a handler returns: it has written its reply, or this error is the reply.
+/// A handler's result: it has written its reply, or this error is the reply.
 pub type Handled = Result<(), CommandError>;
 
 impl CommandError {
-    /// An error whose text holds something of the request's.
+    /// An error whose text is built at run time, with parts of the request.
     pub fn new(text: impl Into<String>) -> Self {
         CommandError(Cow::Owned(text.into()))
     }
 
-    /// Whether a node of a cluster says with it that the keys are not to be had here.
+    /// Whether this is a cluster error that says that the keys are not served here.
     pub fn is_of_routing(&self) -> bool {
         matches!(self.code(), "MOVED" | "ASK" | "TRYAGAIN" | "CROSSSLOT" | "CLUSTERDOWN")
     }
 
-    /// Whether it says that the arguments are not understood, whatever the data: a later version may have written them.
+    /// Whether the error says that the arguments are not understood, whatever the data: a later version may have
+    /// written them.
     pub fn is_of_arguments(&self) -> bool {
         const BEGINNINGS: [&str; 9] = [
             "ERR syntax error",
@@ -31,7 +32,7 @@ impl CommandError {
             "ERR Unrecognized",
             "ERR Unsupported option",
             "ERR wrong number of arguments",
-            // An option that is not known is taken for the argument that stands behind the options.
+            // An unknown option is parsed as the argument that follows the options.
             "ERR Invalid stream ID",
             "ERR Mandatory argument",
             "ERR DUMP payload version",
@@ -55,7 +56,7 @@ macro_rules! errors {
 errors! {
     /// The key holds another type than the command works on.
     WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value";
-    /// An option that is not one, or two that exclude each other.
+    /// An unknown option, or two that exclude each other.
     SYNTAX = "ERR syntax error";
     /// An argument or a value that should be a 64-bit integer.
     NOT_INTEGER = "ERR value is not an integer or out of range";
@@ -73,18 +74,18 @@ errors! {
     DB_OUT_OF_RANGE = "ERR DB index is out of range";
     /// A database index that is not a number.
     INVALID_DB = "ERR invalid DB index";
-    /// An addition past the 64 bits.
+    /// An addition that overflows 64 bits.
     OVERFLOW = "ERR increment or decrement would overflow";
-    /// A string past `proto-max-bulk-len`.
+    /// A string longer than `proto-max-bulk-len`.
     STRING_TOO_LONG = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
     /// Commands before AUTH.
     NO_AUTH = "NOAUTH Authentication required.";
     /// Writes on a replica.
     READ_ONLY = "READONLY You can't write against a read only replica.";
-    /// Writes on a master that was one before it was started (`master-rejoin-guard`). The code is the one
-    /// at which clients ask who the master is now, which is what they have to find out.
+    /// Writes on a restarted master that is not yet confirmed (`master-rejoin-guard`). The code is the one that makes
+    /// clients look up the current master, which they have to do.
     FORMER_MASTER = "READONLY You can't write against a former master that waits to be confirmed: a replica that continues with it, a Sentinel, or REPLICAOF NO ONE does that (master-rejoin-guard).";
-    /// Writes on a master that a replica holds back against.
+    /// Writes on a master that lost data in a restart, and that a replica therefore refuses to follow.
     FORGETFUL_MASTER = "READONLY You can't write against a former master that has lost data in its restart: wait for the failover to the replica that has them (repl-hold-timeout).";
     /// `min-replicas-to-write` is not met.
     NO_REPLICAS = "NOREPLICAS Not enough good replicas to write.";
@@ -92,7 +93,7 @@ errors! {
     MASTER_DOWN = "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.";
     /// The dataset is still being read.
     LOADING = "LOADING Redis is loading the dataset in memory";
-    /// A replica's connection sends something else than acknowledgements.
+    /// A replica's connection sends something other than acknowledgements.
     REPLICA_CLIENT = "ERR Replica can't interact with the keyspace";
     /// A save failed and `stop-writes-on-bgsave-error` is on.
     MISCONF = "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. Commands that may modify the data set are disabled, because this instance is configured to report errors during writes if RDB snapshotting fails (stop-writes-on-bgsave-error option). Please check the Redis logs for details about the RDB error.";
@@ -100,7 +101,7 @@ errors! {
     OUT_OF_MEMORY = "OOM command not allowed when used memory > 'maxmemory'.";
     /// EXEC after an error while queueing.
     EXEC_ABORT = "EXECABORT Transaction discarded because of previous errors.";
-    /// EXEC or DISCARD outside of MULTI.
+    /// EXEC outside of MULTI.
     EXEC_WITHOUT_MULTI = "ERR EXEC without MULTI";
     /// DISCARD outside of MULTI.
     DISCARD_WITHOUT_MULTI = "ERR DISCARD without MULTI";
@@ -112,12 +113,12 @@ errors! {
     NO_MULTI = "ERR Command not allowed inside a transaction";
 }
 
-/// What the rules of a user deny.
+/// The error of a call that the user's ACL rules deny.
 pub fn no_permission(why: &str) -> CommandError {
     CommandError::new(format!("NOPERM {why}"))
 }
 
-/// What the rules of a user allowed when it was queued, and deny when EXEC comes to it.
+/// The error of a call that the user's ACL rules allowed when it was queued, but deny at EXEC.
 pub fn no_longer_permitted(why: &str) -> CommandError {
     CommandError::new(format!(
         "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This command is no longer allowed for the following reason: {why}"
@@ -150,7 +151,7 @@ pub fn unknown_subcommand(container: &str, sub: &[u8]) -> CommandError {
     CommandError::new(format!("ERR unknown subcommand '{sub}'. Try {} HELP.", container.to_uppercase()))
 }
 
-/// Text of the request's as it may stand in an error: one line, no NUL.
+/// Text from a request, made safe for an error reply: one line, no NUL.
 fn printable(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).replace(['\r', '\n', '\0'], " ")
 }

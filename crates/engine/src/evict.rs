@@ -17,35 +17,37 @@ use super::load::Loading;
 use super::lru::lfu_decayed;
 use crate::config::{KeyspaceEvents, MaxmemoryPolicy};
 
-/// Buckets looked at for one sample of keys with an expiry.
+/// The number of buckets that are checked for one sample of keys with an expiry.
 const SAMPLE_BUCKETS: usize = 16;
-/// Keys evicted between two looks at the clock, unless one of them has so many bytes.
+/// The number of keys evicted between two clock reads, and the key size that forces an earlier read.
 const EVICTIONS_PER_STEP: usize = 16;
 const BYTES_PER_STEP: usize = 256 * 1024;
-/// Chunks by which a victim's size is judged. They are many, since other keys would go for what a guess has missed.
+/// The number of chunks sampled to estimate a victim's size. It is large, since other keys would be evicted for any
+/// bytes that the estimate misses.
 const WEIGHED_CHUNKS: usize = 2048;
-/// For so long no key is evicted while memory of a guessed size is being freed. It has an end, lest a flow of deletions lift the limit.
+/// The time for which eviction waits while memory of an estimated size is being freed. It is bounded, so that a steady
+/// flow of deletions cannot lift the limit.
 const FREEING_TIMEOUT_MS: u64 = 100;
 /// More samples choose no better key, and would make an eviction slow. Redis 7.4 has this limit too.
 const MOST_SAMPLES: usize = 64;
-/// Candidates that are remembered.
+/// The number of eviction candidates that are remembered between samples.
 const CANDIDATES: usize = 16;
 
-/// What one turn of eviction leaves to the next.
+/// The eviction state that is kept from one time slice to the next.
 #[derive(Debug, Default)]
 pub struct Eviction {
-    /// The fittest keys of earlier samples, the fittest last: fitness, database, key.
+    /// The best candidates of earlier samples, the best last: fitness for eviction, database, key.
     candidates: BTreeSet<(u64, usize, Vec<u8>)>,
     /// The monotonic time of the first wait for memory that is being freed, since memory was last within the limit.
     waits_since_ms: Option<u64>,
 }
 
-/// How a turn of eviction ended.
+/// The outcome of one time slice of eviction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Room {
     /// Memory is within `maxmemory`, or may not be freed now.
     Enough,
-    /// The turn's time is over, and there is more to evict.
+    /// The time slice is over, and there is more to evict.
     Unfinished,
     /// Memory is being freed outside of the lock, and that may be enough.
     Freeing,
@@ -53,7 +55,8 @@ pub enum Room {
     Full,
 }
 
-/// How long a turn may take, by `maxmemory-eviction-tenacity`: half a millisecond at the default of 10, no limit at 100.
+/// The length of a time slice of eviction, by `maxmemory-eviction-tenacity`: half a millisecond at the default of 10,
+/// no limit at 100.
 fn turn_ns(tenacity: u32) -> u64 {
     match tenacity {
         0..=10 => 50_000 * u64::from(tenacity),
@@ -68,7 +71,7 @@ impl Engine {
         self.evict() != Room::Full
     }
 
-    /// Evicts until memory is within `maxmemory`, for one turn at most.
+    /// Evicts until memory is within `maxmemory`, for one time slice at most.
     pub fn evict(&mut self) -> Room {
         let room = self.evict_excess();
         if room == Room::Enough && self.figures.stats.over_limit_since_ns.is_some() {
@@ -90,14 +93,15 @@ impl Engine {
         if limit == 0 || stands_still || !self.is_master() && self.settings.config.replica_ignore_maxmemory {
             return Room::Enough;
         }
-        // First the pending bytes: they leave that count only after they have left the other.
+        // Read the pending bytes first: freed memory leaves that count only after it has left the count of used memory.
         let leaving = self.dataset.keyspace.freeing().pending_bytes();
         let mut excess = (self.driver.memory_used)().saturating_sub(leaving).saturating_sub(limit);
         if excess == 0 {
             self.dataset.eviction.waits_since_ms = None;
             return Room::Enough;
         }
-        // It is measured once: the events and effects of evictions take memory too, but only until they are sent.
+        // The excess is measured only once: the events and effects of evictions take memory too, but only until they
+        // are sent.
         excess = excess.saturating_sub(self.not_counted_for_evict());
         let start = (self.driver.ticks)();
         if excess > 0 {
@@ -126,7 +130,8 @@ impl Engine {
         }
     }
 
-    /// While it waits, no key is evicted and no write is refused. `noeviction` does not wait, as in Redis.
+    /// Whether eviction waits for memory that is being freed; meanwhile no key is evicted and no write is refused.
+    /// `noeviction` does not wait, as in Redis.
     fn waits_for_freeing(&mut self) -> bool {
         self.settings.config.maxmemory_policy != MaxmemoryPolicy::NoEviction
             && self.dataset.keyspace.freeing().is_guessed()
@@ -148,7 +153,7 @@ impl Engine {
             + self.replication.ahead_bytes as usize
     }
 
-    /// Evicts one key and tells its bytes; `None` if the policy finds no key.
+    /// Evicts one key and returns its size in bytes; `None` if the policy finds no key.
     fn evict_one(&mut self) -> Option<usize> {
         let (db, key) = self.choose_victim()?;
         let object = self.dataset.keyspace.remove(db, &key)?;
@@ -163,7 +168,7 @@ impl Engine {
         Some(bytes)
     }
 
-    /// The fittest key of a new sample and of the candidates, with its database.
+    /// The best key to evict among a new sample and the candidates, with its database.
     fn choose_victim(&mut self) -> Option<(usize, Vec<u8>)> {
         let policy = self.settings.config.maxmemory_policy;
         if policy == MaxmemoryPolicy::NoEviction {
@@ -181,7 +186,7 @@ impl Engine {
         self.dataset.eviction.candidates.extend(sampled);
         loop {
             let (fitness, db, key) = self.dataset.eviction.candidates.pop_last()?;
-            // Since its sample a candidate may have been used, been deleted, or lost its expiry.
+            // Since it was sampled, a candidate may have been used, been deleted, or lost its expiry.
             let object = self
                 .dataset
                 .keyspace
@@ -198,7 +203,7 @@ impl Engine {
         }
     }
 
-    /// Some keys of `db` with how fit they are to be evicted; more is fitter.
+    /// Samples keys of `db`, each with its fitness for eviction; higher is evicted first.
     fn sample(&mut self, db: usize, policy: MaxmemoryPolicy) -> Vec<(u64, Vec<u8>)> {
         let wanted = (self.settings.config.maxmemory_samples as usize).min(MOST_SAMPLES);
         let mut rng = self.rng.clone();
@@ -211,7 +216,7 @@ impl Engine {
             }
         } else if table.expiring() > 0 {
             let mut cursor = rng.next_u64();
-            // A sparse table may need several looks, and a whole turn finds what there is.
+            // A sparse table may need several tries, and a full pass finds any key there is.
             let mut ends = 0;
             while found.is_empty() && ends < 2 {
                 cursor = table.sample_expiring(cursor, SAMPLE_BUCKETS, |object| {
@@ -238,7 +243,7 @@ impl Engine {
                 ))
             }
             VolatileTtl => u64::MAX - object.expiry_ms().unwrap_or(i64::MAX).max(0) as u64,
-            // A random policy prefers none.
+            // A random policy prefers no key.
             _ => 0,
         }
     }
@@ -260,8 +265,7 @@ mod tests {
     use super::*;
     use crate::config::Config;
 
-    /// What the engine under test believes to be allocated; each test runs in its own process
-    /// or holds `TURN`.
+    /// The allocated bytes that the engine under test sees; each test runs in its own process or holds `TURN`.
     static USED: AtomicUsize = AtomicUsize::new(0);
     static TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
 

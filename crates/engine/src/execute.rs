@@ -27,18 +27,18 @@ use crate::parts::{Clients, Running};
 /// The arguments of a request lie on the stack up to this number.
 const STACK_ARGS: usize = 24;
 
-/// In a batch that has run for so long, each command gets a time of its own.
+/// Once a batch has run this long, the time is updated for each command.
 const STALE_TIME_NS: u64 = 100_000;
 
-/// What became of a command.
+/// The outcome of executing a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Executed {
-    /// It is answered (or will be, through a hole).
+    /// The command is answered (or will be, through a hole).
     Done,
-    /// A pause holds it back: offer it again later.
+    /// A pause holds the command back: submit it again later.
     Paused,
-    /// It waits for keys. Its reply will come as an [`EndOfWait::Answer`](super::request::EndOfWait); until then no command of the
-    /// client may run.
+    /// The command is blocked on keys. Its reply will come as an [`EndOfWait::Answer`](super::request::EndOfWait);
+    /// until then no command of the client may run.
     Waits,
 }
 
@@ -58,45 +58,45 @@ pub struct Progress {
 pub enum Caller {
     /// A client that waits for this command's reply alone.
     Client,
-    /// EXEC, whose commands are one step.
+    /// EXEC, whose commands run atomically.
     Exec,
-    /// A script, which is one step as well.
+    /// A script, which runs atomically as well.
     Script,
     /// Our master's stream, which nothing may hold up.
     Master,
 }
 
 impl Caller {
-    /// Whether a command may wait for others, or let others go first.
+    /// Whether a command may block, or yield to other clients.
     pub fn may_wait(self) -> bool {
         self == Caller::Client
     }
 }
 
-/// One client's turn: its session is out of the registry, commands run one after the other.
+/// One client's batch: its session is out of the registry, and its commands run one after the other.
 #[derive(Debug)]
 pub struct Batch<'e> {
     /// The engine without the session.
     pub engine: &'e mut Engine,
     pub(super) session: Option<Box<Session>>,
-    /// The last command is not answered, and what would fill its holes is dropped as well.
+    /// The last command gets no reply, and the replies for its holes are dropped as well.
     pub silent: bool,
     began: Beginning,
 }
 
-/// When a batch began.
+/// The clock and counter values at the start of a batch.
 #[derive(Clone, Copy, Debug)]
 struct Beginning {
     /// The monotonic time in ns.
     tick: u64,
-    /// The count of commands.
+    /// The total number of commands executed before the batch.
     commands: u64,
     /// The Unix time in µs at which the monotonic time was 0.
     origin_us: i64,
 }
 
 impl Engine {
-    /// Begins the turn of `client` at Unix time `now_ms`; `None` if there is no such client.
+    /// Begins a batch of `client` at Unix time `now_ms`; `None` if there is no such client.
     pub fn begin(&mut self, client: ClientId, now_ms: i64) -> Option<Batch<'_>> {
         self.begin_at_us(client, now_ms * 1000)
     }
@@ -129,7 +129,8 @@ impl Engine {
 }
 
 impl Running {
-    /// The commands before may have been slow, and a lock that is set now must not be expired already.
+    /// Updates the time in a long batch. Earlier commands may have been slow, and a lock key that is set now must not
+    /// be expired already.
     #[inline(always)]
     fn keep_time(&mut self, began: &Beginning) {
         if self.last_tick.saturating_sub(began.tick) >= STALE_TIME_NS {
@@ -163,12 +164,12 @@ impl Drop for Batch<'_> {
 }
 
 impl Batch<'_> {
-    /// The session whose turn it is.
+    /// The session whose batch is running.
     pub fn session(&mut self) -> &mut Session {
         self.session.as_mut().expect("a batch holds its session until it is dropped")
     }
 
-    /// The limit for what waits to be sent to the client.
+    /// The client's output buffer limit.
     pub fn output_limit(&self) -> &OutputLimit {
         let session = self.session.as_ref().expect("a batch holds its session until it is dropped");
         session.output_limit(&self.engine.settings.config.client_output_buffer_limit)
@@ -248,7 +249,8 @@ impl Batch<'_> {
         }
     }
 
-    /// Somebody waits for keys or caches them: sees to what the command that has run means to them. Its reply begins at `start`.
+    /// Handles the last command's consequences for clients that wait for keys or cache them. Its reply begins at
+    /// `start`.
     fn tell_of_keys(&mut self, start: usize, reply: &mut Reply) {
         let silent = self.silent;
         let session = self.session.as_mut().expect("a batch holds its session until it is dropped");
@@ -261,10 +263,10 @@ impl Batch<'_> {
         engine.running.append_own_pushes(start, reply);
         session.tracking = engine.running.tracker.clone();
         if engine.clients.watch.has_ready() && !engine.scripts.is_busy() {
-            // Its session may be needed as well: what it watches may change.
+            // Put the running session back while blocked clients are served: keys that it watches may change.
             let id = session.id;
             engine.clients.sessions.put(self.session.take().expect("it was there"));
-            // Where DEBUG SLEEP is to hold up everything, they are served when that is over.
+            // If DEBUG SLEEP is about to freeze the node, serve the blocked clients as of the time when it ends.
             let frozen_ms =
                 engine.running.holes.iter().map(|hole| hole.task.freezes_us() / 1000).sum::<u64>() as i64;
             engine.running.now_ms += frozen_ms;
@@ -355,7 +357,7 @@ impl Engine {
         silent
     }
 
-    /// The client sent an empty line: by it a replica that is loading shows that it lives.
+    /// Handles an empty line from the client, by which a loading replica shows that it is alive.
     #[cold]
     fn keep_alive(&mut self, session: &Session) {
         let now_ms = self.monotonic_ms();
@@ -374,8 +376,8 @@ impl Engine {
 }
 
 impl Running {
-    /// What a command pushed to its own client follows its reply, which begins at `start`, whatever became of that. Only what tells
-    /// of keys that were evicted to make room for it comes before.
+    /// Appends a command's pushes to its own client after its reply, which begins at `start`, whatever became of that.
+    /// Only pushes about keys that were evicted to make room for it come before.
     #[inline(always)]
     pub(super) fn append_own_pushes(&mut self, start: usize, reply: &mut Reply) {
         if self.own_pushes.is_empty() {
@@ -392,7 +394,7 @@ impl Running {
 }
 
 impl Clients {
-    /// Marks the transactions of those whose watched keys changed.
+    /// Marks the transactions of clients whose watched keys changed.
     pub(super) fn tell_watchers(&mut self, own: &mut Session) {
         for id in std::mem::take(&mut self.dirty_watchers) {
             if id == own.id {
@@ -404,7 +406,8 @@ impl Clients {
     }
 }
 
-/// Whether `reply` tells of a change of subscriptions: that is a push in either protocol, which CLIENT REPLY does not hold back.
+/// Whether `reply` confirms a change of subscriptions: that is a push in either protocol, which CLIENT REPLY does not
+/// suppress.
 fn is_told_anyway(session: &Session, reply: &[u8]) -> bool {
     matches!(reply.first(), Some(b'*' | b'>'))
         && session.last_command.is_some_and(|command| command.spec.name.ends_with("subscribe"))

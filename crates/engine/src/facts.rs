@@ -1,5 +1,5 @@
-//! What INFO tells that the engine does not know by itself: the process, its memory, its files,
-//! its links to other nodes.
+//! The data for INFO that the engine does not know by itself: the process, its memory, its files, its links to other
+//! nodes.
 //!
 //! The driver keeps these values up to date: at its timer where the age of a value does not
 //! matter, and at the event where it does. Figures of memory and processor time are read at
@@ -15,16 +15,16 @@ pub use redoubt_wire::REDIS_VERSION;
 /// This program's own version.
 pub const REDOUBT_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// All of it.
+/// All the data that the driver supplies for INFO.
 #[derive(Clone, Debug)]
 pub struct Facts {
     /// The process.
     pub process: Process,
-    /// Reads the memory figures of now.
+    /// Reads the current memory figures.
     pub memory: fn() -> Memory,
-    /// Reads the processor time of now.
+    /// Reads the current processor time.
     pub cpu: fn() -> Cpu,
-    /// Traffic of late.
+    /// Recent traffic rates.
     pub rates: Rates,
     /// Snapshots and loading.
     pub persistence: Persistence,
@@ -45,7 +45,7 @@ impl Default for Facts {
 /// The process, as it was started.
 #[derive(Clone, Debug, Default)]
 pub struct Process {
-    /// Its id.
+    /// The process id.
     pub pid: u32,
     /// 40 random hexadecimal digits: tells one run of a node from the next.
     pub run_id: String,
@@ -59,41 +59,41 @@ pub struct Process {
     pub config_file: String,
     /// Addresses listened on, each as INFO shows it after `listenerN:`.
     pub listeners: Vec<String>,
-    /// Who supervises it, as INFO shows it.
+    /// The process's supervisor, as INFO shows it.
     pub supervisor: &'static str,
-    /// A shutdown that was asked for and is not over.
+    /// The phase of the shutdown in progress, if any.
     pub shutdown: Option<ShutdownPhase>,
-    /// The last shutdown failed, since the dataset could not be saved; nor has it been since.
+    /// The last shutdown failed because the dataset could not be saved, and no save has succeeded since.
     pub cannot_exit: bool,
 }
 
 /// How far a shutdown has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShutdownPhase {
-    /// It was asked for.
+    /// The shutdown was requested.
     Requested,
-    /// It waits for replicas, until this Unix time in ms.
+    /// The shutdown waits for replicas, until this Unix time in ms.
     WaitsUntil(i64),
-    /// It saves, and ends then.
+    /// The shutdown is saving the dataset, and will then exit.
     Saves,
 }
 
 /// Memory, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// Allocated by the program.
+    /// Bytes allocated by the program.
     pub used: usize,
-    /// The most that `used` has been.
+    /// The peak of `used`.
     pub peak: usize,
     /// `used` when the node was started and still empty.
     pub startup: usize,
-    /// In physical memory.
+    /// Bytes in physical memory (RSS).
     pub rss: usize,
-    /// The allocator's count of what it has handed out.
+    /// Bytes allocated, by the allocator's own count.
     pub allocated: usize,
-    /// In pages of which a part is handed out.
+    /// Bytes in pages that are at least partly allocated.
     pub active: usize,
-    /// In physical memory by the allocator's count.
+    /// Bytes in physical memory, by the allocator's count.
     pub resident: usize,
     /// The machine's memory.
     pub system: usize,
@@ -102,17 +102,17 @@ pub struct Memory {
 /// Processor time, in µs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cpu {
-    /// In the kernel.
+    /// The process's time in the kernel.
     pub system_us: u64,
-    /// In the program.
+    /// The process's time in user mode.
     pub user_us: u64,
-    /// Of ended children, in the kernel.
+    /// Kernel time of child processes that have ended.
     pub children_system_us: u64,
-    /// Of ended children, in the program.
+    /// User time of child processes that have ended.
     pub children_user_us: u64,
-    /// Of the thread that asks, in the kernel.
+    /// Kernel time of the calling thread.
     pub thread_system_us: u64,
-    /// Of the thread that asks, in the program.
+    /// User time of the calling thread.
     pub thread_user_us: u64,
 }
 
@@ -131,7 +131,7 @@ pub struct Rates {
     pub repl_output_kib: f64,
     /// Batches and rounds of the timer a second.
     pub cycles: u64,
-    /// Their mean time.
+    /// The mean duration of a batch or timer round, in µs.
     pub cycle_us: u64,
 }
 
@@ -140,7 +140,7 @@ pub struct Rates {
 pub struct Persistence {
     /// Unix time of the last successful save (or the start), in ms.
     pub last_save_ms: i64,
-    /// Who has the one cut of the dataset that there can be at a time.
+    /// The snapshot in progress; there can be only one at a time.
     pub running_snapshot: Option<RunningSnapshot>,
     /// How long the last background save took, in s.
     pub last_bgsave_secs: Option<u64>,
@@ -148,84 +148,84 @@ pub struct Persistence {
     pub saves: u64,
     /// Keys that the last load read.
     pub keys_loaded: u64,
-    /// Keys that it left out as their time was over.
+    /// Keys that the last load skipped because they had expired.
     pub keys_expired: u64,
     /// A load under way.
     pub loading: Option<LoadProgress>,
     /// The append-only file.
     pub file: AppendOnly,
-    /// Data that were replaced. Their writer keeps this up to date without the engine's lock.
+    /// Figures on data that were set aside. Their writer keeps this up to date without the engine's lock.
     pub aside: Arc<Mutex<AsideFigures>>,
 }
 
-/// What became of data that the node has given up.
+/// The state of the data that the node has given up and set aside.
 #[derive(Debug, Default)]
 pub struct AsideFigures {
-    /// They are being written.
+    /// Data are being written aside right now.
     pub in_progress: bool,
-    /// The last ones could not be written.
+    /// The last data to be set aside could not be written.
     pub failed: bool,
-    /// The one generation that is kept.
+    /// The one set-aside file that is kept.
     pub file: Option<AsideFile>,
 }
 
 /// A snapshot of data that were set aside.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AsideFile {
-    /// Where it is.
+    /// The path of the file.
     pub path: PathBuf,
-    /// Unix time at which it was written, in s.
+    /// Unix time at which the file was written, in s.
     pub time_s: i64,
-    /// Its size.
+    /// The size of the file, in bytes.
     pub bytes: u64,
 }
 
-/// What a cut of the dataset is for.
+/// The purpose of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// The RDB file.
+    /// Saving the RDB file.
     Save,
-    /// Replicas.
+    /// A full sync of replicas.
     Replicas,
     /// A new base of the append-only file.
     Rewrite,
 }
 
-/// A cut of the dataset, from the moment on at which somebody has claimed it until all of it is written.
+/// A snapshot, from the moment it is claimed until all of it is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RunningSnapshot {
-    /// What it is for.
+    /// The purpose of the snapshot.
     pub purpose: Purpose,
-    /// Unix time at which it was claimed, in ms.
+    /// Unix time at which the snapshot was claimed, in ms.
     pub since_ms: i64,
-    /// Keys written.
+    /// The number of keys written so far.
     pub keys_done: u64,
-    /// Keys that there were when it was claimed.
+    /// The number of keys when the snapshot was claimed.
     pub keys_total: u64,
 }
 
-/// How the append-only file stands to the dataset.
+/// The state of the append-only file relative to the dataset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FileMode {
-    /// It is not written.
+    /// The append-only file is not written.
     #[default]
     Off,
-    /// It will be in force when its first base is complete.
+    /// The file will be in force when its first base is complete.
     Starting,
-    /// It holds all that the dataset went through.
+    /// The file holds every change to the dataset.
     On,
 }
 
 /// The append-only file.
 #[derive(Clone, Debug, Default)]
 pub struct AppendOnly {
-    /// How it stands to the dataset.
+    /// The state of the file relative to the dataset.
     pub mode: FileMode,
-    /// The dataset has changed by other means than commands, so the file needs a new base before it can go on.
+    /// The dataset has changed by other means than commands, so the file needs a new base before it can continue.
     pub stale: bool,
-    /// A rewrite waits for the cut.
+    /// A rewrite waits for the snapshot point to become free.
     pub rewrite_waits: bool,
-    /// A rewrite has claimed the cut and is to be begun.
+    /// A rewrite has claimed the snapshot point and is to be begun.
     pub rewrite_claimed: bool,
     /// Rewrites that were begun since the start.
     pub rewrites: u64,
@@ -235,36 +235,36 @@ pub struct AppendOnly {
     pub rewrite_failed: bool,
     /// How long the last rewrite took, in s.
     pub last_rewrite_secs: Option<u64>,
-    /// What changes while the engine does something else.
+    /// The figures that change without the engine's lock.
     pub figures: Arc<FileFigures>,
 }
 
 /// Figures of the append-only file that its writers keep up to date without the engine's lock.
 #[derive(Debug, Default)]
 pub struct FileFigures {
-    /// Bytes of all its parts.
+    /// The total size of the file's parts, in bytes.
     pub size: AtomicU64,
-    /// What `size` was after the last rewrite.
+    /// The value of `size` after the last rewrite.
     pub base_size: AtomicU64,
     /// Bytes of the stream that are not written yet.
     pub pending: AtomicU64,
-    /// How often a write did not wait any longer for the disk to be through with the one before.
+    /// The number of times that a write stopped waiting for the disk to finish with the previous one.
     pub delayed: AtomicU64,
     /// The file is being synced.
     pub syncing: AtomicBool,
     /// The position in the stream up to which the file is on disk.
     pub synced: AtomicU64,
-    /// The replication offset there; 0 if it is not known.
+    /// The replication offset at the synced position; 0 if it is not known.
     pub synced_offset: AtomicU64,
-    /// DEBUG AOF-FLUSH-SLEEP: each write waits so long first, in µs.
+    /// DEBUG AOF-FLUSH-SLEEP: the delay before each write, in µs.
     pub flush_sleep_us: AtomicU64,
-    /// The error that keeps it from being written or synced, by the system's number; 0 for none.
+    /// The OS error number that keeps the file from being written or synced; 0 for none.
     pub error: AtomicI32,
 }
 
 impl Persistence {
-    /// Claims the cut for a rewrite of the append-only file, which the driver begins after this batch. Returns whether nobody
-    /// else has it.
+    /// Claims the snapshot point for a rewrite of the append-only file, which the driver begins after this batch.
+    /// Returns whether it was free.
     pub fn claim_rewrite(&mut self, now_ms: i64, keys: u64) -> bool {
         if self.running_snapshot.is_some() {
             return false;
@@ -280,14 +280,14 @@ impl Persistence {
         true
     }
 
-    /// Whether the cut is for `purpose`.
+    /// Whether the snapshot in progress is for `purpose`.
     pub fn cuts_for(&self, purpose: Purpose) -> bool {
         self.running_snapshot.is_some_and(|running_snapshot| running_snapshot.purpose == purpose)
     }
 }
 
 impl AppendOnly {
-    /// Why commands that change data are refused: what is written now might not outlive the process.
+    /// The reason why writes are refused, if there is one: data written now might not outlive the process.
     #[inline]
     pub fn refusal(&self) -> Option<String> {
         #[cold]
@@ -306,11 +306,11 @@ impl AppendOnly {
 /// A load under way.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LoadProgress {
-    /// Unix time of its start, in ms.
+    /// Unix time at which the load began, in ms.
     pub since_ms: i64,
-    /// Bytes to read.
+    /// The total number of bytes to read.
     pub total_bytes: u64,
-    /// Bytes read.
+    /// The number of bytes read so far.
     pub loaded_bytes: u64,
     /// `used_memory` of the node that wrote the file, as the file says; 0 if it does not.
     pub rdb_used_mem: u64,

@@ -8,11 +8,11 @@ use super::typed::{as_hash, as_hash_mut};
 use crate::config::KeyspaceEvents;
 use crate::parts::Running;
 
-/// Fields that one step deletes at most.
+/// The maximum number of fields that one step deletes.
 const FIELDS_PER_STEP: usize = 128;
 
 impl Engine {
-    /// Deletes the expired ones among `fields` of the hash at `key`, and the key with its last field.
+    /// Deletes those of `fields` of the hash at `key` that have expired, and the key with its last field.
     pub(super) fn expire_fields(&mut self, db: usize, key: &[u8], fields: &[impl AsRef<[u8]>]) {
         let now_ms = self.running.field_clock_ms();
         let Some(mut object) = self.dataset.keyspace.open(db, key) else { return };
@@ -70,7 +70,7 @@ impl Engine {
             };
             let deleted = self.expire_earliest_fields(db, &key);
             if deleted == 0 {
-                // The hash has left together with its whole slot.
+                // The hash was removed together with its whole slot.
                 self.dataset.keyspace.reschedule(db, &key);
             }
             done += deleted.max(1);
@@ -81,7 +81,7 @@ impl Engine {
 }
 
 impl Running {
-    /// The running command takes a field for expired if its time lies before this one.
+    /// The running command treats a field as expired if its expiry lies before this time.
     pub(super) fn field_clock_ms(&self) -> i64 {
         if self.applying { i64::MIN } else { self.now_ms }
     }

@@ -1,4 +1,4 @@
-//! The gates: what keeps a command from running now.
+//! The gates: the checks that can keep a command from running now.
 //!
 //! Their order is Redis's, since clients see which error comes first.
 
@@ -13,7 +13,7 @@ use super::transaction::Queued;
 use super::{Engine, Role};
 
 impl Engine {
-    /// The flags that count.
+    /// The flags by which the gates judge a call, taking EXEC's queue and a script's flags into account.
     #[inline]
     pub(super) fn effective(&self, session: &Session, command: &Command, args: &[&[u8]]) -> Flags {
         if command.spec.name == "exec" {
@@ -23,7 +23,7 @@ impl Engine {
         }
     }
 
-    /// EXEC does all that the commands do which it will run, and may only do what each of them may.
+    /// The flags of EXEC: it does everything that its queued commands do, and may only do what each of them may.
     #[inline(never)]
     fn flags_of_exec(&self, session: &Session) -> Flags {
         const DOES: Flags = Flags::WRITE
@@ -61,7 +61,7 @@ impl Engine {
         }
         self.gates_of_call(session, command, args, flags)?;
         let write = flags.has(Flags::WRITE);
-        // Reads would be stale, and a script without flags would fail at its first write.
+        // After a handover, reads would be stale, and a script without flags would fail at its first write.
         if self.has_handed_over() && is_about_keys(session, command) {
             return Err(error::READ_ONLY);
         }
@@ -84,8 +84,8 @@ impl Engine {
         }
         let unanswered = match self.dataset.loading {
             Loading::No => false,
-            // A Sentinel that makes this node a master, or shows it another one, need not wait until the node has loaded its own
-            // files: redis-sentinel asks once, and then for minutes not again.
+            // A Sentinel that promotes this node, or gives it another master, need not wait until the node has loaded
+            // its own files: redis-sentinel asks once, and then not again for minutes.
             Loading::Exclusive if self.replication.is_starting() => {
                 let may = |command: &Command| {
                     command.has(Flags::LOADING) || matches!(command.spec.name, "replicaof" | "slaveof")
@@ -156,7 +156,7 @@ impl Engine {
         }
     }
 
-    /// Whether this node takes a write of a client's now.
+    /// Whether this node accepts writes from clients now.
     #[inline(always)]
     pub(super) fn may_write(&self) -> Result<(), CommandError> {
         self.disk_is_sound()?;
@@ -187,7 +187,7 @@ impl Engine {
         }
     }
 
-    /// Whether this is a replica that has lost its master, and serves no data then.
+    /// Whether this is a replica that has lost its master and is configured not to serve stale data.
     pub(super) fn refuses_stale_data(&self) -> bool {
         matches!(self.role, Role::Replica { link_up: false, .. })
             && !self.settings.config.replica_serve_stale_data

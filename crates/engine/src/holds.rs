@@ -5,7 +5,7 @@
 //!
 //! The handover of an atomic migration holds whole slots, and reads as well: the target may serve them already.
 //!
-//! A hold stands before the gates: where a command belongs is decided when the move is over.
+//! Holds are checked before the gates: a command is routed only when the move is over.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,10 +19,10 @@ use super::request::Output;
 use super::session::{Class, ClientId, Session};
 use crate::parts::Clients;
 
-/// What is held, and who waits for it.
+/// The held keys and slots, and the clients that wait for them.
 #[derive(Debug, Default)]
 pub struct Holds {
-    /// The keys that each client's MIGRATE has under way. A name is held in all databases, since MOVE and COPY cross them.
+    /// The keys that each client's MIGRATE is moving. A name is held in all databases, since MOVE and COPY cross them.
     keys: BTreeMap<ClientId, BTreeSet<Box<[u8]>>>,
     /// The slots that are being handed over.
     slots: Option<Box<SlotSet>>,
@@ -31,7 +31,7 @@ pub struct Holds {
 }
 
 impl Holds {
-    /// Whether anything is held: asked before every command.
+    /// Whether anything is held; checked before every command.
     #[inline]
     pub fn any(&self) -> bool {
         !self.keys.is_empty() || self.slots.is_some()
@@ -42,7 +42,7 @@ impl Holds {
         self.waiting.contains(&client)
     }
 
-    /// A client is gone. Its MIGRATE goes on, and so does the hold on its keys.
+    /// Forgets a client that has disconnected. Its MIGRATE continues, and so does the hold on its keys.
     pub(super) fn forget(&mut self, client: ClientId) {
         self.waiting.remove(&client);
     }
@@ -86,7 +86,7 @@ impl Engine {
         }
     }
 
-    /// Holds all commands for these slots back, and lets go those for other slots.
+    /// Holds back all commands for these slots, and releases those for other slots.
     pub(super) fn hold_slots(&mut self, slots: Option<SlotSet>) {
         if self.clients.holds.slots.as_deref() != slots.as_ref() {
             self.clients.holds.slots = slots.map(Box::new);
@@ -94,7 +94,7 @@ impl Engine {
         }
     }
 
-    /// Has all commands that were held back tried again.
+    /// Retries all commands that were held back.
     fn wake_held(&mut self) {
         let waiting = std::mem::take(&mut self.clients.holds.waiting);
         if waiting

@@ -1,6 +1,6 @@
-//! Where the engine meets the in-sync set: which commands are about keys, and the orders of Sentinels.
+//! The engine's side of the in-sync set: which commands are about keys, and the orders of Sentinels.
 //!
-//! The rules are in the crate `redoubt-insync`. `server/insync/` holds the replies back.
+//! The rules are in the crate `redoubt-insync`. `node/src/replication/insync/` holds the replies back.
 
 use redoubt_insync::{Member, Order, Refusal, Step, Terms};
 use redoubt_wire::log::Level;
@@ -17,7 +17,7 @@ use super::session::Session;
 pub const HELLO_CHANNEL: &[u8] = b"__sentinel__:hello";
 /// A redoubt-sentinel publishes on this channel when it connects to a node.
 pub const WATCH_CHANNEL: &[u8] = b"__sentinel__:watch";
-/// For so long a master waits for a successor that it has asked for.
+/// The time for which a master waits for a successor that it has asked for, in ms.
 pub const HANDOVER_MS: u64 = 5000;
 
 /// The error of a command that the in-sync set refuses.
@@ -25,7 +25,8 @@ pub(super) fn refused(refusal: Refusal) -> CommandError {
     CommandError(refusal.text().into())
 }
 
-/// Whether the reply may tell of keys. PING, INFO and PUBLISH do not, so a Sentinel never waits for a replica.
+/// Whether the reply may reveal anything about keys. PING, INFO and PUBLISH do not, so a Sentinel never waits for a
+/// replica.
 pub(super) fn is_about_keys(session: &Session, command: &Command) -> bool {
     let is = |command: &Command| {
         command.has(Flags::WRITE)
@@ -39,7 +40,8 @@ pub(super) fn is_about_keys(session: &Session, command: &Command) -> bool {
 }
 
 impl Engine {
-    /// The node starts with its directives and the `terms` that it has stored. To be called before clients come.
+    /// Starts the in-sync set with the node's directives and the `terms` that it has stored. To be called before
+    /// clients connect.
     pub fn start_insync(&mut self, terms: Terms) {
         let copy = self.replication.feed.insync.copy();
         self.replication.feed.insync = Member::new(
@@ -51,7 +53,7 @@ impl Engine {
         );
     }
 
-    /// The last gate, on a master that has a set or waits for one.
+    /// The last gate, on a master that has an in-sync set or waits for one.
     #[inline(never)]
     pub(super) fn insync_gate(&mut self, session: &Session, command: &Command) -> Handled {
         if is_about_keys(session, command) {
@@ -68,15 +70,15 @@ impl Engine {
         self.hands_over && !self.is_master() && self.cluster.is_none()
     }
 
-    /// Closes the connection of a refused client that should ask for the master again. Returns whether the client is spared the
-    /// error: after a handover, to connect anew is all that it has to do.
+    /// Closes the connection of a refused client that should look up the master again. Returns whether the client is
+    /// spared the error: after a handover, it only has to reconnect.
     pub(super) fn sends_away(&self, session: &mut Session, error: &CommandError) -> bool {
         let is_spared = self.hands_over && *error == error::READ_ONLY;
         session.close_asap |= is_spared || *error == refused(Refusal::Stalled);
         is_spared
     }
 
-    /// Looks whether this replica's data can have come to differ from its master's.
+    /// Checks whether this replica's data may have diverged from its master's.
     pub fn note_difference(&mut self) {
         let config = &self.settings.config;
         let evicts = !config.replica_ignore_maxmemory && config.maxmemory > 0;
@@ -84,7 +86,7 @@ impl Engine {
         self.replication.note_difference(now_ms, evicts || !config.replica_read_only);
     }
 
-    /// Fails where only the Sentinels may make a master.
+    /// Fails if only the Sentinels may make a master.
     pub(super) fn not_in_sync_mode(&self) -> Handled {
         let insync = &self.replication.feed.insync;
         if insync.is_waiting() || (insync.is_on() && !self.is_master()) {
@@ -126,7 +128,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Why nobody can take over from this master, if that is plain.
+    /// The reason why no replica can take over from this master, if one is evident.
     pub fn lacks_successor(&self) -> Option<&'static str> {
         if self.replication.feed.count_acks(0) == 0 {
             Some("no replica is online")
@@ -144,7 +146,7 @@ impl Engine {
         channel == WATCH_CHANNEL || (channel == HELLO_CHANNEL && hands_over())
     }
 
-    /// Asks the Sentinels for a coordinated failover, for so many ms or no longer.
+    /// Asks the Sentinels for a coordinated failover for `for_ms` ms; `None` withdraws the request.
     pub fn ask_for_successor(&mut self, for_ms: Option<u64>) {
         let until = for_ms.map(|for_ms| (self.driver.boot_ms)().saturating_add(for_ms));
         self.replication.feed.insync.hand_over(until);

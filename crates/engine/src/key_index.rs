@@ -1,8 +1,8 @@
-//! From keys to the clients that are told of their changes.
+//! An index from keys to the clients that are notified of their changes.
 //!
-//! Three things lead from a key to clients: WATCH, commands that wait for a key (`blocking.rs`), and client-side caching
-//! (`tracking.rs`). One table by key holds all three. So a write costs one look at an almost always empty table, by the bytes of
-//! the key and without an allocation.
+//! Three things lead from a key to clients: WATCH, commands that wait for a key (`blocking.rs`), and client-side
+//! caching (`tracking.rs`). One table by key holds all three. So a write costs one lookup in an almost always empty
+//! table, by the bytes of the key and without an allocation.
 //!
 //! ```text
 //! WATCH k           watch(0, k, 7)          SET k v  ─►  changed(0, k): client 7 is dirty,
@@ -20,68 +20,69 @@ use super::clients::ClientSet;
 use super::session::ClientId;
 use super::tracking::Broadcasts;
 
-/// The bytes that a key takes which a client watches or waits for, beside its name: an estimate.
+/// The estimated memory of a key that a client watches or waits for, besides its name, in bytes.
 pub const KEY_OVERHEAD: usize = 400;
-/// The same for a key that clients have cached.
+/// The estimated memory of a key that clients have cached, besides its name, in bytes.
 const CACHED_KEY_OVERHEAD: usize = 200;
-/// The bytes for each client that has cached a key, with the room that its list has to spare.
+/// The bytes for each client that has cached a key, including the list's spare capacity.
 const CACHER_BYTES: usize = 12;
 
 /// A number in the order in which clients began to wait. It never comes back.
 pub type Ticket = u64;
 
-/// Clients that have a key cached, in the order of their numbers.
+/// Clients that have a key cached, ordered by id.
 pub type Cachers = SmallVec<[ClientId; 2]>;
 
-/// Who is to be told of which keys.
+/// The clients to notify of changes, by key.
 #[derive(Debug, Default)]
 pub struct KeyIndex {
     keys: HashMap<Arc<[u8]>, Interest, ahash::RandomState>,
-    /// Clients that are told of all keys that begin alike.
+    /// Clients that are notified of all keys with a given prefix.
     pub(super) broadcasts: Broadcasts,
     /// How many clients have CLIENT TRACKING on.
     pub(super) trackers: usize,
-    /// Keys that have changed while somebody waited for them, in that order, each once.
+    /// Keys that have changed while a client waited for them, in that order, each once.
     ready: VecDeque<(usize, Arc<[u8]>)>,
-    /// Keys that somebody has cached, oldest first. A key whose number is another by now is there no more.
+    /// Keys that clients have cached, oldest first. An item is stale if its key has a different number by now.
     cached: VecDeque<(u64, Arc<[u8]>)>,
     cached_keys: usize,
     cached_items: usize,
-    /// The lengths of the cached keys together.
+    /// The total length of the cached keys' names.
     cached_name_bytes: usize,
     /// How often a client has cached a key since [`KeyIndex::take_newly_cached`].
     newly_cached: usize,
-    /// Keys that somebody waits for, counted in each database.
+    /// The number of keys that clients wait for, counted in each database.
     blocking: usize,
-    /// Those among them whose loss ends a wait.
+    /// The number of waited-for keys whose deletion ends a wait.
     blocking_on_loss: usize,
     last_number: u64,
 }
 
-/// Who is to be told of one key.
+/// The clients to notify of changes to one key.
 #[derive(Debug, Default)]
 struct Interest {
-    /// Those who mean the key of one database, by database: rarely more than one.
+    /// The watching and waiting clients, by database: rarely more than one.
     in_dbs: Vec<InDb>,
-    /// Who has the key cached. A cache does not tell databases apart.
+    /// The clients that have the key cached. A cache does not tell databases apart.
     caching: Cachers,
-    /// The number of its place in `KeyIndex::cached`.
+    /// The number of the key's item in `KeyIndex::cached`.
     cached_since: u64,
 }
 
-/// Who means the key of database `db`.
+/// The clients that watch or wait for the key in database `db`.
 #[derive(Debug, Default)]
 struct InDb {
     db: usize,
     watching: ClientSet,
-    /// The watching clients that have been told of a change. They need not hear of another.
+    /// The watching clients that have been notified of a change. They need no further notice.
     told: ClientSet,
-    /// Those who began to watch when the key had expired and was still there: that it is deleted then is no change.
+    /// Clients that began to watch when the key had expired but was not yet deleted: its deletion is no change for
+    /// them.
     watching_expired: ClientSet,
     waiting: BTreeMap<Ticket, ClientId>,
-    /// How many of those who wait are told as well when the key is lost.
+    /// The number of waiting clients that are also woken when the key is deleted.
     waiting_for_loss: usize,
-    /// It is in `KeyIndex::ready`.
+    /// The key is in `KeyIndex::ready`.
     is_ready: bool,
 }
 
@@ -92,18 +93,18 @@ pub struct KeyFigures {
     pub trackers: usize,
     /// Keys that clients wait for (`total_blocking_keys`).
     pub blocking: usize,
-    /// Those whose loss ends a wait as well (`total_blocking_keys_on_nokey`).
+    /// Waited-for keys whose deletion also ends a wait (`total_blocking_keys_on_nokey`).
     pub blocking_on_loss: usize,
     /// Keys that clients have cached (`tracking_total_keys`).
     pub cached_keys: usize,
-    /// Pairs of such a key and a client (`tracking_total_items`).
+    /// Pairs of a cached key and a client (`tracking_total_items`).
     pub cached_items: usize,
     /// Prefixes of BCAST mode (`tracking_total_prefixes`).
     pub prefixes: usize,
 }
 
 impl InDb {
-    /// Marks the key as ready if somebody waits for it. Returns whether that is news.
+    /// Marks the key as ready if a client waits for it. Returns whether it has newly become ready.
     fn becomes_ready(&mut self) -> bool {
         !self.waiting.is_empty() && !std::mem::replace(&mut self.is_ready, true)
     }
@@ -118,13 +119,14 @@ impl InDb {
 }
 
 impl KeyIndex {
-    /// Nobody is to be told of anything.
+    /// Whether no client is to be notified of any key.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty() & self.broadcasts.is_empty()
     }
 
-    /// `client` watches `key` from now on, which is there and has expired if `is_expired`; false if it does already.
+    /// Makes `client` watch `key`; `is_expired` says that the key exists but has expired. Returns false if it already
+    /// does.
     pub fn watch(&mut self, db: usize, key: Arc<[u8]>, client: ClientId, is_expired: bool) -> bool {
         let place = self.in_db_mut(db, key);
         let new = !place.watchers().into_iter().any(|watchers| watchers.contains(client));
@@ -143,14 +145,15 @@ impl KeyIndex {
         });
     }
 
-    /// Every watched key of database `db` with those to whom its loss is a change.
+    /// Every watched key of database `db`, with the clients for which its deletion is a change.
     pub fn in_db(&self, db: usize) -> impl Iterator<Item = (&Arc<[u8]>, &ClientSet)> {
         self.places()
             .filter(move |(_, place)| place.db == db && !place.watching.is_empty())
             .map(|(key, place)| (key, &place.watching))
     }
 
-    /// `client` waits for `key` from now on, behind all who do already. With `on_loss` it is told as well when the key is gone.
+    /// Queues `client` to wait for `key`, after all that already do. With `on_loss` it is also woken when the key is
+    /// deleted.
     pub fn wait(&mut self, db: usize, key: Arc<[u8]>, client: ClientId, on_loss: bool) -> Ticket {
         self.last_number += 1;
         let ticket = self.last_number;
@@ -190,7 +193,7 @@ impl KeyIndex {
         place.waiting.range(after + 1..=last).next().map(|(ticket, client)| (*ticket, *client))
     }
 
-    /// Whether somebody who waits for `key` is told of its loss.
+    /// Whether a client that waits for `key` is woken by its deletion.
     pub fn has_waiting_for_loss(&self, db: usize, key: &[u8]) -> bool {
         self.place(db, key).is_some_and(|place| place.waiting_for_loss > 0)
     }
@@ -200,13 +203,13 @@ impl KeyIndex {
         self.last_number
     }
 
-    /// Whether a key has changed for which somebody waits.
+    /// Whether a key has changed that a client waits for.
     #[inline]
     pub fn has_ready(&self) -> bool {
         !self.ready.is_empty()
     }
 
-    /// Takes the first key that has changed while somebody waited for it.
+    /// Takes the first key that has changed while a client waited for it.
     pub fn take_ready(&mut self) -> Option<(usize, Arc<[u8]>)> {
         let (db, key) = self.ready.pop_front()?;
         if let Some(place) = self.keys.get_mut(&key).and_then(|interest| interest.find_mut(db)) {
@@ -215,7 +218,7 @@ impl KeyIndex {
         Some((db, key))
     }
 
-    /// Those who wait for `key` look again.
+    /// Marks `key` as ready, so that the clients that wait for it retry.
     pub fn make_ready(&mut self, db: usize, key: &[u8]) {
         if self.keys.get_mut(key).and_then(|interest| interest.find_mut(db)).is_some_and(InDb::becomes_ready)
         {
@@ -223,7 +226,7 @@ impl KeyIndex {
         }
     }
 
-    /// Whole databases have been replaced: all who wait look again, in the order in which they came.
+    /// Makes all waiting clients retry, in the order in which they came, after whole databases were replaced.
     pub fn make_all_ready(&mut self) {
         let waited_for = self.places().filter_map(|(key, place)| {
             let first = *place.waiting.keys().next()?;
@@ -268,7 +271,7 @@ impl KeyIndex {
         self.cached_keys
     }
 
-    /// The bytes that it takes to know who has cached what, as an estimate.
+    /// The estimated memory of the table of cached keys, in bytes.
     pub fn cached_bytes(&self) -> usize {
         self.cached_keys * CACHED_KEY_OVERHEAD + self.cached_name_bytes + self.cached_items * CACHER_BYTES
     }
@@ -278,7 +281,7 @@ impl KeyIndex {
         std::mem::take(&mut self.newly_cached)
     }
 
-    /// Forgets the key that was cached first, and returns it with those who have it.
+    /// Forgets the key that was cached first, and returns it with the clients that have it.
     pub fn forget_oldest(&mut self) -> Option<(Arc<[u8]>, Cachers)> {
         while let Some((number, key)) = self.cached.pop_front() {
             let is_there =
@@ -294,7 +297,7 @@ impl KeyIndex {
         None
     }
 
-    /// Forgets who has cached what.
+    /// Forgets all cached keys and their clients.
     pub fn forget_all_cached(&mut self) {
         self.keys.retain(|_, interest| {
             interest.caching.clear();
@@ -305,8 +308,8 @@ impl KeyIndex {
         self.give_room_back();
     }
 
-    /// `key` has changed, and `exists` tells whether it is there now. Adds those who watch it to `dirty`, and returns those who
-    /// have it cached, once.
+    /// Handles a change of `key`; `exists` says whether it exists now. Adds the clients that watch it to `dirty`, and
+    /// returns those that have it cached, once.
     pub fn changed(
         &mut self,
         db: usize,
@@ -330,7 +333,7 @@ impl KeyIndex {
         if is_cached { self.forget_cached(key) } else { Cachers::new() }
     }
 
-    /// What INFO tells of it.
+    /// The index's figures for INFO.
     pub fn figures(&self) -> KeyFigures {
         KeyFigures {
             trackers: self.trackers,
@@ -362,7 +365,7 @@ impl KeyIndex {
         }
     }
 
-    /// Keeps the list of cached keys in proportion, since keys leave it from the midst.
+    /// Removes stale items from the list of cached keys when there are many, since keys leave it from the middle.
     fn drop_old_places(&mut self) {
         if self.cached.len() > 2 * self.cached_keys + 1024 {
             let keys = &self.keys;
@@ -393,7 +396,7 @@ impl KeyIndex {
         &mut in_dbs[index]
     }
 
-    /// Changes what is known of `key`, and forgets it if nobody is left.
+    /// Changes the entry of `key`, and removes it if no client is left.
     fn update(&mut self, db: usize, key: &[u8], change: impl FnOnce(&mut InDb)) {
         let Some(interest) = self.keys.get_mut(key) else { return };
         if let Some(place) = interest.find_mut(db) {

@@ -1,9 +1,8 @@
 //! The database: commands in, replies and effects out; no I/O, no clock.
 //!
-//! [`Engine`] is a plain struct with one owner. The driver begins a batch for a client with the
-//! time of the batch, executes commands against it, and afterwards takes what has to reach the
-//! outside: the stream of effects, pushes to other clients, requests that only the outside can
-//! fulfil. Given the same inputs it gives the same outputs.
+//! [`Engine`] is a plain struct with one owner. The driver begins a batch for a client with the time of the batch,
+//! executes commands against it, and afterwards takes its outputs: the stream of effects, pushes to other clients,
+//! requests that only the driver can fulfil. Given the same inputs it gives the same outputs.
 //!
 //! Handlers are plain functions that never suspend. What has to wait is a hole in the reply buffer and a task for the
 //! driver (`request.rs`), which also works in the middle of an EXEC. A batch is bounded by its number of commands, so
@@ -76,13 +75,13 @@ use session::{ClientId, Session};
 /// The role of this node, as far as commands have to know it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Takes writes.
+    /// A master, which accepts writes.
     Master,
     /// Follows the master at this address.
     Replica {
         /// Host name or address, as REPLICAOF gave it.
         host: String,
-        /// Port.
+        /// The master's port.
         port: u16,
         /// The link is up and in sync.
         link_up: bool,
@@ -106,17 +105,17 @@ pub struct Engine {
     pub driver: Driver,
     /// The node's part in its cluster, in cluster mode.
     pub cluster: Option<Box<cluster::Member>>,
-    /// What changed, for those who replay it.
+    /// The effects of commands, for replicas and the append-only file.
     pub effects: Effects,
     /// Scripts and functions.
     pub scripts: scripts::Scripts,
     /// Master or replica.
     pub role: Role,
-    /// The stream of effects, those who take it, and the master that it may come from.
+    /// The replication state: the stream of effects, its readers, and the master that it may come from.
     pub replication: Replication,
-    /// The node has asked for a successor, and will end.
+    /// The node has asked for a successor, and will shut down.
     hands_over: bool,
-    /// Slots that move atomically.
+    /// The atomic slot migrations of this node.
     pub resharding: resharding::Resharding,
     /// What the driver has to do, in order.
     outputs: Vec<Output>,
@@ -163,8 +162,7 @@ impl Engine {
         }
     }
 
-    /// Takes over a configuration, and returns the one that was in force. `running` is the session that is
-    /// not in the registry.
+    /// Installs a configuration, and returns the previous one. `running` is the session that is not in the registry.
     pub fn adopt(&mut self, config: Config, running: Option<&mut Session>) -> Config {
         self.note_difference();
         let previous = std::mem::replace(&mut self.settings.config, config);
@@ -190,7 +188,7 @@ impl Engine {
         self.role == Role::Master
     }
 
-    /// A new client.
+    /// Registers a new client, and returns its id.
     pub fn connect(&mut self, addr: &str, laddr: &str, fd: i32, now_ms: i64) -> ClientId {
         let id = self.clients.sessions.next_id();
         let laddr = self.clients.sessions.share_laddr(laddr);
@@ -200,7 +198,7 @@ impl Engine {
         id
     }
 
-    /// A client is gone: what it watches, waits for and listens to goes with it.
+    /// Removes a disconnected client, with its watches, its wait and its subscriptions.
     pub fn disconnect(&mut self, id: ClientId) {
         self.fail_imports_of(id);
         let Some(mut session) = self.clients.sessions.take(id) else { return };
@@ -230,7 +228,7 @@ impl Engine {
         }
     }
 
-    /// Asks the outside for something.
+    /// Queues a request to the driver.
     pub(crate) fn output(&mut self, output: Output) {
         if matches!(output, Output::RoleChanged) && !self.is_master() {
             self.end_all_waits();
@@ -238,12 +236,12 @@ impl Engine {
         self.outputs.push(output);
     }
 
-    /// Whether there is something for the outside.
+    /// Whether there are outputs for the driver.
     pub fn has_outputs(&self) -> bool {
         !self.outputs.is_empty() || self.has_key_news()
     }
 
-    /// What the outside has to do, in order. To be called between batches.
+    /// Takes the outputs for the driver, in order. To be called between batches.
     pub fn take_outputs(&mut self) -> Vec<Output> {
         if self.has_key_news() {
             self.tell_key_news();
@@ -251,12 +249,12 @@ impl Engine {
         self.take_pushes()
     }
 
-    /// The same without serving clients that wait: for what the driver itself has caused.
+    /// Takes the outputs without serving blocked clients: for changes that the driver itself has caused.
     pub fn take_pushes(&mut self) -> Vec<Output> {
         std::mem::take(&mut self.outputs)
     }
 
-    /// Whether clients are still to be told of keys that have changed.
+    /// Whether clients are still to be notified of changed keys.
     #[inline]
     fn has_key_news(&self) -> bool {
         self.clients.watch.has_ready()
@@ -264,7 +262,8 @@ impl Engine {
             || self.dataset.loading != self.dataset.seen_loading
     }
 
-    /// Tells them what no command of a client has: keys have expired, or a whole dataset was loaded.
+    /// Notifies clients of key changes that no client's command has caused: keys have expired, or a whole dataset was
+    /// loaded.
     fn tell_key_news(&mut self) {
         if std::mem::replace(&mut self.dataset.seen_loading, self.dataset.loading) != self.dataset.loading {
             self.invalidate_all();
@@ -284,12 +283,12 @@ impl Engine {
         self.dataset.keyspace.discard(object);
     }
 
-    /// Has another thread free a dataset that was replaced.
+    /// Frees a replaced dataset on another thread.
     pub fn free_keyspace(&mut self, keyspace: Keyspace) {
         self.dataset.keyspace.discard_all(keyspace);
     }
 
-    /// What waits to be freed outside of the lock.
+    /// Takes the memory that waits to be freed outside of the lock.
     pub fn take_trash(&mut self) -> Vec<redoubt_keyspace::Trash> {
         self.dataset.keyspace.take_trash()
     }

@@ -1,11 +1,11 @@
-//! The directives that decide in which form values are held.
+//! The directives that decide in which encoding values are stored.
 
 use redoubt_values::{HashLimits, SortedSetLimits};
 
 use crate::parts::Settings;
 
 impl Settings {
-    /// The directives that shape hashes, with the seed of their hash.
+    /// The configured limits of hash encodings, with the hash seed.
     pub fn hash_limits(&self) -> HashLimits {
         HashLimits {
             max_listpack_entries: self.config.hash_max_listpack_entries as usize,
@@ -14,7 +14,7 @@ impl Settings {
         }
     }
 
-    /// The directives that shape sorted sets, with the seed of their hash.
+    /// The configured limits of sorted set encodings, with the hash seed.
     pub fn sorted_set_limits(&self) -> SortedSetLimits {
         SortedSetLimits {
             max_listpack_entries: self.config.zset_max_listpack_entries as usize,

@@ -1,8 +1,8 @@
-//! Puts what an RDB holds into the keyspace: at the start, after a full sync, on DEBUG RELOAD; and replays the commands of
-//! an append-only file.
+//! Loads an RDB's contents into the keyspace: at the start, after a full sync, on DEBUG RELOAD; and replays the
+//! commands of an append-only file.
 //!
-//! Loading is no command: it signals nothing and answers nobody. The driver calls it in bounded
-//! turns while `loading` keeps clients away, or keeps them with the old dataset.
+//! Loading is not a command: it publishes no events and sends no replies. The driver calls it in bounded steps while
+//! `loading` keeps clients away, or keeps them on the old dataset.
 
 use redoubt_keyspace::Keyspace;
 use redoubt_keyspace::object::Object;
@@ -22,35 +22,35 @@ use crate::parts::Settings;
 /// Whether a dataset is being read, and what that means for clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Loading {
-    /// None is.
+    /// No dataset is being loaded.
     #[default]
     No,
     /// Most commands answer LOADING.
     Exclusive,
-    /// The old dataset is served meanwhile, a former state of the one that is being read.
+    /// The old dataset, an earlier state of the one being loaded, is served meanwhile.
     Async,
 }
 
-/// What became of a key.
+/// The outcome of loading one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loaded {
-    /// It is there now.
+    /// The key was stored.
     Kept,
-    /// Its time is over, and a master need not keep it.
+    /// The key has expired, and a master need not keep it.
     Expired,
-    /// There is no such database here, or the key stands twice.
+    /// There is no such database here, or the key appears twice.
     Refused,
 }
 
 impl Engine {
-    /// From now on keys are loaded beside the dataset, whose place they will take.
+    /// From now on keys are loaded into a second dataset, which will replace the current one.
     pub fn begin_incoming(&mut self) {
         self.discard_incoming();
         self.dataset.incoming = Some(self.dataset.keyspace.empty_like());
         self.scripts.incoming = Some(Default::default());
     }
 
-    /// What was loaded beside the dataset takes its place; those who watch a key are told.
+    /// Replaces the dataset by the one loaded beside it; clients that watch a key are notified.
     pub fn adopt_incoming(&mut self) {
         if let Some(incoming) = self.dataset.incoming.take() {
             self.flush_all();
@@ -61,7 +61,7 @@ impl Engine {
         }
     }
 
-    /// What was loaded beside the dataset is not wanted.
+    /// Discards the dataset that was loaded beside the current one.
     pub fn discard_incoming(&mut self) {
         self.scripts.incoming = None;
         if let Some(incoming) = self.dataset.incoming.take() {
@@ -70,12 +70,12 @@ impl Engine {
         }
     }
 
-    /// So many keys will come for `db`. A table that grew while they came would read each of them again.
+    /// Sizes `db` for this many keys. A table that grew during the load would read each of them again.
     pub fn expect_keys(&mut self, db: usize, keys: usize) {
         self.dataset.incoming.as_mut().unwrap_or(&mut self.dataset.keyspace).reserve(db, keys);
     }
 
-    /// These items come next: the buckets of the first few are fetched from memory together.
+    /// Prefetches the buckets of the first few of these items, which are loaded next.
     pub fn expect_items(&self, items: &[Item]) {
         let keyspace = self.dataset.incoming.as_ref().unwrap_or(&self.dataset.keyspace);
         let keys = items.iter().take(LOOK_AHEAD).filter_map(|item| match item {
@@ -88,17 +88,16 @@ impl Engine {
         }
     }
 
-    /// Puts one key in. A replica keeps those whose time is over, since its master will delete
-    /// them, and so does who may become one; a master leaves them out, and tells the stream if there is one that somebody may
-    /// continue.
+    /// Loads one key. A replica keeps expired keys, since its master will delete them, and so does a node that may
+    /// become a replica; a master skips them, and writes that to the stream if a replica may continue it.
     pub fn load_key(&mut self, key: RdbKey, now_ms: i64) -> Loaded {
         let feed = &self.replication.feed;
         let expires = self.is_master() && !feed.is_guarded() && !feed.insync.is_waiting();
         self.load(key, now_ms, expires)
     }
 
-    /// Puts a key in that the base of an append-only file holds, also one whose time is over: the commands
-    /// that follow were written when it was there.
+    /// Loads a key from the base of an append-only file, even an expired one: the commands that follow were written
+    /// while it existed.
     pub fn load_base_key(&mut self, key: RdbKey, now_ms: i64) -> Loaded {
         self.load(key, now_ms, false)
     }
@@ -127,7 +126,7 @@ impl Engine {
         Loaded::Kept
     }
 
-    /// Empties every database and drops the functions, without a word to anybody but those who watch.
+    /// Empties every database and drops the functions, notifying only the clients that watch keys.
     pub fn flush_all(&mut self) {
         self.resharding.set_records(Vec::new());
         self.scripts.libraries = Default::default();
@@ -138,7 +137,7 @@ impl Engine {
 }
 
 impl Settings {
-    /// The forms that lists and sets are built in.
+    /// The encoding limits with which lists and sets are built.
     pub fn value_limits(&self) -> ValueLimits {
         ValueLimits {
             list: self.list_limits(),
@@ -149,23 +148,23 @@ impl Settings {
     }
 }
 
-/// Who replays an append-only file. It is in no registry: nobody sees it, closes it or has it wait.
+/// The pseudo-client that replays an append-only file. It is in no registry, so it cannot be listed, closed or paused.
 #[derive(Debug)]
 pub struct Replayer {
     session: Session,
     reply: Reply,
-    /// What stands between MULTI and EXEC, which runs as a whole or not at all.
+    /// The commands between MULTI and EXEC, which run as a whole or not at all.
     queue: Option<Vec<Queued>>,
 }
 
 /// A command of the file that could not be replayed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplayError {
-    /// This program has no such command, or it takes other arguments. What follows may build on it.
+    /// This program has no such command, or it takes other arguments. Later commands may depend on it.
     Unknown(CommandError),
-    /// It has selected a database that there is not. What follows would go to another one.
+    /// The command selects a database that does not exist. Later commands would go to the wrong one.
     Database(CommandError),
-    /// It failed, which it did not when it was written.
+    /// The command failed, although it succeeded when it was written.
     Failed(CommandError),
 }
 
@@ -182,7 +181,7 @@ impl Engine {
     /// deleted. Nothing of it enters the stream. Commands that change no data are left out.
     ///
     /// # Errors
-    /// What is wrong with it. After [`ReplayError::Failed`] the next one may follow.
+    /// The reason why the command was not replayed. After [`ReplayError::Failed`] the replay may continue.
     pub fn replay(
         &mut self,
         replayer: &mut Replayer,
@@ -201,7 +200,7 @@ impl Engine {
                 let mut failed = Ok(());
                 for queued in queue.take().unwrap_or_default() {
                     match self.replay_one(replayer, queued.command, &queued.args()) {
-                        // The others of the transaction ran all the same when it was written.
+                        // The transaction's other commands ran regardless when it was written.
                         error @ Err(ReplayError::Failed(_)) => failed = failed.and(error),
                         other => other?,
                     }
@@ -228,13 +227,14 @@ impl Engine {
         }
         let Replayer { session, reply, .. } = replayer;
         self.running.applying = true;
-        // Nothing may wait.
+        // Replayed commands must not block.
         let mut cx = Cx::new(self, session, command, true);
         let result = (command.handler)(&mut cx, args, reply);
         self.running.applying = false;
         self.running.holes.clear();
         self.scripts.error_is_counted = false;
-        // What was saved before the file was read is an earlier state of the same data.
+        // A replayed FLUSHALL must not affect saves: data saved before the replay are an earlier state of the same
+        // dataset.
         self.outputs.retain(|output| !matches!(output, Output::FlushedAll));
         let error = match (result, reply.buf.split_first()) {
             (Err(error), _) => Some(error),
@@ -247,7 +247,7 @@ impl Engine {
         match error {
             None => Ok(()),
             Some(error) if selects => Err(ReplayError::Database(error)),
-            // A script that stands in the file may have failed just so when it was written.
+            // A script in the file may have failed in the same way when it was written.
             Some(error) if error.is_of_arguments() && !command.runs_script() => Err(ReplayError::Unknown(
                 CommandError::new(format!("{} in '{}'", error.0, command.full_name)),
             )),

@@ -1,4 +1,5 @@
-//! Loads what the next commands will look up, so that they wait for memory together and not one after the other.
+//! Prefetches the memory that the next commands will look up, so that they wait for it together and not one after the
+//! other.
 //!
 //! Everything here is a guess, made from the first command of a pipeline. A wrong guess costs time and changes no result.
 
@@ -11,11 +12,11 @@ use redoubt_wire::resp::pipeline::Pipeline;
 use super::commands::args::float;
 use super::execute::{Batch, called};
 
-/// If so many commands have the key of the first, all are taken to have it.
+/// If this many commands have the same key as the first, all are assumed to have it.
 const SAMPLED_KEYS: usize = 4;
 
 impl Batch<'_> {
-    /// Starts loading what the commands of `pipeline` look up: their keys or, where all have one key, its members.
+    /// Prefetches what the commands of `pipeline` look up: their keys or, if all have one key, its members.
     pub fn look_ahead(&mut self, pipeline: &Pipeline, pending: &[u8]) {
         self.engine.dataset.keyspace.forget_ahead();
         let Some(first) = pipeline.requests(pending).next().filter(|_| pipeline.len() > 1) else { return };

@@ -10,7 +10,7 @@ use super::Engine;
 use crate::config::MaxmemoryPolicy;
 use crate::parts::{Running, Settings};
 
-/// The field is this wide.
+/// The largest value of the 24-bit access field.
 pub const LRU_MAX: u32 = (1 << 24) - 1;
 /// A new key's LFU counter, so that it is not evicted at once.
 const LFU_INITIAL: u32 = 5;
@@ -40,19 +40,20 @@ fn second(now_ms: i64) -> u32 {
     (now_ms / 1000) as u32 & LRU_MAX
 }
 
-/// What an RDB tells of the accesses to a key, as of the instant of its cut: what the policy of then goes by.
+/// The access data that an RDB stores for each key, as of its snapshot point. The eviction policy at that time decides
+/// which.
 #[derive(Clone, Copy, Debug)]
 pub enum AccessNotes {
-    /// Nothing: the policy does not ask for accesses.
+    /// No access data: the eviction policy does not use any.
     None,
-    /// For how long the key was idle.
+    /// Each key's idle time is stored (LRU).
     Idle {
-        /// The second of the cut, as LRU fields hold it.
+        /// The second of the snapshot point, as LRU fields hold it.
         clock: u32,
     },
-    /// How often it was used.
+    /// Each key's access frequency is stored (LFU).
     Frequency {
-        /// Unix time of the cut, in ms.
+        /// Unix time of the snapshot point, in ms.
         now_ms: i64,
         /// `lfu-decay-time`.
         decay_minutes: u32,
@@ -60,11 +61,11 @@ pub enum AccessNotes {
 }
 
 impl AccessNotes {
-    /// A field that seems older than all but the last day of its clock's turn was set after the cut.
+    /// A field whose apparent age is within a day of its clock's wraparound was in fact set after the snapshot point.
     const NEWER_S: u32 = LRU_MAX - 24 * 3600;
     const NEWER_MINUTES: u32 = 0xffff - 24 * 60;
 
-    /// The notes on a key with this access field.
+    /// The RDB metadata of a key with this access field.
     pub fn of(self, field: u32) -> KeyMeta {
         match self {
             AccessNotes::None => KeyMeta::default(),
@@ -83,7 +84,7 @@ impl AccessNotes {
 }
 
 impl Engine {
-    /// What a snapshot of this instant tells of accesses.
+    /// The access data that a snapshot taken now would store.
     pub fn access_notes(&self) -> AccessNotes {
         use MaxmemoryPolicy::{AllkeysLfu, AllkeysLru, VolatileLfu, VolatileLru};
         match self.settings.config.maxmemory_policy {
@@ -125,13 +126,13 @@ impl Running {
 }
 
 impl Settings {
-    /// The access field of a key that appears at `now_ms`.
+    /// The access field of a key that is created at `now_ms`.
     pub fn new_access(&self, now_ms: i64) -> u32 {
         if self.lfu() { lfu_initial(now_ms) } else { second(now_ms) }
     }
 
-    /// The access field of a key of which an RDB or RESTORE tells this; `None` if it tells nothing that the policy in
-    /// force goes by.
+    /// The access field for the idle time or frequency that an RDB or RESTORE gives; `None` if the current policy uses
+    /// nothing that is given.
     pub fn noted_access(&self, now_ms: i64, idle_s: Option<u64>, freq: Option<u8>) -> Option<u32> {
         if self.lfu() {
             return freq.map(|freq| lfu_field(now_ms, freq));

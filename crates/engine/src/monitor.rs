@@ -11,14 +11,14 @@ use super::{Engine, redact};
 use crate::parts::Clients;
 
 impl Engine {
-    /// Shows a command that has run. Administrative commands are not shown.
+    /// Shows a command that has run to monitors. Administrative commands are not shown.
     pub(super) fn feed_monitors(&mut self, session: &Session, command: &Command, args: &[&[u8]]) {
         if !command.has(Flags::SKIP_MONITOR) && !command.has(Flags::ADMIN) {
             self.show_to_monitors(session, command, args);
         }
     }
 
-    /// Shows a command now. A script is shown before the commands that it calls.
+    /// Shows a command to monitors now. A script is shown before the commands that it calls.
     pub(super) fn show_to_monitors(&mut self, session: &Session, command: &Command, args: &[&[u8]]) {
         if self.clients.monitors.is_empty() {
             return;
@@ -26,7 +26,7 @@ impl Engine {
         let mut line = String::new();
         let (seconds, us) = (self.running.now_us() / 1_000_000, self.running.now_us() % 1_000_000);
         let caller = if self.scripts.is_calling { "lua" } else { &session.addr };
-        // Writing to a String cannot fail, so that the result carries nothing.
+        // Writing to a String cannot fail, so the result is ignored.
         let _ = write!(line, "{seconds}.{us:06} [{} {caller}]", session.db);
         for arg in redact::shown(command, args) {
             line.push(' ');
@@ -39,7 +39,7 @@ impl Engine {
 }
 
 impl Clients {
-    /// Whether `session` is shown all commands from now on.
+    /// Turns MONITOR mode on or off for `session`.
     pub(super) fn set_monitor(&mut self, session: &mut Session, on: bool) {
         if session.monitor != on {
             session.monitor = on;

@@ -1,7 +1,7 @@
 //! The keys to which a writable replica has given an expiry itself.
 //!
-//! A replica leaves it to its master to delete what has expired. Nobody would ever delete what its own
-//! clients wrote there, so it keeps a list of those keys and looks through it by the timer.
+//! A replica leaves it to its master to delete expired keys. Nobody would ever delete the keys that its own clients
+//! wrote, so it keeps a list of those and checks it on the timer.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::load::Loading;
 /// A key of a database.
 type DbKey = (usize, Arc<[u8]>);
 
-/// The keys in the order in which they are looked at, each once.
+/// The keys that a writable replica expires itself, in the order in which they are checked, each once.
 #[derive(Debug, Default)]
 pub struct OwnExpiring {
     queue: VecDeque<DbKey>,
@@ -25,7 +25,7 @@ impl OwnExpiring {
         self.known.len()
     }
 
-    /// No key.
+    /// Whether the list has no keys.
     pub fn is_empty(&self) -> bool {
         self.known.is_empty()
     }
@@ -44,18 +44,18 @@ impl Engine {
         !self.is_master() && !self.running.applying && self.dataset.loading != Loading::Exclusive
     }
 
-    /// A client has given `key` an expiry.
+    /// Records that a client has given `key` an expiry.
     pub(super) fn expiry_was_set(&mut self, db: usize, key: &[u8]) {
         if self.writes_on_replica() {
             self.dataset.own_expiring.add(db, key);
         }
     }
 
-    /// Looks at up to `most` of the keys that this replica expires itself. Returns how many it looked
-    /// at and how many it deleted.
+    /// Checks up to `most` of the keys that this replica expires itself. Returns how many it checked and how many it
+    /// deleted.
     pub(super) fn expire_own(&mut self, most: usize) -> (usize, usize) {
         if self.is_master() {
-            // What was its own is the business of the active cycle now.
+            // On a master, the active expiry cycle handles these keys.
             self.dataset.own_expiring = OwnExpiring::default();
         }
         let looked = most.min(self.dataset.own_expiring.queue.len());

@@ -33,11 +33,11 @@ use crate::stats::Stats;
 pub struct Dataset {
     /// The databases. Only this crate changes them, through `access.rs`.
     pub(crate) keyspace: Keyspace,
-    /// A dataset that is loaded beside the other, whose place it will take.
+    /// A dataset that is being loaded beside the current one, and will replace it.
     pub(crate) incoming: Option<Keyspace>,
     /// Whether a dataset is being read.
     pub loading: Loading,
-    /// What the last look at the key index knew of `loading`: a dataset that was loaded since has changed all keys.
+    /// The value of `loading` at the last check of the key index: a dataset that was loaded since has changed all keys.
     pub(crate) seen_loading: Loading,
     /// The keys to which a writable replica has given an expiry of its own.
     pub(crate) own_expiring: OwnExpiring,
@@ -74,15 +74,15 @@ pub struct Clients {
     pub(crate) monitors: Vec<ClientId>,
     /// The clients that watch keys, wait for them, or have them cached.
     pub(crate) watch: KeyIndex,
-    /// Clients whose watched keys changed since they were last told.
+    /// Clients whose watched keys changed and whose transactions are not yet marked.
     pub(crate) dirty_watchers: Vec<ClientId>,
-    /// What is held back, and until when.
+    /// The pauses in force, and when they end.
     pub pauses: Pauses,
-    /// What is held back while keys move to another node.
+    /// The holds on keys and slots that are moving to another node.
     pub holds: Holds,
     /// The users and their rules.
     pub acl: Acl,
-    /// Which connections that spoke HTTP the log is told of.
+    /// Decides which connections that spoke HTTP are logged.
     pub(crate) http_warnings: http::Warnings,
 }
 
@@ -102,7 +102,7 @@ impl Clients {
         }
     }
 
-    /// Forgets a session's subscriptions without telling it.
+    /// Removes a session's subscriptions without notifying it.
     pub(crate) fn unsubscribe_all(&mut self, session: &mut Session) {
         for channel in std::mem::take(&mut session.channels) {
             self.pubsub.unsubscribe(&channel, session.id);
@@ -123,7 +123,7 @@ pub struct Settings {
     pub config: Config,
     /// What DEBUG has set.
     pub debug: DebugSwitches,
-    /// Keys the hash of sets' members.
+    /// The seed for hashing the members of sets.
     pub(crate) member_seed: u64,
 }
 
@@ -139,9 +139,9 @@ impl Settings {
 pub struct DebugSwitches {
     /// DEBUG SET-ACTIVE-EXPIRE: the active expiry cycle runs.
     pub active_expire: bool,
-    /// DEBUG PAUSE-CRON: the timer's work is left undone.
+    /// DEBUG PAUSE-CRON: the timer's work is skipped.
     pub cron_paused: bool,
-    /// DEBUG SET-SKIP-CHECKSUM-VALIDATION: payloads of RESTORE need no right checksum.
+    /// DEBUG SET-SKIP-CHECKSUM-VALIDATION: the checksums of RESTORE payloads are not checked.
     pub(crate) skip_checksums: bool,
     /// DEBUG QUICKLIST-PACKED-THRESHOLD: from this length on a list's element has a node of its own.
     pub(crate) list_packed_threshold: usize,
@@ -163,7 +163,7 @@ impl Default for DebugSwitches {
 pub struct Figures {
     /// Counters for INFO.
     pub stats: Stats,
-    /// What the outside knows, for INFO.
+    /// The data that the driver supplies for INFO.
     pub facts: Facts,
     /// Commands that took long.
     pub(crate) slowlog: SlowLog,
@@ -184,31 +184,32 @@ impl Default for Figures {
 pub struct Running {
     /// Unix time of the running command, in ms.
     pub now_ms: i64,
-    /// What `now_ms` leaves out, in µs: less than a millisecond, except in a slow script.
+    /// The µs to add to `now_ms`: less than a millisecond, except in a slow script.
     pub(crate) us_of_ms: i64,
     /// The monotonic time in ns at which the last command ended, or the batch began.
     pub(crate) last_tick: u64,
-    /// There are clients to be told of keys, or the running one tracks what it reads: commands are looked at more closely.
+    /// Some clients must be notified of key changes, or the running one tracks its reads, so commands need extra
+    /// checks.
     pub(crate) has_key_observers: bool,
     /// CLIENT TRACKING of the running client, if it is on.
     pub(crate) tracker: Option<Arc<Tracking>>,
     /// The running command waits for keys and has no reply yet.
     pub(crate) has_begun_to_wait: bool,
-    /// The running command is one that has waited.
+    /// The running command is a blocked one that is being retried.
     pub(crate) is_serving: bool,
     /// The holes that the running batch has left in its replies.
     pub(crate) holes: Vec<Hole>,
     /// Pushes to the running client, which follow the reply of the running command.
     pub(crate) own_pushes: Vec<u8>,
-    /// So many bytes of them are of keys that were evicted for the command, and go before its reply.
+    /// The number of bytes of those pushes that are about keys evicted for the command, and go before its reply.
     pub(crate) early_pushes: usize,
     /// The running client and the protocol it speaks.
     pub(crate) current: Option<(ClientId, Protocol)>,
-    /// The commands come from our master's stream: they always pass and leave no effects of
-    /// their own, since the stream's bytes go on as they are.
+    /// The commands come from our master's stream: they always pass and leave no effects of their own, since the
+    /// stream's bytes are forwarded unchanged.
     pub(crate) applying: bool,
-    /// The running command visits keys that it was not given (SCAN, RANDOMKEY): what expires on its
-    /// way are units of their own.
+    /// The running command visits keys that it was not given (SCAN, RANDOMKEY): each expiry that it causes is a unit of
+    /// its own.
     pub(crate) units_apart: bool,
     /// The running client asked not to touch access fields.
     pub(crate) no_touch: bool,
@@ -230,9 +231,9 @@ impl Running {
 /// What the driver lends the engine, which itself reads no clock and opens no connection.
 #[derive(Debug)]
 pub struct Driver {
-    /// Reads the clock of the in-sync set, in ms. It goes on while the machine is suspended.
+    /// Reads the clock of the in-sync set, in ms. It keeps running while the machine is suspended.
     pub boot_ms: fn() -> u64,
-    /// Tells how many bytes the process has allocated; `maxmemory` is held against it.
+    /// Returns how many bytes the process has allocated; this is compared with `maxmemory`.
     pub memory_used: fn() -> usize,
     /// Reads a monotonic counter in ns; it only times commands.
     pub(crate) ticks: fn() -> u64,

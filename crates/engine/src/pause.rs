@@ -1,10 +1,8 @@
-//! Pauses: commands are held back for a while, and with them all that would change the dataset
-//! by itself.
+//! Pauses: commands are held back for a while, and so is all background work that would change the dataset.
 //!
-//! CLIENT PAUSE is one reason for a pause; FAILOVER and a shutdown that waits for its replicas are
-//! others. Each has its own end, and what holds is the strictest of those in force. While writes
-//! are paused nothing expires, nothing is evicted and the master puts no PING and no GETACK into
-//! the stream: the offset stands still, so that replicas can reach it.
+//! CLIENT PAUSE is one reason for a pause; FAILOVER and a shutdown that waits for its replicas are others. Each has its
+//! own end, and the strictest pause in force applies. While writes are paused nothing expires, nothing is evicted and
+//! the master puts no PING and no GETACK into the stream: the offset stays constant, so that replicas can reach it.
 //!
 //! A master that has asked for a successor cannot tell what became of a handover whose pause just ends: a replica may be the
 //! master already. So its writes stay paused until it is a replica, exits, or its shutdown is called off.
@@ -30,14 +28,14 @@ pub enum Reason {
 /// A pause for one reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pause {
-    /// Unix time of its end, in ms; `i64::MAX` ends only when it is told to.
+    /// Unix time at which the pause ends, in ms; with `i64::MAX` it has to be ended explicitly.
     pub until_ms: i64,
-    /// ALL commands rather than those that WRITE.
+    /// The pause holds back ALL commands, not only those that WRITE.
     pub all: bool,
 }
 
 impl Pause {
-    /// Holds writes until it is ended.
+    /// A pause of writes that lasts until it is ended explicitly.
     pub const WRITES: Pause = Pause { until_ms: i64::MAX, all: false };
 }
 
@@ -48,7 +46,7 @@ pub struct Pauses {
 }
 
 impl Pauses {
-    /// Whether there may be a pause at all: what is asked before every command.
+    /// Whether there may be a pause at all; checked before every command.
     #[inline]
     pub fn any(&self) -> bool {
         self.by_reason.iter().any(Option::is_some)
@@ -58,17 +56,17 @@ impl Pauses {
         self.by_reason.iter().flatten().copied().filter(move |pause| now_ms < pause.until_ms)
     }
 
-    /// What is held back at `now_ms`: `None` for nothing, else whether ALL commands are.
+    /// The pause in force at `now_ms`: `None` for none, else whether it holds back ALL commands.
     pub fn holds(&self, now_ms: i64) -> Option<bool> {
         self.in_force(now_ms).map(|pause| pause.all).reduce(|a, b| a || b)
     }
 
-    /// When the first of the pauses in force ends, in Unix ms; then what is held back may be less.
+    /// The time at which the first of the pauses in force ends, in Unix ms; fewer commands may be held back then.
     pub fn next_end_ms(&self, now_ms: i64) -> Option<i64> {
         self.in_force(now_ms).map(|pause| pause.until_ms).min()
     }
 
-    /// The pause for `reason`, over or not.
+    /// The pause for `reason`, even if it has expired.
     pub fn get(&self, reason: Reason) -> Option<Pause> {
         self.by_reason[reason as usize]
     }
@@ -87,7 +85,7 @@ impl Pauses {
 }
 
 impl Engine {
-    /// Begins a pause, or makes one longer and stricter that is in force for the same reason.
+    /// Begins a pause, or extends and tightens the one in force for the same reason.
     pub fn pause(&mut self, reason: Reason, pause: Pause) {
         self.clients.pauses.forget_ended(self.running.now_ms);
         let old = self.clients.pauses.get(reason);
@@ -98,13 +96,13 @@ impl Engine {
         self.keep_paused_if_leaving();
     }
 
-    /// This master shuts down and looks for a successor. A handover may be under way already.
+    /// Records that this master is shutting down and looking for a successor. A handover may be under way already.
     pub fn begin_leaving(&mut self) {
         self.hands_over = true;
         self.keep_paused_if_leaving();
     }
 
-    /// The shutdown is called off.
+    /// Records that the shutdown is called off.
     pub fn end_leaving(&mut self) {
         self.hands_over = false;
         self.unpause(Reason::Leaving);
@@ -116,7 +114,7 @@ impl Engine {
         }
     }
 
-    /// Ends the pause for `reason`, and has those looked at again that it held back.
+    /// Ends the pause for `reason`, and retries the commands that it held back.
     pub fn unpause(&mut self, reason: Reason) {
         if self.clients.pauses.by_reason[reason as usize].take().is_some() {
             self.output(Output::Unpaused);
@@ -127,7 +125,7 @@ impl Engine {
         }
     }
 
-    /// Forgets the pauses that are over, so that commands pass without a look at them.
+    /// Forgets the pauses that are over, so that commands need not check them.
     pub(super) fn settle_pauses(&mut self) {
         self.clients.pauses.forget_ended(self.running.now_ms);
         if self.hands_over && !self.is_master() {
@@ -135,8 +133,8 @@ impl Engine {
         }
     }
 
-    /// Whether writes are held back, or refused by a master that waits for the Sentinels, and
-    /// with them everything that would change the dataset by itself.
+    /// Whether writes are held back, or refused by a master that waits for the Sentinels. Background work that would
+    /// change the dataset stops then too.
     pub fn writes_paused(&self) -> bool {
         let feed = &self.replication.feed;
         self.clients.pauses.holds(self.running.now_ms).is_some()

@@ -15,7 +15,7 @@ use super::Engine;
 use super::clients::ClientSet;
 use super::session::ClientId;
 
-/// The bytes of a subscription in the session and on the channel's side, beside the name: an estimate.
+/// The estimated memory of a subscription in the session and in the channel table, besides the name, in bytes.
 const SUBSCRIPTION_OVERHEAD: usize = 160;
 
 /// The channels, or the patterns, that one client listens to.
@@ -34,7 +34,7 @@ impl Subscriptions {
         is_new
     }
 
-    /// Takes a name out; returns whether it was there.
+    /// Removes a name; returns whether it was there.
     pub fn remove(&mut self, name: &[u8]) -> bool {
         let was_there = self.names.remove(name);
         self.memory -= (SUBSCRIPTION_OVERHEAD + name.len()) * usize::from(was_there);
@@ -66,7 +66,7 @@ impl IntoIterator for Subscriptions {
     }
 }
 
-/// The subscriptions of all clients, from the channels' side.
+/// The subscriptions of all clients, indexed by channel and pattern.
 #[derive(Debug, Default)]
 pub struct PubSub {
     channels: HashMap<Arc<[u8]>, ClientSet>,
@@ -85,7 +85,8 @@ impl PubSub {
             clients.remove(client);
             if clients.is_empty() {
                 self.channels.remove(channel);
-                // `maxmemory` counts the whole table, also what an evicted client has left empty.
+                // Shrink the table: `maxmemory` counts all of it, including the room that an evicted client has left
+                // empty.
                 if self.channels.capacity() > 4 * self.channels.len() + 1024 {
                     self.channels.shrink_to(2 * self.channels.len());
                 }
@@ -108,7 +109,7 @@ impl PubSub {
         }
     }
 
-    /// Nobody listens to anything.
+    /// Whether there are no subscriptions.
     pub fn is_empty(&self) -> bool {
         self.channels.is_empty() && self.patterns.is_empty()
     }
@@ -119,7 +120,7 @@ impl PubSub {
         self.channels.get(channel).unwrap_or(&NOBODY)
     }
 
-    /// The patterns in their order, and who listens to each.
+    /// The patterns in order, each with its subscribers.
     pub fn patterns(&self) -> impl Iterator<Item = (&Arc<[u8]>, &ClientSet)> {
         self.patterns.iter().map(|(pattern, clients)| (&pattern.0, clients))
     }
@@ -141,7 +142,7 @@ impl PubSub {
 }
 
 impl Engine {
-    /// Delivers a message to all who listen to the shard channel `channel`; returns how many do.
+    /// Delivers a message to all subscribers of the shard channel `channel`; returns their number.
     pub fn publish_in_shard(&mut self, channel: &[u8], message: &[u8]) -> usize {
         let clients: Vec<ClientId> = self.clients.shard_pubsub.subscribers(channel).iter().copied().collect();
         for &client in &clients {
@@ -153,7 +154,8 @@ impl Engine {
         clients.len()
     }
 
-    /// Ends the subscriptions to the shard channels of slots that are `gone`, and tells their clients. To be called between batches.
+    /// Ends the subscriptions to the shard channels of slots that are `gone`, and notifies their clients. To be called
+    /// between batches.
     pub(super) fn end_shard_channels(&mut self, gone: impl Fn(u16) -> bool) {
         let ended = self.clients.shard_pubsub.channels.extract_if(|channel, _| gone(key_slot(channel)));
         for (channel, clients) in ended.collect::<BTreeMap<_, _>>() {

@@ -1,10 +1,10 @@
-//! Changes that no keyspace event tells of: a cached count, the entries that a consumer has acknowledged.
+//! Changes that publish no keyspace event: a cached count, the entries that a consumer has acknowledged.
 
 use super::Engine;
 use crate::config::KeyspaceEvents;
 
 impl Engine {
-    /// As [`Engine::commit`], without an event.
+    /// Like [`Engine::commit`], without a keyspace event.
     pub fn commit_quietly(&mut self, db: usize, key: &[u8]) {
         let asked_for =
             std::mem::replace(&mut self.settings.config.notify_keyspace_events, KeyspaceEvents::NONE);
@@ -12,7 +12,7 @@ impl Engine {
         self.settings.config.notify_keyspace_events = asked_for;
     }
 
-    /// Counts a change that neither WATCH nor an event tells of: what consumer groups remember of their reading.
+    /// Counts a change that triggers neither WATCH nor an event, such as the read state of consumer groups.
     pub fn commit_unseen(&mut self) {
         self.running.commits += 1;
         self.figures.stats.dirty += 1;

@@ -3,7 +3,7 @@
 use super::commands::Command;
 use crate::config::is_sensitive;
 
-/// What stands in place of a secret.
+/// The text that is shown instead of a secret.
 const REDACTED: &[u8] = b"(redacted)";
 
 /// The arguments of a call as they may be shown.

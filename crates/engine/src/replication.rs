@@ -1,9 +1,7 @@
-//! Where the engine meets replication: its effects become the stream, and its role follows the
-//! link.
+//! The engine's side of replication: its effects become the stream, and its role follows the link.
 //!
-//! The replication state machine is part of the engine, since commands read and change it
-//! (REPLICAOF, PSYNC, WAIT, INFO) in the midst of batches and transactions. What the machine
-//! wants done outside, the driver takes from it after each batch.
+//! The replication state machine is part of the engine, since commands read and change it (REPLICAOF, PSYNC, WAIT,
+//! INFO) in the middle of batches and transactions. The driver takes the machine's I/O requests after each batch.
 
 use redoubt_replication::backlog::OutputLimit;
 use redoubt_replication::failover::{FailoverRequest, FailoverStep};
@@ -21,25 +19,25 @@ use super::request::Output;
 use super::{Engine, Role};
 use crate::config::{Config, DisklessLoad, MasterAddress, RdbChannel};
 
-/// A place in a history of writes, as an RDB file tells of it.
+/// A position in a replication history, as an RDB file records it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Restored {
-    /// The history's name.
+    /// The replication id of the history.
     pub replid: ReplId,
-    /// The offset in it.
+    /// The offset in that history.
     pub offset: u64,
     /// The database that the stream had selected.
     pub db: u32,
 }
 
 impl Engine {
-    /// Monotonic time in ms: what replication counts in.
+    /// Monotonic time in ms, the clock of replication.
     pub fn monotonic_ms(&self) -> u64 {
         (self.driver.ticks)() / 1_000_000
     }
 
-    /// The stream takes what was written since the last call, and the effects learn what they
-    /// need to know of the stream. To be called between units.
+    /// Moves the effects since the last call into the stream, and updates them with the stream's state. To be called
+    /// between units.
     pub fn settle_stream(&mut self) {
         let now_ms = self.monotonic_ms();
         let feed = &mut self.replication.feed;
@@ -74,7 +72,7 @@ impl Engine {
         }
     }
 
-    /// Follows a master from now on.
+    /// Makes this node a replica of the given master.
     pub fn follow(&mut self, host: String, port: u16) {
         self.settle_unit();
         let now_ms = self.monotonic_ms();
@@ -85,7 +83,7 @@ impl Engine {
         self.settle_stream();
     }
 
-    /// The role is about to change. What an EXEC has written so far belongs to the role that it was written in.
+    /// Ends the open unit before the role changes. The effects that an EXEC has written so far belong to the old role.
     pub(super) fn settle_unit(&mut self) {
         self.effects.end_unit();
         self.settle_stream();
@@ -95,12 +93,12 @@ impl Engine {
     /// the RDB file is loaded.
     pub fn follow_from_start(&mut self) {
         let now_ms = self.monotonic_ms();
-        // What the handshake says depends on directives, and on whether the file held anything.
+        // The handshake depends on directives, and on whether the file held any data.
         self.configure_link();
         self.replication.follow_from_start(now_ms);
     }
 
-    /// Becomes a master, if it is none. Returns whether it was a replica.
+    /// Makes this node a master, if it is not one. Returns whether it was a replica.
     pub fn promote(&mut self) -> bool {
         self.settle_unit();
         let now_ms = self.monotonic_ms();
@@ -111,14 +109,14 @@ impl Engine {
         was_replica
     }
 
-    /// The replication state machine has made this node a master.
+    /// Updates the engine after the replication state machine has made this node a master.
     pub(super) fn promoted(&mut self) {
         self.role = Role::Master;
         self.settings.config.replicaof = None;
         self.settle_stream();
     }
 
-    /// FAILOVER: writes are held back from now on, until a replica has taken over or will not.
+    /// FAILOVER: holds writes back from now on, until a replica has taken over or the failover is given up.
     ///
     /// # Errors
     /// The text of the error reply.
@@ -162,8 +160,8 @@ impl Engine {
         self.unpause(Reason::Failover);
     }
 
-    /// The RDB file that is loaded at the start says where in which history it stands. To be called
-    /// before its keys are put in, the node follows its master, or takes writes.
+    /// Restores the replication history and offset from the RDB file that is loaded at the start. To be called before
+    /// its keys are loaded, the node follows its master, or accepts writes.
     pub fn restore_history(&mut self, restored: &Restored) {
         let Restored { replid, offset, db } = *restored;
         match self.settings.config.replicaof {
@@ -178,9 +176,9 @@ impl Engine {
         self.settle_stream();
     }
 
-    /// A Sentinel that speaks for a majority says who is the master: `<run id>,<configuration
-    /// epoch>,<name of the master>,<id of the Sentinel>`. If it is this run of this node, and it waits to
-    /// hear so, it waits no longer.
+    /// Handles a message in which a Sentinel names the master on behalf of a majority:
+    /// `<run id>,<configuration epoch>,<name of the master>,<id of the Sentinel>`. If it names this run of this node,
+    /// the node stops waiting for confirmation.
     pub fn confirm_master(&mut self, message: &[u8]) {
         let mut fields = message.splitn(2, |byte| *byte == b',');
         let (Some(run_id), Some(rest)) = (fields.next(), fields.next()) else { return };
@@ -190,7 +188,7 @@ impl Engine {
         }
     }
 
-    /// Changed directives that concern replication come into force.
+    /// Applies changed replication directives.
     pub fn configure_replication(&mut self) {
         let now_ms = self.monotonic_ms();
         self.replication.feed.set_config(now_ms, feeding(&self.settings.config));
@@ -217,7 +215,8 @@ impl Engine {
         !self.dataset.keyspace.is_empty() || self.scripts.libraries.iter().len() > 0
     }
 
-    /// Bytes of the master are about to be read: tells the link what it needs to decide whether to keep the data.
+    /// Gives the link what it needs to decide whether to keep the data. To be called before bytes from the master are
+    /// read.
     pub fn prepare_for_master(&mut self) {
         if !self.replication.wants_standing() {
             return;
@@ -245,9 +244,9 @@ impl Engine {
         }
     }
 
-    /// A master's snapshot is about to be parsed. The old data go now; with `swapdb`, if the snapshot
-    /// is parsed as it arrives, they stay until the new are complete, and are served meanwhile if they
-    /// are an earlier state of the `same_history`.
+    /// Prepares for parsing a master's snapshot. The old data are removed now; with `swapdb`, if the snapshot is parsed
+    /// as it arrives, they stay until the new are complete, and are served meanwhile if they are an earlier state of
+    /// the `same_history`.
     pub fn begin_loading(&mut self, direct: bool, same_history: bool) {
         let beside = direct && self.settings.config.repl_diskless_load == DisklessLoad::SwapDb;
         let now_ms = self.monotonic_ms();
@@ -261,8 +260,8 @@ impl Engine {
         self.dataset.loading = if beside && same_history { Loading::Async } else { Loading::Exclusive };
     }
 
-    /// The snapshot is loaded, or will not be; `db` is what its `repl-stream-db` says. What there is
-    /// of it takes the place of the dataset, or goes.
+    /// Ends the load of a master's snapshot, complete or not; `db` is its `repl-stream-db`. The loaded data replace the
+    /// dataset, or are discarded.
     pub fn end_loading(&mut self, db: Option<u32>) {
         let now_ms = self.monotonic_ms();
         let beside = self.dataset.incoming.is_some();
@@ -290,12 +289,12 @@ impl Engine {
             }
             (false, false) => {
                 self.flush_all();
-                // What the RDB file holds is more than what is left, so that nothing asks for a save.
+                // The RDB file holds more than the emptied dataset, so nothing must trigger a save.
                 self.figures.stats.dirty = 0;
             }
         }
         if wanted {
-            // No file holds it yet, where none was written on the way.
+            // No file holds the new dataset yet, unless one was written during the transfer.
             self.figures.stats.dirty += 1;
         }
         self.dataset.loading = Loading::No;
@@ -306,7 +305,7 @@ impl Engine {
     }
 }
 
-/// The directives of replication, as a node is started with them.
+/// The replication settings with which a node starts.
 pub(super) fn directives(config: &Config) -> Directives {
     let master = config.replicaof.as_ref();
     Directives {
@@ -315,7 +314,7 @@ pub(super) fn directives(config: &Config) -> Directives {
     }
 }
 
-/// The directives of the link to a master.
+/// The settings of the link to a master.
 fn link(config: &Config, host: &str, port: u16, diskless_load: bool) -> LinkConfig {
     let announced = config.replica_announce_port;
     LinkConfig {
@@ -338,7 +337,7 @@ fn link(config: &Config, host: &str, port: u16, diskless_load: bool) -> LinkConf
     }
 }
 
-/// The directives of the feeding side.
+/// The settings for feeding replicas.
 fn feeding(config: &Config) -> FeedConfig {
     let secs = |n: u32| u64::from(n) * 1000;
     let limit = config.client_output_buffer_limit.replica;

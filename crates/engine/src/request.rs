@@ -1,10 +1,9 @@
-//! What the engine asks of the outside.
+//! The engine's requests to the driver.
 //!
-//! A command that needs what the engine must not do itself (a file, a wait, another node)
-//! either sends an [`Output`] on its way, or leaves a [`Hole`]: a place in its ordered reply
-//! that the driver fills when the [`Task`] is done. The connection sends nothing beyond an
-//! unfilled hole and executes none of its client's further commands, so order is kept, inside
-//! EXEC as well.
+//! A command that needs something that the engine must not do itself (a file, a wait, another node) either emits an
+//! [`Output`], or leaves a [`Hole`]: a gap in its ordered reply that the driver fills when the [`Task`] is done. The
+//! connection sends nothing beyond an unfilled hole and executes none of its client's further commands, so order is
+//! kept, inside EXEC as well.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,35 +18,35 @@ use super::session::ClientId;
 use super::wait::Wait;
 use crate::snapshot::Replaced;
 
-/// A place in a client's replies to be filled by the driver.
+/// A gap in a client's replies, to be filled by the driver.
 #[derive(Debug)]
 pub struct Hole {
-    /// Where in the reply buffer the bytes belong.
+    /// The offset in the reply buffer at which the bytes belong.
     pub at: usize,
-    /// What they answer.
+    /// The task whose result fills the hole.
     pub task: Task,
 }
 
-/// Work of the outside that a reply waits for.
+/// Work of the driver that a reply waits for.
 #[derive(Debug, Clone)]
 pub enum Task {
-    /// WAIT: reply when enough replicas have acknowledged, or the time is over.
+    /// WAIT: reply when enough replicas have acknowledged, or at the timeout.
     Wait(Wait),
-    /// KEYS, SCAN, SORT and LCS that take long: turns with the engine, then the answer without it.
+    /// Slow KEYS, SCAN, SORT and LCS: short steps with the engine's lock, then the answer without it.
     Work(Box<Work>),
     /// MIGRATE: reply when the target has answered for the keys.
     Migrate(Arc<dyn Courier>, Arc<Parcel>),
     /// CLUSTER HANDOVER: answer the other node of a slot migration.
     Handover(Box<Request>),
-    /// CLUSTER HANDOVER DATA: store what that node has sent.
+    /// CLUSTER HANDOVER DATA: store the data that the source node has sent.
     Import(Box<Piece>),
     /// SAVE: reply when the file is in place.
     Save,
-    /// FLUSHALL with save points: replace the file before the reply leaves, which stands behind this empty hole.
+    /// FLUSHALL with save points: replace the file before the reply is sent, which follows this empty hole.
     SaveFlushed,
     /// BGSAVE: start one (or, with `schedule`, as soon as possible) and reply at once.
     Bgsave {
-        /// Do not refuse while another child-like job runs.
+        /// Do not refuse while another background snapshot job runs.
         schedule: bool,
     },
     /// A subcommand of CLUSTER has changed something: reply when `nodes.conf` holds it.
@@ -57,42 +56,41 @@ pub enum Task {
     },
     /// CONFIG REWRITE.
     ConfigRewrite,
-    /// CONFIG SET of directives that the outside has to act on before it is answered; the
-    /// engine's configuration has them already. `previous` puts them back if that fails.
+    /// CONFIG SET of directives that the driver has to apply before the reply; the engine's configuration has them
+    /// already. `previous` restores them if that fails.
     ConfigApply {
         /// Names of the directives that changed.
         changed: Vec<&'static str>,
-        /// What was in force before.
+        /// The configuration before the change.
         previous: Box<crate::config::Config>,
     },
-    /// ACL GENPASS: so many hexadecimal digits that nobody can guess, which a generator with a seed
-    /// must not make.
+    /// ACL GENPASS: unguessable hexadecimal digits, which must not come from a seeded generator.
     Genpass {
-        /// How many.
+        /// The number of hexadecimal digits.
         digits: usize,
     },
     /// ACL LOAD.
     AclLoad {
-        /// The file, relative to the working directory.
+        /// The ACL file to write, relative to the working directory.
         file: PathBuf,
     },
     /// ACL SAVE.
     AclSave {
-        /// The file, relative to the working directory.
+        /// The ACL file to write, relative to the working directory.
         file: PathBuf,
     },
     /// SHUTDOWN: replies only if it fails or is aborted.
     Shutdown(Shutdown),
-    /// DEBUG SLEEP: everything stands still for so long, and then the reply is OK.
+    /// DEBUG SLEEP: the whole node stops for the given time, and then the reply is OK.
     Freeze {
-        /// In microseconds.
+        /// The duration, in microseconds.
         us: u64,
     },
     /// DEBUG SEGFAULT.
     Crash,
-    /// DEBUG LOADAOF: empty, load the append-only file.
+    /// DEBUG LOADAOF: empty the dataset, then load the append-only file.
     LoadFile,
-    /// DEBUG RELOAD and the like: save, empty, load.
+    /// DEBUG RELOAD and the like: save the dataset, empty it, and load it again.
     Reload {
         /// Keep the dataset and merge into it.
         no_flush: bool,
@@ -102,7 +100,7 @@ pub enum Task {
 }
 
 impl Task {
-    /// For how long everything stands still meanwhile, in µs.
+    /// The time for which this task stops the whole node, in µs.
     pub fn freezes_us(&self) -> u64 {
         if let Task::Freeze { us } = self { *us } else { 0 }
     }
@@ -113,29 +111,29 @@ impl Task {
     }
 }
 
-/// How SHUTDOWN goes.
+/// The options of SHUTDOWN.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Shutdown {
     /// SAVE or NOSAVE; by default save if there are save points.
     pub save: Option<bool>,
     /// Do not wait for replicas.
     pub now: bool,
-    /// Go even if the save fails.
+    /// Exit even if the save fails.
     pub force: bool,
-    /// A master has a replica take over first.
+    /// A master hands over to a replica first.
     pub failover: bool,
 }
 
 /// How CLIENT UNBLOCK ends a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unblock {
-    /// As if its time were over.
+    /// The wait ends as if it had timed out.
     Timeout,
-    /// With an error.
+    /// The wait ends with an error.
     Error,
 }
 
-/// What ends a client's wait for others.
+/// The event that ends a blocked client's wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EndOfWait {
     /// CLIENT UNBLOCK ends a WAIT.
@@ -144,54 +142,54 @@ pub enum EndOfWait {
     Answer(Vec<u8>),
 }
 
-/// A message to the outside that no reply waits for.
+/// A message to the driver that no reply waits for.
 #[derive(Debug)]
 pub enum Output {
     /// Bytes for a client, outside of its replies.
     Push {
-        /// Who gets them.
+        /// The client that gets the bytes.
         client: ClientId,
-        /// Encoded in the client's protocol.
+        /// The push, encoded in the client's protocol.
         bytes: Vec<u8>,
     },
-    /// Close a client's connection, once what it was sent is out if `after_reply`.
+    /// Close a client's connection; if `after_reply`, only once its pending output is sent.
     Close {
-        /// Whose.
+        /// The client to close.
         client: ClientId,
-        /// Let pending output out first.
+        /// Send pending output first.
         after_reply: bool,
     },
-    /// A client that waits for others need not do so any longer.
+    /// A blocked client's wait has ended.
     Unblock {
-        /// Who waits.
+        /// The blocked client.
         client: ClientId,
-        /// What ends its wait.
+        /// The event that ends the wait.
         how: EndOfWait,
     },
     /// The role has changed by REPLICAOF: start, redirect or end the link to the master.
     RoleChanged,
     /// SYNC or PSYNC has made the connection a replica's.
     AttachReplica {
-        /// Whose connection.
+        /// The client whose connection it is.
         client: ClientId,
-        /// Its place in the feed.
+        /// The replica's id in the feed.
         replica: ReplicaId,
     },
     /// A replica has acknowledged more than before.
     Acknowledged,
     /// A slot migration needs a driver.
     MigrationBegun,
-    /// A script that has kept the engine busy is over.
+    /// A script that has kept the engine busy has ended.
     NoLongerBusy,
-    /// A pause has ended before its time.
+    /// A pause has ended early.
     Unpaused,
-    /// FLUSHALL: what is being saved is not wanted any more, neither by the file nor by replicas.
+    /// FLUSHALL: the snapshot in progress is no longer wanted, by the file or by replicas.
     FlushedAll,
     /// The node has given up these data, which may be the last copy.
     SetAside(Box<Replaced>),
     /// SHUTDOWN ABORT.
     AbortShutdown,
-    /// DEBUG CHANGE-REPL-ID: the history gets a new name, and no second one.
+    /// DEBUG CHANGE-REPL-ID: the history gets a new replication id, and no secondary one.
     ChangeReplicationId,
     /// A line for the log, at level warning.
     Log(String),

@@ -20,13 +20,13 @@ use super::pubsub::Subscriptions;
 use super::transaction::Transaction;
 use crate::config::{OutputLimit, OutputLimits};
 
-/// A client's number: unique as long as the process lives, as in CLIENT ID.
+/// A client's id: unique as long as the process lives, as in CLIENT ID.
 pub type ClientId = u64;
 
-/// What a prefix of CLIENT TRACKING takes in the session and in the table of all prefixes, beside its bytes in both.
+/// The memory of a CLIENT TRACKING prefix in the session and in the table of all prefixes, besides its bytes in both.
 const PREFIX_OVERHEAD: usize = 200;
 
-/// What a connection is, which decides what it may do and how it is listed.
+/// The kind of a connection, which decides what it may do and how it is listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Class {
     /// An ordinary client (or one in pub/sub mode).
@@ -41,23 +41,23 @@ pub enum Class {
 /// One client's state.
 #[derive(Debug)]
 pub struct Session {
-    /// Its number.
+    /// The client's id.
     pub id: ClientId,
     /// Ordinary client, replica or master.
     pub class: Class,
     /// The database that SELECT chose.
     pub db: usize,
-    /// The version HELLO chose.
+    /// The protocol version that HELLO chose.
     pub protocol: Protocol,
-    /// May run commands: AUTH succeeded or none was needed.
+    /// The client may run commands: AUTH succeeded or none was needed.
     pub authenticated: bool,
-    /// The user it is logged in as.
+    /// The user that the client is logged in as.
     user: Arc<User>,
-    /// Nothing that the client does needs to be held against its user's rules.
+    /// The client's commands need no check against its user's rules.
     unrestricted: bool,
-    /// CLIENT SETNAME.
+    /// The name from CLIENT SETNAME.
     pub name: Arc<[u8]>,
-    /// CLIENT SETINFO, which most clients never send.
+    /// The library from CLIENT SETINFO, which most clients never send.
     pub library: Option<Box<Library>>,
     /// The peer's address, `ip:port` or the socket's path.
     pub addr: Arc<str>,
@@ -65,23 +65,23 @@ pub struct Session {
     pub laddr: Arc<str>,
     /// The connection's file descriptor, for CLIENT LIST alone; -1 if there is none.
     pub fd: i32,
-    /// Unix time of the connection, in ms.
+    /// Unix time at which the client connected, in ms.
     pub created_ms: i64,
     /// Unix time of the last command, in ms.
     pub active_ms: i64,
     /// The last command looked up, for CLIENT LIST and to save a lookup in pipelines.
     pub last_command: Option<&'static Command>,
-    /// CLIENT REPLY.
+    /// The mode set by CLIENT REPLY.
     pub reply_mode: ReplyMode,
-    /// CLIENT NO-EVICT.
+    /// CLIENT NO-EVICT is on.
     pub no_evict: bool,
-    /// CLIENT NO-TOUCH.
+    /// CLIENT NO-TOUCH is on.
     pub no_touch: bool,
     /// ASKING: the next command may use a slot that is being imported.
     pub asking: bool,
-    /// READONLY: a replica of a cluster answers its reads.
+    /// READONLY: a cluster replica answers this client's reads.
     pub reads_replicas: bool,
-    /// Close when the reply is out (QUIT, CLIENT KILL of itself, a replica's lost place).
+    /// Close the connection once the reply is sent (QUIT, CLIENT KILL of itself, a replica that has lost its position).
     pub close_asap: bool,
     /// MULTI, its queue, and the watched keys.
     pub tx: Transaction,
@@ -91,25 +91,25 @@ pub struct Session {
     pub shard_channels: Subscriptions,
     /// Patterns subscribed to.
     pub patterns: Subscriptions,
-    /// Waits for something other than its own input: a pause, replicas, a shutdown.
+    /// The client waits for something other than its own input: a pause, replicas, a shutdown.
     pub blocked: bool,
-    /// It is in WAIT, which CLIENT UNBLOCK can end.
+    /// The client is in WAIT, which CLIENT UNBLOCK can end.
     pub in_wait: bool,
-    /// It waits for keys.
+    /// The client's wait for keys, if it is blocked on any.
     pub wait: Option<Box<KeyWait>>,
     /// CLIENT TRACKING, if it is on. While the client's batch runs, `Engine::tracker` is newer.
     pub tracking: Option<Arc<Tracking>>,
-    /// SCRIPT DEBUG SYNC.
+    /// The debugger's inbox, after SCRIPT DEBUG SYNC.
     pub(super) debugger: Option<Box<super::scripts::debugger::Inbox>>,
-    /// MONITOR.
+    /// The client is in MONITOR mode.
     pub monitor: bool,
-    /// What it has said with REPLCONF.
+    /// The options that the client has sent with REPLCONF.
     pub replica_options: ReplicaOptions,
-    /// Since SYNC or PSYNC: which replica it is.
+    /// The client's replica id, after SYNC or PSYNC.
     pub replica: Option<ReplicaId>,
-    /// The replication offset after its last write: what WAIT waits for.
+    /// The replication offset after the client's last write, which WAIT waits for.
     pub write_offset: u64,
-    /// Bytes of requests not understood yet, and of replies not sent yet, as the driver last said.
+    /// Bytes of unparsed requests and of unsent replies, as the driver last reported them.
     pub buffers: Buffers,
 }
 
@@ -122,9 +122,9 @@ pub struct Buffers {
     pub input_free: usize,
     /// Replies not written yet.
     pub output: usize,
-    /// Those among them that the socket did not take, which count against the client's limit.
+    /// The part of the output that the socket did not take, which counts against the client's limit.
     pub unsent: usize,
-    /// The size of the buffer that holds them; 0 while there are none.
+    /// The capacity of the buffer for unsent output; 0 while there is none.
     pub unsent_capacity: usize,
 }
 
@@ -170,42 +170,42 @@ impl Session {
         }
     }
 
-    /// The user it is logged in as, with the rules in force.
+    /// The user that the client is logged in as, with the current rules.
     pub fn user(&self) -> &Arc<User> {
         &self.user
     }
 
-    /// Another user, or another state of the same.
+    /// Switches the session to another user, or to a new version of the same one.
     pub(super) fn become_user(&mut self, user: Arc<User>) {
         self.unrestricted = self.class == Class::Master || user.is_unrestricted();
         self.user = user;
     }
 
-    /// The connection is the link to our master: what comes by it is obeyed.
+    /// Makes the connection the link to our master, whose commands are always obeyed.
     pub fn become_master(&mut self) {
         self.class = Class::Master;
         self.authenticated = true;
         self.unrestricted = true;
     }
 
-    /// Whether nothing that the client does needs to be held against its user's rules.
+    /// Whether the client's commands need no check against its user's rules.
     #[inline]
     pub(super) fn is_unrestricted(&self) -> bool {
         self.unrestricted
     }
 
-    /// Subscribed to anything: in RESP2 such a client may only use pub/sub commands.
+    /// Whether the client has any subscription: in RESP2 such a client may only use pub/sub commands.
     pub fn in_pubsub(&self) -> bool {
         !self.channels.is_empty() || !self.patterns.is_empty() || !self.shard_channels.is_empty()
     }
 
-    /// The limit for what waits to be sent to it. Redis counts monitors among the normal clients.
+    /// The client's output buffer limit. Redis counts monitors among the normal clients.
     pub fn output_limit<'a>(&self, limits: &'a OutputLimits) -> &'a OutputLimit {
         if self.in_pubsub() { &limits.pubsub } else { &limits.normal }
     }
 
-    /// The bytes that the engine holds for it, as an estimate: queued commands, subscriptions, tracked prefixes, and the keys
-    /// that it watches or waits for.
+    /// The estimated bytes that the engine holds for the client: queued commands, subscriptions, tracked prefixes, and
+    /// the keys that it watches or waits for.
     #[inline]
     pub fn held_bytes(&self) -> usize {
         let of_prefixes =
@@ -219,7 +219,7 @@ impl Session {
             + self.wait.as_ref().map_or(0, |wait| wait.memory)
     }
 
-    /// All of its memory in bytes, with its buffers.
+    /// The client's total memory in bytes, including its buffers.
     #[inline]
     pub fn memory(&self) -> usize {
         size_of::<Session>()
@@ -229,7 +229,7 @@ impl Session {
             + self.held_bytes()
     }
 
-    /// How many channels and patterns it is subscribed to, as (P)SUBSCRIBE answers.
+    /// The number of channels and patterns that the client is subscribed to, as (P)SUBSCRIBE answers.
     pub fn subscriptions(&self) -> usize {
         self.channels.len() + self.patterns.len()
     }

@@ -8,19 +8,19 @@ use super::commands::spec::Flags;
 use super::session::Session;
 use super::{Engine, redact};
 
-/// Arguments kept of one command; of more, the last one kept says how many.
+/// The maximum number of arguments logged for a command; if it has more, the last one logged says how many.
 const ARGS: usize = 32;
-/// Bytes kept of one argument.
+/// The maximum number of bytes logged for one argument.
 const ARG_BYTES: usize = 128;
 
 /// A slow command.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// Its number, which grows as long as the process lives.
+    /// The entry's id, which keeps growing as long as the process lives.
     pub id: u64,
-    /// Unix time in seconds.
+    /// Unix time of the command, in seconds.
     pub time_secs: i64,
-    /// How long it took, in µs.
+    /// The command's duration, in µs.
     pub us: u64,
     /// The command, shortened and without secrets.
     pub args: Vec<Vec<u8>>,
@@ -43,7 +43,7 @@ impl SlowLog {
         self.entries.iter()
     }
 
-    /// Forgets all entries; numbers go on.
+    /// Removes all entries; ids keep counting.
     pub fn reset(&mut self) {
         self.entries.clear();
     }
@@ -54,7 +54,7 @@ impl SlowLog {
     }
 }
 
-/// The arguments as they are kept.
+/// A command's arguments, shortened for the slow log.
 fn shortened(args: &[&[u8]]) -> Vec<Vec<u8>> {
     let whole = if args.len() > ARGS { ARGS - 1 } else { args.len() };
     let mut kept: Vec<Vec<u8>> = args[..whole]

@@ -1,9 +1,9 @@
-//! A snapshot on its way out: a cut of the keyspace, encoded as an RDB or as commands, chunk by chunk.
+//! A snapshot being written: the keyspace at one snapshot point, encoded as an RDB or as commands, chunk by chunk.
 //!
-//! Two parties work on it. Under the engine's lock, small values are encoded at once and large
-//! ones frozen by sharing their root; outside of the lock, the frozen ones are encoded, piece
-//! by piece, and chunks are handed to whoever writes them (a file, replicas' sockets). So the
-//! lock is held for microseconds a turn, and memory is bounded by what changes meanwhile.
+//! The work has two parts. Under the engine's lock, small values are encoded at once and large ones frozen by sharing
+//! their root; outside of the lock, the frozen ones are encoded, piece by piece, and chunks are handed to their writer
+//! (a file, replicas' sockets). So the lock is held for microseconds at a time, and memory is bounded by what changes
+//! meanwhile.
 
 pub(crate) mod commands;
 mod replaced;
@@ -27,25 +27,25 @@ use crate::resharding::{RECORDS, records_command};
 
 /// A chunk is handed out when it has grown to this size.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// A longer string is copied under the lock and compressed outside of it.
+/// A string longer than this is copied under the lock and compressed outside of it.
 const AT_ONCE_BYTES: usize = 128;
-/// Objects visited between two looks at the clock.
+/// The number of objects visited between two clock reads.
 const OBJECTS_PER_STEP: usize = 8;
-/// How long one turn may hold the engine's lock, in ns: as a rule, and where the lock is hard to get.
+/// The time for which one step may hold the engine's lock, in ns: normally, and when the lock is contended.
 const TURN_NS: u64 = 40_000;
 const LONG_TURN_NS: u64 = 200_000;
 
-/// What the cut has emitted and nobody has taken yet.
+/// The snapshot's output that has not been taken yet.
 struct Emitted {
     early: Early,
-    /// Keys in either of the two.
+    /// The number of emitted keys, whether encoded or frozen.
     keys: u64,
     frozen: Vec<(usize, Object)>,
     /// Bytes of the strings that were copied into `frozen`.
     copied: usize,
 }
 
-/// Small values, which are encoded at once.
+/// The encoder for small values, which are encoded at once.
 enum Early {
     Rdb { encoder: Encoder, selected: Option<usize> },
     Commands(Commands),
@@ -59,7 +59,7 @@ impl Early {
         }
     }
 
-    /// What there is. What comes next does not count on a database.
+    /// Takes the encoded bytes. The next output selects its database again.
     fn take(&mut self) -> Vec<u8> {
         match self {
             Early::Rdb { encoder, selected } => {
@@ -104,7 +104,7 @@ fn head(object: &Object, notes: AccessNotes) -> Head<'_> {
     Head::Key { key: object.key(), meta }
 }
 
-/// Writes what is left for outside of the lock.
+/// The encoder for the values that are written outside of the lock.
 enum Writer {
     Rdb(Box<RdbWriter>),
     Commands,
@@ -115,7 +115,7 @@ pub struct Snapshot {
     emitted: Arc<Mutex<Emitted>>,
     writer: Writer,
     notes: AccessNotes,
-    /// The walker is through: what is emitted now is all that is left.
+    /// The walk has finished: the emitted output is all that is left.
     walked: bool,
     /// Keys are visited one at a time. A replica would time out before a chunk is full.
     is_slowed: bool,
@@ -183,14 +183,14 @@ impl Snapshot {
         Some((emitted, notes))
     }
 
-    /// The lock was waited for so long. The next turn may take as long, or a busy node would starve its snapshot.
+    /// Records a wait of `ns` for the lock. The next step may take as long, or a busy node would starve its snapshot.
     pub fn has_waited(&mut self, ns: u64) {
         self.turn_ns = ns.clamp(TURN_NS, LONG_TURN_NS);
     }
 
-    /// One turn under the engine's lock: visits objects for some microseconds, as
-    /// `ticks` (monotonic, ns) tells. Returns whether there is more to visit. A save that is slowed
-    /// down a key (`rdb-key-save-delay`) visits one at a time.
+    /// One step under the engine's lock: visits objects for some microseconds, measured by `ticks` (monotonic, ns).
+    /// Returns whether there is more to visit. A save that is slowed down per key (`rdb-key-save-delay`) visits one at
+    /// a time.
     pub fn turn(&mut self, engine: &mut Engine, ticks: fn() -> u64) -> bool {
         let start = ticks();
         self.is_slowed = engine.settings.config.rdb_key_save_delay_us != 0;
@@ -211,8 +211,8 @@ impl Snapshot {
         !self.walked
     }
 
-    /// Encodes what the turns have emitted and passes it on in chunks; outside of the lock. Returns
-    /// the number of keys.
+    /// Encodes the output of the steps so far and passes it on in chunks; outside of the lock. Returns the number of
+    /// keys.
     ///
     /// # Errors
     /// The first error of `write`.
@@ -256,7 +256,7 @@ impl Snapshot {
         Ok(keys)
     }
 
-    /// The end of the RDB, once the turns and the last drain are done. Commands have none.
+    /// The RDB's trailer, once all steps and the last drain are done. A snapshot in commands has none.
     pub fn finish(self) -> Vec<u8> {
         debug_assert!(self.walked, "a snapshot ends when the walker is through");
         match self.writer {
@@ -282,7 +282,7 @@ impl Engine {
     }
 }
 
-/// Passes on what has been written, if it is at least so many bytes.
+/// Passes on the encoded output, if it has reached the given size.
 fn flush<E>(
     writer: &mut RdbWriter,
     least: usize,
@@ -457,7 +457,7 @@ mod tests {
             _ => run(engine, client, &format!("SET key:{} again", step * 19 % 500)),
         }));
         assert_eq!(busy, quiet);
-        // No mark is left behind: the next snapshot sees all there is.
+        // No mark is left behind: the next snapshot sees every key.
         let after = read(snapshot(&mut engine, |_, _| {}));
         let keys: usize = (0..16).map(|db| engine.dataset.keyspace.table(db).len()).sum();
         assert_eq!(after.len(), keys);

@@ -13,26 +13,26 @@ pub struct CommandStats {
     pub calls: u64,
     /// Time spent, in ns.
     pub ns: u64,
-    /// Refused before they ran.
+    /// Calls that were refused before they ran.
     pub rejected: u64,
-    /// Ran and answered with an error.
+    /// Calls that ran and answered with an error.
     pub failed: u64,
-    /// How its execution times are distributed.
+    /// The distribution of the command's execution times.
     pub latency: Latency,
 }
 
-/// What INFO calls the event loop. A cycle is one batch of a client's commands, or one round of the timer.
+/// INFO's event loop figures. A cycle is one batch of a client's commands, or one round of the timer.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cycles {
-    /// How many there were.
+    /// The number of cycles.
     pub count: u64,
-    /// Their time together.
+    /// The total time of all cycles, in ns.
     pub ns: u64,
-    /// The timer's part of that time.
+    /// The total time of the timer's rounds, in ns.
     pub timer_ns: u64,
-    /// The time of the longest one.
+    /// The time of the longest cycle, in ns.
     pub longest_ns: u64,
-    /// The most commands in one.
+    /// The largest number of commands in one cycle.
     pub most_commands: u64,
 }
 
@@ -65,19 +65,19 @@ pub struct Stats {
     pub connections_rejected: u64,
     /// Reads that found their key.
     pub keyspace_hits: u64,
-    /// Reads that did not.
+    /// Reads that did not find their key.
     pub keyspace_misses: u64,
-    /// Keys deleted since their time was over.
+    /// Keys deleted because they had expired.
     pub expired_keys: u64,
-    /// Fields of hashes deleted since their time was over.
+    /// Hash fields deleted because they had expired.
     pub expired_fields: u64,
     /// Keys evicted for `maxmemory`.
     pub evicted_keys: u64,
     /// Clients closed for `maxmemory-clients`.
     pub evicted_clients: u64,
-    /// The time during which memory was above `maxmemory`, in ns, without the present spell.
+    /// The time during which memory was above `maxmemory`, in ns, without the current period.
     pub over_limit_ns: u64,
-    /// The tick at which the present spell began.
+    /// The tick at which the current period above `maxmemory` began.
     pub over_limit_since_ns: Option<u64>,
     /// Payloads of clients' RESTORE that were checked.
     pub payloads_checked: u64,
@@ -85,7 +85,7 @@ pub struct Stats {
     pub expire_cycle_ns: u64,
     /// Active expiry cycles that ended by their time limit.
     pub expire_cycles_capped: u64,
-    /// The active cycle's estimate of keys past their time that still take memory, in percent.
+    /// The active cycle's estimate of expired keys that still take memory, in percent.
     pub expired_stale_percent: f64,
     /// Changes since the last save.
     pub dirty: u64,
@@ -93,7 +93,7 @@ pub struct Stats {
     pub net_input_bytes: u64,
     /// Bytes written to clients.
     pub net_output_bytes: u64,
-    /// Reads from clients' sockets that brought something.
+    /// Reads from clients' sockets that returned data.
     pub reads_processed: u64,
     /// Writes to clients' sockets.
     pub writes_processed: u64,
@@ -105,24 +105,24 @@ pub struct Stats {
     pub error_replies: u64,
     /// Error replies by their code.
     pub errors: BTreeMap<String, u64>,
-    /// By the row's index.
+    /// The figures of each command, by its row's index.
     pub by_command: Vec<CommandStats>,
 }
 
 impl Stats {
-    /// All zero, for a table of `commands` rows.
+    /// Zeroed counters, for a table of `commands` rows.
     pub fn new(commands: usize) -> Self {
         Stats { by_command: vec![CommandStats::default(); commands], ..Default::default() }
     }
 
-    /// CONFIG RESETSTAT: all zero but what is no statistic.
+    /// CONFIG RESETSTAT: zeroes everything but the count of unsaved changes.
     pub fn reset(&mut self) {
         *self = Stats { dirty: self.dirty, ..Stats::new(self.by_command.len()) };
     }
 
     /// Counts an error reply with this text.
     pub fn count_error(&mut self, code: &str) {
-        /// More different codes than this are an attack or a bug, not a statistic.
+        /// More distinct error codes than this are an attack or a bug, not a statistic.
         const CODES: usize = 128;
         self.error_replies += 1;
         if let Some(n) = self.errors.get_mut(code) {

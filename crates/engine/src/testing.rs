@@ -59,7 +59,7 @@ impl Harness {
         String::from_utf8_lossy(&self.run_args(client, &args)).into_owned()
     }
 
-    /// The reply that has ended a client's wait since the last call, for each in turn.
+    /// The replies that have ended clients' waits since the last call, in order.
     pub fn answers(&mut self) -> Vec<(ClientId, String)> {
         let answer = |output| match output {
             Output::Unblock { client, how: EndOfWait::Answer(bytes) } => {

@@ -1,7 +1,7 @@
-//! Client-side caching: who has read which keys, and how they learn that a key has changed.
+//! Client-side caching: which clients have read which keys, and how they learn that a key has changed.
 //!
-//! A client that has turned CLIENT TRACKING on may keep what it reads, since it is told when that is out of date. One reading and
-//! one change go through these calls:
+//! A client that has turned CLIENT TRACKING on may keep what it reads, since it is notified when that is out of date.
+//! One read and one change go through these calls:
 //!
 //! ```text
 //! client 7: GET k      remember_keys    the index holds k ─► 7
@@ -9,12 +9,12 @@
 //!                                                                   and forgotten: it will read k again
 //! ```
 //!
-//! In broadcasting mode nothing is remembered. A client is told of every key that begins as it wishes, once a batch with all
-//! that have changed ([`Broadcasts`]).
+//! In broadcasting mode nothing is remembered. A client is notified of every key with one of its prefixes, once a batch
+//! with all that have changed ([`Broadcasts`]).
 //!
-//! Keys go by their names alone, in all databases. A client that has ended stays in the index until its keys change; its number
-//! never comes back. So closing a client frees nothing there: the index is held to half of `maxmemory-clients` instead, as it is held
-//! to `tracking-table-max-keys`, by telling clients to drop the oldest keys.
+//! Keys are identified by name alone, in all databases. A closed client stays in the index until its keys change; its
+//! id is never reused. So closing a client frees nothing there: the index is limited to half of `maxmemory-clients`
+//! instead, as it is limited to `tracking-table-max-keys`, by telling clients to drop the oldest keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,9 +30,10 @@ use super::commands::spec::Flags;
 use super::session::{ClientId, Session};
 use crate::parts::{Clients, Running};
 
-/// Where RESP2 clients hear of it, who have to ask another connection to subscribe.
+/// The channel of invalidation messages for RESP2 clients, which have to subscribe on another connection.
 const CHANNEL: &[u8] = b"__redis__:invalidate";
-/// So many keys are forgotten after one command at most where the table is too large, and as many as the command has read.
+/// The maximum number of keys forgotten after one command when the table is too large, plus as many as the command has
+/// read.
 const FORGOTTEN_PER_COMMAND: usize = 1000;
 
 /// Keys that have changed, and the client that changed each last.
@@ -44,29 +45,29 @@ pub struct Broadcasts {
     by_prefix: BTreeMap<Vec<u8>, ClientSet>,
     /// The lengths that prefixes have, so that a key is looked up once for each and not compared with all.
     lengths: BTreeMap<usize, usize>,
-    /// The keys that clients are still to be told of, by prefix.
+    /// The changed keys that clients are still to be notified of, by prefix.
     pending: BTreeMap<Vec<u8>, Changed>,
 }
 
-/// What a client is told to drop.
+/// The keys that an invalidation message tells a client to drop.
 enum Invalid<'a> {
     All,
     Keys(&'a [&'a [u8]]),
 }
 
 impl Broadcasts {
-    /// Nobody is in broadcasting mode.
+    /// Whether no client is in broadcasting mode.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.by_prefix.is_empty()
     }
 
-    /// How many prefixes are asked for.
+    /// The number of prefixes that clients track.
     pub fn prefixes(&self) -> usize {
         self.by_prefix.len()
     }
 
-    /// Whether somebody is still to be told of a change.
+    /// Whether a client is still to be notified of a change.
     #[inline]
     pub fn has_pending(&self) -> bool {
         !self.pending.is_empty()
@@ -94,7 +95,7 @@ impl Broadcasts {
         }
     }
 
-    /// `key` was changed, by this client if by any.
+    /// Records that `key` was changed, by the client `by` if there is one.
     fn note(&mut self, key: &[u8], by: Option<ClientId>) {
         let mut name: Option<Arc<[u8]>> = None;
         for (&length, _) in self.lengths.range(..=key.len()) {
@@ -108,8 +109,8 @@ impl Broadcasts {
 }
 
 impl Engine {
-    /// `key` has changed: tells those who watch it, wait for it, or have it cached. NOLOOP hides only what the running client
-    /// `has_asked` for.
+    /// Notifies the clients that watch, wait for or have cached the changed `key`. NOLOOP hides only changes that the
+    /// running client `has_asked` for.
     #[inline(never)]
     pub(super) fn tell_of_change(&mut self, db: usize, key: &[u8], has_asked: bool) {
         let by = self.running.current.map(|(client, _)| client).filter(|_| has_asked);
@@ -125,7 +126,7 @@ impl Engine {
         }
     }
 
-    /// A command has read keys for the running client, which may keep them.
+    /// Records the keys that a command has read for the running client, which may cache them.
     pub(super) fn remember_keys(&mut self, session: &Session, command: &Command, args: &[&[u8]]) {
         if !self.running.tracker.as_ref().is_some_and(|tracking| tracking.remembers())
             || !command.has(Flags::READONLY)
@@ -139,13 +140,13 @@ impl Engine {
         }
     }
 
-    /// The bytes of the table of cached keys that count against the `limit` of all clients, and those that are too many.
+    /// The bytes of the table of cached keys that count against the `limit` of all clients, and the excess bytes.
     pub fn cached_bytes(&self, limit: usize) -> (usize, usize) {
         let bytes = self.clients.watch.cached_bytes();
         (bytes.min(limit / 2), bytes.saturating_sub(limit / 2))
     }
 
-    /// Holds the table of cached keys to its limits: whoever has a key that is forgotten has to drop it.
+    /// Keeps the table of cached keys within its limits: clients that have a forgotten key are told to drop it.
     pub(super) fn limit_cached_keys(&mut self) {
         let (most_keys, limit) =
             (self.settings.config.tracking_table_max_keys as usize, self.clients_limit());
@@ -163,7 +164,7 @@ impl Engine {
         }
     }
 
-    /// Whole databases were emptied or replaced: every client that caches drops all that it has.
+    /// Tells every caching client to drop all its keys, after whole databases were emptied or replaced.
     pub(super) fn invalidate_all(&mut self) {
         self.clients.watch.forget_all_cached();
         if self.clients.watch.trackers == 0 {
@@ -178,7 +179,7 @@ impl Engine {
         }
     }
 
-    /// Tells the clients in broadcasting mode what has changed since the last call.
+    /// Notifies the clients in broadcasting mode of the changes since the last call.
     pub(super) fn broadcast_invalid(&mut self) {
         let mut messages: Vec<(ClientId, Arc<Changed>)> = Vec::new();
         for (prefix, changed) in std::mem::take(&mut self.clients.watch.broadcasts.pending) {
@@ -196,8 +197,8 @@ impl Engine {
         }
     }
 
-    /// CLIENT TRACKING, CLIENT CACHING: lets `change` work on the settings of the running client. They are not copied for that, since
-    /// they may have thousands of prefixes.
+    /// CLIENT TRACKING, CLIENT CACHING: calls `change` on the settings of the running client. They are not copied for
+    /// that, since they may have thousands of prefixes.
     pub(super) fn change_tracking(
         &mut self,
         session: &mut Session,
@@ -213,7 +214,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Ends what the session tracks now, and gives it other settings. Their prefixes are the caller's to enter.
+    /// Ends the session's current tracking, and gives it other settings. The caller must register their prefixes.
     pub(super) fn set_tracking(&mut self, session: &mut Session, wanted: Option<Tracking>) {
         for prefix in session.tracking.iter().flat_map(|tracking| tracking.prefixes()) {
             self.clients.watch.broadcasts.remove(prefix, session.id);
@@ -227,7 +228,7 @@ impl Engine {
         }
     }
 
-    /// What a client has asked for, be it the running one.
+    /// The tracking settings of a client, which may be the running one.
     fn tracking_of(&self, client: ClientId) -> Option<&Tracking> {
         match self.running.current {
             Some((running, _)) if running == client => self.running.tracker.as_deref(),
@@ -235,7 +236,7 @@ impl Engine {
         }
     }
 
-    /// Tells a client, or the one that it has named instead, to drop what it has cached.
+    /// Sends an invalidation message to a client, or to its redirection target.
     fn tell_invalid(&mut self, client: ClientId, what: &Invalid<'_>) {
         let Some(tracking) = self.tracking_of(client) else { return };
         let redirect = tracking.redirect();
@@ -247,7 +248,8 @@ impl Engine {
                 reply.bulk(b"invalidate");
                 what.write(reply);
             }),
-            // Without pushes of the protocol only a subscriber can be told, and that is never who reads the keys.
+            // RESP2 has no pushes, so only a subscriber can be notified, and that is never the connection that reads
+            // the keys.
             Some(Protocol::Resp2) if redirect.is_some() && self.clients.is_subscriber(receiver) => {
                 self.push_to(receiver, |reply| {
                     reply.push(3);
@@ -260,7 +262,7 @@ impl Engine {
         }
     }
 
-    /// The client that was to be told instead is gone.
+    /// Notifies a client that its redirection target is gone.
     fn tell_of_broken_redirection(&mut self, client: ClientId, gone: ClientId) {
         let is_running = self.running.current.is_some_and(|(running, _)| running == client);
         let tracking = match is_running {
@@ -281,7 +283,7 @@ impl Engine {
 }
 
 impl Running {
-    /// The running client's command has run, or its transaction: CLIENT CACHING is meant for no other.
+    /// Resets CLIENT CACHING after the running client's command or transaction: it applies to that one only.
     pub(super) fn end_caching(&mut self, session: &Session) {
         let is_setting = session.last_command.is_some_and(|command| command.spec.parent == Some("client"));
         if let Some(tracking) = &mut self.tracker
@@ -329,7 +331,7 @@ mod tests {
         client
     }
 
-    /// What others were sent since the last call, a blank for each line end.
+    /// The pushes sent to other clients since the last call, with a blank for each line end.
     fn pushes(h: &mut Harness) -> Vec<(ClientId, String)> {
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("text").replace("\r\n", " ");
         let push = |output| match output {

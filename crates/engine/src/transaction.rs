@@ -1,7 +1,7 @@
 //! MULTI, EXEC, DISCARD and WATCH: a session's queue and its watched keys.
 //!
-//! Queued commands are copied out of the read buffer, each into one allocation. A watched key is found from the key's side
-//! (`key_index.rs`).
+//! Queued commands are copied out of the read buffer, each into one allocation. The watchers of a key are found through
+//! the key index (`key_index.rs`).
 
 use std::sync::Arc;
 
@@ -44,7 +44,7 @@ impl Queued {
             .collect()
     }
 
-    /// The bytes that it takes.
+    /// The memory of the queued command, in bytes.
     pub fn memory(&self) -> usize {
         self.bytes.len() + 4 * self.ends.len() + size_of::<Self>()
     }
@@ -53,13 +53,13 @@ impl Queued {
 /// A session's transaction.
 #[derive(Debug, Default)]
 pub struct Transaction {
-    /// Between MULTI and EXEC.
+    /// The session is between MULTI and EXEC.
     pub open: bool,
     /// A command was refused while queueing: EXEC will be refused.
     pub aborted: bool,
     /// A watched key changed: EXEC will answer null.
     pub dirty: bool,
-    /// What EXEC will run.
+    /// The commands that EXEC will run.
     pub queue: Vec<Queued>,
     /// The keys of WATCH, with whether each was alive when it was watched.
     pub watched: Vec<WatchedKey>,
@@ -97,10 +97,10 @@ impl Transaction {
 /// One key of a session's WATCH.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchedKey {
-    /// Its database.
+    /// The key's database.
     pub db: usize,
-    /// Its name.
+    /// The key's name.
     pub key: Arc<[u8]>,
-    /// It was there and not expired when watched: only then is its expiry a change.
+    /// The key existed and had not expired when watched: only then is its expiry a change.
     pub was_alive: bool,
 }

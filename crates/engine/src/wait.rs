@@ -1,4 +1,4 @@
-//! What WAIT and WAITAOF wait for.
+//! The conditions that WAIT and WAITAOF wait for.
 
 use std::sync::atomic::Ordering;
 
@@ -7,42 +7,42 @@ use redoubt_wire::resp::reply::Reply;
 use super::Engine;
 use super::facts::FileMode;
 
-/// What replicas are to have done with a write.
+/// The stage that a write must have reached on replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Done {
-    /// Applied it (WAIT).
+    /// The replica has applied the write (WAIT).
     Applied,
-    /// Put it in an append-only file on disk (WAITAOF).
+    /// The replica has the write in an append-only file on disk (WAITAOF).
     OnDisk,
 }
 
-/// Replicas, and for WAITAOF this node, are to have a place in the stream. The reply tells who has it, once they are enough or
-/// the time is over.
+/// A wait until replicas, and for WAITAOF this node, have reached an offset in the stream. The reply counts those that
+/// have, once they are enough or at the timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wait {
     /// The replication offset to be acknowledged.
     pub offset: u64,
-    /// What is acknowledged.
+    /// The stage that replicas must acknowledge.
     pub done: Done,
-    /// This node's own append-only file is to have it on disk as well.
+    /// This node's own append-only file must have the offset on disk as well.
     pub local: bool,
-    /// How many replicas.
+    /// The number of replicas to wait for.
     pub replicas: usize,
-    /// In ms; 0 waits for ever.
+    /// The timeout in ms; 0 waits for ever.
     pub timeout_ms: u64,
 }
 
-/// Who has the place.
+/// The nodes that have reached the awaited offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Have {
-    /// This node's own append-only file, on disk.
+    /// This node's own append-only file has the offset on disk.
     pub local: bool,
-    /// So many replicas.
+    /// The number of replicas that have reached the offset.
     pub replicas: usize,
 }
 
 impl Wait {
-    /// Who has it.
+    /// Counts the nodes that have reached the offset.
     pub fn have(&self, engine: &Engine) -> Have {
         let feed = &engine.replication.feed;
         match self.done {
@@ -53,12 +53,12 @@ impl Wait {
         }
     }
 
-    /// Whether that is enough.
+    /// Whether `have` satisfies the wait.
     pub fn is_met(&self, have: Have) -> bool {
         have.replicas >= self.replicas && (have.local || !self.local)
     }
 
-    /// Replies who has it.
+    /// Writes the reply of WAIT or WAITAOF from `have`.
     pub fn answer(&self, have: Have, reply: &mut Reply) {
         if self.done == Done::OnDisk {
             reply.array(2);
@@ -69,11 +69,12 @@ impl Wait {
 }
 
 impl Engine {
-    /// Whether the append-only file has all up to a replication offset on disk.
+    /// Whether the append-only file has everything up to a replication offset on disk.
     pub(super) fn has_on_disk(&self, offset: u64) -> bool {
         let file = &self.figures.facts.persistence.file;
         let feed = &self.replication.feed;
-        // On a master the two numbers grow alike. What was written before the stream began is in the file's base.
+        // On a master, stream position and replication offset grow alike. Writes from before the stream began are in
+        // the file's base.
         let position = feed.stream().end() as i64 + offset as i64 - feed.lineage().offset() as i64;
         file.mode == FileMode::On && file.figures.synced.load(Ordering::Acquire) as i64 >= position
     }

@@ -66,11 +66,11 @@ pub use words::{CopyId, Receipt, Set, Settings, Terms};
 /// Milliseconds of a monotonic clock that goes on while the machine is suspended.
 pub type Ms = u64;
 
-/// A master publishes this word on the Sentinels' hello channel to have them read its [`Status`].
+/// A master publishes this message on the Sentinels' hello channel to make them read its [`Status`].
 pub const WAKE: &str = "insync";
-/// The longest T.
+/// The maximum of T, the timeout for a replica's acknowledgement.
 pub const LONGEST_ACK_TIMEOUT_MS: Ms = 1000;
-/// The most replicas in a set.
+/// The maximum number of replicas in an in-sync set.
 pub const MOST_REPLICAS: u32 = 15;
 /// The highest `max-unacknowledged-ms`.
 pub const LONGEST_UNACKNOWLEDGED_MS: u32 = 60_000;

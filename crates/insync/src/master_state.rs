@@ -1,4 +1,5 @@
-//! A master that was told its set: who counts, who should join or leave, and what may be answered (rules 6 to 9).
+//! The state of a master that was told its in-sync set: which replicas count, which should join or leave, and what may
+//! be answered (rules 6 to 9).
 
 use std::collections::VecDeque;
 
@@ -6,16 +7,16 @@ use crate::mistakes::{Mistake, Planted};
 use crate::timeline::Timeline;
 use crate::{CopyId, Facts, Link, Ms, Output, Refusal, Set, Settings, Terms, Wish};
 
-/// Where a replica stands. All but `Out` count.
+/// A replica's membership in the in-sync set. Replies wait for replicas in all states but `Out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Seat {
-    /// In the set that the master was told.
+    /// The replica is in the set that the master was told.
     In,
-    /// The master has wished for it.
+    /// The master has asked the Sentinels to add the replica.
     Wished,
-    /// The master wishes for it when it has the stream up to here.
+    /// The master will ask to add the replica once it has the stream up to this offset.
     Joining(u64),
-    /// A leader may write it into a record, but this master cannot vouch for it.
+    /// A leader may write the replica into a record, but this master cannot vouch for it.
     Named,
     Out,
 }
@@ -24,13 +25,14 @@ enum Seat {
 struct Follower {
     copy: CopyId,
     seat: Seat,
-    /// The address that it has acknowledged from.
+    /// The address from which the replica has acknowledged.
     address: Option<String>,
     offset: u64,
-    /// Its address has another copy now, or none.
+    /// The replica's address now has another copy, or none.
     is_gone: bool,
     is_linked: bool,
-    /// By the timeline's `awake`: since when it counts, and when it may join at the earliest.
+    /// The time since which the replica counts, and the earliest time at which it may join, both on the timeline's
+    /// `awake` clock.
     counts_since: Ms,
     barred_until: Ms,
 }
@@ -54,7 +56,7 @@ pub(crate) struct MasterState {
     pub has_yielded: bool,
     pub is_stalled: bool,
     beat_at: Ms,
-    /// A reply waits for the stream to get this far.
+    /// The stream offset that a waiting reply needs.
     awaited: u64,
     planted: Planted,
 }
@@ -77,10 +79,10 @@ impl MasterState {
         }
     }
 
-    /// The record has these terms and this set.
+    /// Applies the terms and the set of the record that the master was told.
     pub fn told(&mut self, terms: Terms, set: &Set, outputs: &mut VecDeque<Output>) {
         if set.replicas() < terms.settings.min {
-            // What waits has fewer copies than the user asks for.
+            // The waiting replies would have fewer copies than `min-sync-replicas` requires.
             self.void(outputs);
         }
         self.name(set);
@@ -90,7 +92,7 @@ impl MasterState {
         (self.terms, self.set, self.has_yielded, self.beat_at) = (terms, set.clone(), false, 0);
     }
 
-    /// These copies count until the master is told again.
+    /// Makes these copies count until the master is told its next record.
     pub fn name(&mut self, set: &Set) {
         let (me, awake) = (self.me, self.timeline.awake);
         for &copy in set.0.iter().filter(|copy| **copy != me) {
@@ -126,7 +128,8 @@ impl MasterState {
             .collect()
     }
 
-    /// Takes in the present, and draws all conclusions. The set should have `target` replicas.
+    /// Updates the state from the current time and facts, and emits the resulting outputs. The set should have `target`
+    /// replicas.
     pub fn update(&mut self, now: Ms, facts: &Facts<'_>, target: u32, outputs: &mut VecDeque<Output>) {
         let Terms { ack_timeout_ms, settings, .. } = self.terms;
         let memory_ms = (2 * ack_timeout_ms).max(settings.max_unacknowledged_ms.into());
@@ -141,7 +144,8 @@ impl MasterState {
         self.judge_stall(outputs);
         let has_listeners = !(facts.links.is_empty() && self.followers.is_empty());
         let stands_still = self.has_yielded && facts.paused;
-        // Once all have everything the successor may leave. A beat that it lacks would cost the others a full synchronisation.
+        // Once all replicas have the whole stream, the successor may disconnect. A heartbeat that it lacks would cost
+        // the others a full synchronisation.
         let is_sealed = stands_still && held >= facts.end;
         if (self.awaited > facts.end && !is_sealed) || (now >= self.beat_at && has_listeners && !stands_still)
         {
@@ -192,7 +196,8 @@ impl MasterState {
         self.followers.retain(|follower| follower.is_linked || follower.seat != Seat::Out);
     }
 
-    /// Lets replicas join while the set lacks some. One that fell behind has to keep up for T first, lest it flap.
+    /// Lets replicas join while the set is too small. One that fell behind must first keep up for T, so that it does
+    /// not flap.
     fn seat(&mut self, target: u32) {
         let stays = |follower: &&Follower| follower.seat < Seat::Named && self.keeps_up(follower);
         let mut free = (target as usize).saturating_sub(self.followers.iter().filter(stays).count());
@@ -210,7 +215,7 @@ impl MasterState {
             if follower.offset >= goal || self.planted.is(Mistake::WishesTooEarly) {
                 follower.seat = Seat::Wished;
             } else if is_barred {
-                // No Sentinel has heard of it.
+                // No Sentinel knows of this joining replica yet, so it can simply be dropped.
                 follower.seat = Seat::Out;
             }
         }
@@ -228,7 +233,7 @@ impl MasterState {
         })
     }
 
-    /// Up to where all copies that count have the stream.
+    /// The offset up to which all copies that count have the stream.
     fn held(&self) -> u64 {
         self.counted().map(|follower| follower.offset).min().unwrap_or(self.timeline.end)
     }
@@ -258,12 +263,12 @@ impl MasterState {
         outputs.push_back(Output::Void);
     }
 
-    /// Whether a replica is about to be wished for.
+    /// Whether a replica is catching up, so that the master is about to ask to add it.
     pub fn is_joining(&self) -> bool {
         self.followers.iter().any(|follower| matches!(follower.seat, Seat::Joining(_)))
     }
 
-    /// The record to ask for, if the present one will not do.
+    /// The record to request from the Sentinels, if the current one is not adequate.
     pub fn wish(&self, settings: Settings, target: u32, paused: bool) -> Option<Wish> {
         let is_settled = |follower: &Follower| match follower.seat {
             Seat::In => self.keeps_up(follower),
@@ -273,7 +278,7 @@ impl MasterState {
             && (paused || !self.has_yielded)
             && self.set.replicas() <= target
             && self.followers.iter().all(is_settled);
-        // In a moment one record can both take a replica in and leave another out.
+        // While a replica is joining, wait: one record can then both add it and remove another.
         if is_content || self.is_joining() {
             return None;
         }
@@ -284,7 +289,7 @@ impl MasterState {
 
     pub fn may_write(&self, now: impl FnOnce() -> Ms) -> Result<(), Refusal> {
         let Settings { min, max_unacknowledged_ms, .. } = self.terms.settings;
-        // A replica that joins counts too: it may be promoted before it has what is written now.
+        // A joining replica counts too: it may be promoted before it has what is written now.
         let held = || self.counted().map(|follower| follower.offset).min();
         if self.set.replicas() < min {
             Err(Refusal::TooFewReplicas)
@@ -302,7 +307,8 @@ impl MasterState {
         let is_proven = self.counted().next().is_none()
             || (!self.has_yielded && self.timeline.proof(self.held()).is_some_and(is_fresh))
             || self.planted.is(Mistake::ReadsWithoutProof);
-        // Without a proof the reply waits for bytes that are written after it. Nor may it pass for kept at offset 0.
+        // Without a proof, the reply waits for bytes that are written after it. It must not pass as acknowledged at
+        // offset 0 either.
         let place = end + u64::from(!is_proven || end == 0);
         self.awaited = self.awaited.max(place);
         place

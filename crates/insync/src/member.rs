@@ -3,11 +3,12 @@
 //! The machine does no I/O and reads no clock. Its driver:
 //!
 //! - asks [`Member::may_serve`] before a command about keys, and [`Member::may_write`] too before a write;
-//! - if [`Member::replies_wait`], asks [`Member::place_of_reply`] after the command. The reply leaves with an [`Output::Kept`] of
-//!   that place or a later one, be it an earlier output. An [`Output::Void`] before that makes it an error;
+//! - if [`Member::replies_wait`], asks [`Member::place_of_reply`] after the command. The reply is sent once there is an
+//!   [`Output::Kept`] of that offset or a later one, even if that output came earlier. An [`Output::Void`] before that
+//!   makes it an error;
 //! - calls [`Member::update`] after everything that happens, and each [`Member::tick_ms`]; then it carries out the outputs;
-//! - on a replica, shows [`Member::greeted`] the master's terms before it asks for data, shows [`Member::heard`] each beat, and sends
-//!   [`Member::receipt`] whenever that changes.
+//! - on a replica, passes the master's terms to [`Member::greeted`] before it asks for data, passes each heartbeat to
+//!   [`Member::heard`], and sends [`Member::receipt`] whenever that changes.
 
 use std::collections::VecDeque;
 
@@ -15,45 +16,45 @@ use crate::master_state::MasterState;
 use crate::mistakes::{Mistake, Planted};
 use crate::{CopyId, Ms, Order, Receipt, Settings, State, Status, Step, Terms, Wish};
 
-/// The first pause between two calls for the Sentinels, and the longest.
+/// The initial and the maximum delay between two wake-up calls to the Sentinels.
 const WAKE_MS: (Ms, Ms) = (50, 2000);
 
 /// A replica's connection, from its first acknowledgement on, or while it gets a snapshot.
 #[derive(Clone, Copy, Debug)]
 pub struct Link<'a> {
-    /// Where the replica listens.
+    /// The address at which the replica listens.
     pub address: &'a str,
-    /// What came with its last acknowledgement. A replica that cannot be in the set sends none.
+    /// The receipt in the replica's last acknowledgement. A replica that cannot be in the set sends none.
     pub receipt: Option<Receipt>,
 }
 
-/// What the node looks like now.
+/// The node's current replication state.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts<'a> {
     /// The replication offset.
     pub end: u64,
     /// Writes are paused.
     pub paused: bool,
-    /// Its replicas.
+    /// The node's connected replicas.
     pub links: &'a [Link<'a>],
 }
 
-/// What the driver has to do.
+/// An action for the driver to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Replies up to this place may leave.
+    /// Replies that wait for offsets up to this one may be sent.
     Kept(u64),
-    /// Replies that still wait have an unknown outcome. Places count anew.
+    /// Replies that are still waiting have an unknown outcome. Offsets released earlier no longer count.
     Void,
     /// Put `REPLCONF GETACK <terms>` into the stream, and update again.
     Beat(Terms),
     /// Publish [`WAKE`](crate::WAKE) to this node's own subscribers.
     Wake,
-    /// The directives have these values from now on.
+    /// Set the directives to these values.
     Adopt(Settings),
-    /// Log this.
+    /// Log this message as a notice.
     Notice(String),
-    /// Log this as a warning.
+    /// Log this message as a warning.
     Warning(String),
 }
 
@@ -64,9 +65,9 @@ pub enum Refusal {
     Waiting,
     /// See [`State::Stalled`].
     Stalled,
-    /// `min-sync-replicas`.
+    /// The set has fewer replicas than `min-sync-replicas`.
     TooFewReplicas,
-    /// `max-unacknowledged-ms`.
+    /// A replica lags by more than `max-unacknowledged-ms`.
     TooFarAhead,
 }
 
@@ -99,40 +100,41 @@ enum Role {
     Serving(Box<MasterState>),
 }
 
-/// The state machine.
+/// The state machine of a node's part in the in-sync set.
 #[derive(Clone, Debug)]
 pub struct Member {
     copy: CopyId,
     role: Role,
     /// The newest terms that the node knows.
     terms: Terms,
-    /// The directives.
+    /// The current values of the in-sync directives.
     settings: Settings,
-    /// The node was started with the directives on, and nobody has said since whether there is a record.
+    /// The node was started with the directives on, and has not learned since whether there is a record.
     is_unsure: bool,
     /// This master was started from a backup, and has not been told a record since.
     awaits_restore: bool,
-    /// The highest epoch of an order.
+    /// The highest epoch of any order so far.
     promised: u64,
     /// The epoch in which the node has agreed to be the master, if it has been one ever since.
     agreed: Option<u64>,
     /// The epoch of the last record that this node was told as the master.
     served_epoch: u64,
-    /// The offset as a replica, and when it last moved: no master has a younger proof from this copy.
+    /// This replica's offset, and when it last advanced: no master has a more recent proof from this copy.
     fed: (u64, Ms),
     paused: bool,
     hands_over_until: Option<Ms>,
-    /// What the Sentinels were called for, when they are called again, and the pause after that.
+    /// The pending wake-up call to the Sentinels: its reason, when it is repeated, and the delay after that.
     call: Option<(Need, Ms, Ms)>,
     outputs: VecDeque<Output>,
     planted: Planted,
 }
 
-/// The epoch told, the wish, and whether the master wants to hand over.
+/// The reason to wake the Sentinels: the epoch of the known record, the requested record, and whether the master wants
+/// to hand over.
 type Need = (u64, Option<Wish>, bool);
 
 impl Member {
-    /// A node that starts. `terms` are those that it has stored, or the default.
+    /// Creates the state of a starting node. `terms` are those that it has stored, or the default.
     pub fn new(now: Ms, copy: CopyId, is_master: bool, settings: Settings, terms: Terms) -> Member {
         let mut member = Member {
             copy,
@@ -157,7 +159,7 @@ impl Member {
         member
     }
 
-    /// Breaks a rule, right after the start.
+    /// Plants a deliberate mistake, right after the start.
     pub fn plant(&mut self, mistake: Mistake) {
         self.planted = Planted::new(Some(mistake));
         if self.planted.is(Mistake::ServesUntold) && self.is_waiting() {
@@ -165,12 +167,13 @@ impl Member {
         }
     }
 
-    /// A person has chosen this master's data. If the record names its address, the Sentinels begin the set anew with its copy.
+    /// Declares that an operator has chosen this master's data. If the record names its address, the Sentinels begin
+    /// the set anew with its copy.
     pub fn declare_restore(&mut self) {
         self.awaits_restore = !matches!(self.role, Role::Replica);
     }
 
-    /// The id of what the node holds.
+    /// The id of the node's copy of the data.
     pub fn copy(&self) -> CopyId {
         self.copy
     }
@@ -186,13 +189,13 @@ impl Member {
         self.terms.settings.is_on()
     }
 
-    /// Whether this master has yet to be told its set. Its data stand still, and it feeds nobody.
+    /// Whether this master has yet to be told its set. Meanwhile its data do not change, and it feeds no replica.
     #[inline]
     pub fn is_waiting(&self) -> bool {
         matches!(self.role, Role::Waiting)
     }
 
-    /// Whether commands about keys need a look at all.
+    /// Whether commands about keys need any in-sync check at all.
     #[inline]
     pub fn guards_keys(&self) -> bool {
         matches!(self.role, Role::Waiting | Role::Serving(_))
@@ -233,14 +236,14 @@ impl Member {
         }
     }
 
-    /// A master that serves a set stops doing so, until it is asked and told again.
+    /// Makes a master stop serving its set, until a leader asks it again and tells it a record.
     pub fn stand_down(&mut self) {
         if self.guards_keys() {
             self.take_role(Role::Waiting);
         }
     }
 
-    /// The node is about to hold other data, under this id.
+    /// Sets a new copy id, because the node is about to hold other data.
     pub fn replace_copy(&mut self, copy: CopyId) {
         if !self.planted.is(Mistake::KeepsItsId) {
             self.copy = copy;
@@ -248,7 +251,7 @@ impl Member {
         self.stand_down();
     }
 
-    /// An operator takes the node out of the mode without the Sentinels. It goes on under a new id.
+    /// Takes the node out of in-sync mode at an operator's request, without the Sentinels. It continues under a new id.
     pub fn forget(&mut self, copy: CopyId) {
         self.replace_copy(copy);
         (self.terms, self.promised, self.served_epoch) = (Terms::default(), 0, 0);
@@ -257,7 +260,7 @@ impl Member {
         self.configure(Settings::default());
     }
 
-    /// The directives have changed. A master asks the Sentinels for a record that has them.
+    /// Applies changed directives. A master asks the Sentinels for a record that has them.
     pub fn configure(&mut self, settings: Settings) {
         self.settings = settings;
         self.is_unsure &= settings.is_on();
@@ -272,14 +275,15 @@ impl Member {
         }
     }
 
-    /// A master that this replica has connected to knows these terms. Returns whether the replica may take its data.
+    /// Handles the terms of a master that this replica has connected to. Returns whether the replica may take its data.
     #[must_use]
     pub fn greeted(&mut self, terms: Terms) -> bool {
-        // Whoever knows no later record than the one that made us the master has its data from us, and may lack some.
+        // A node that knows no later record than the one that made us the master has its data from us, and may lack
+        // some.
         if self.is_on() && (terms.epoch < self.terms.epoch || terms.epoch == self.served_epoch) {
             return false;
         }
-        // A replica that missed the end of the mode would start it again as a master.
+        // Adopt the master's settings: a replica that missed the end of in-sync mode would start it again as a master.
         let was_on = self.is_on();
         (self.terms, self.is_unsure) = (terms, false);
         if was_on || terms.settings.is_on() {
@@ -288,7 +292,7 @@ impl Member {
         true
     }
 
-    /// The master's stream has brought a beat, perhaps an old one.
+    /// Handles a heartbeat from the master's stream, which may be an old one.
     pub fn heard(&mut self, terms: Terms) {
         if matches!(self.role, Role::Replica) && terms.epoch > self.terms.epoch {
             (self.terms, self.is_unsure) = (terms, false);
@@ -296,15 +300,16 @@ impl Member {
         }
     }
 
-    /// What a replica that holds the stream up to `offset` adds to its acknowledgements.
+    /// The receipt that a replica which holds the stream up to `offset` adds to its acknowledgements.
     pub fn receipt(&self, offset: u64) -> Option<Receipt> {
         (self.is_on() && matches!(self.role, Role::Replica)).then_some(Receipt { copy: self.copy, offset })
     }
 
-    /// Takes an order, at replication offset `end`. After an `Ask` the driver makes the node a master at once.
+    /// Applies a leader's order, at replication offset `end`. After an `Ask` the driver makes the node a master at
+    /// once.
     ///
     /// # Errors
-    /// Why the node refuses.
+    /// The reason why the node refuses the order.
     pub fn obey(&mut self, now: Ms, end: u64, order: &Order) -> Result<(), String> {
         let Order { epoch, copy, ref step } = *order;
         if copy != self.copy && !self.planted.is(Mistake::ObeysForAnother) {
@@ -320,7 +325,7 @@ impl Member {
         match (step, &mut self.role) {
             (Step::Tell { .. }, Role::Serving(_) | Role::Plain) if is_repeated => {}
             _ if is_repeated => return Err(format!("the record of epoch {epoch} was told already")),
-            // A successor that does not wait must not cut our own wait short.
+            // Yield only after our own initial wait: a successor that does not wait must not cut it short.
             (Step::Yield, Role::Serving(master_state)) if now >= master_state.hush_until => {
                 master_state.has_yielded = true
             }
@@ -348,11 +353,11 @@ impl Member {
 
     fn begin_serving(&mut self, now: Ms, end: u64, hush_ms: Ms, settings: Settings) {
         let hush_until = match hush_ms > 0 && !self.planted.is(Mistake::AnswersAtOnce) {
-            // The old master may go by an older record than the leader has seen.
+            // The old master may be using an older record than the leader has seen.
             true => self.fed.1 + hush_ms.max(2 * self.terms.ack_timeout_ms),
             false => 0,
         };
-        // A master that was restored into an empty folder may know nothing of the set, and would wish for its end.
+        // A master that was restored into an empty folder may know nothing of the set, and would ask to end it.
         let knows_nothing = std::mem::take(&mut self.awaits_restore) && !self.settings.is_on();
         if self.is_waiting() || knows_nothing {
             self.adopt(settings);
@@ -389,12 +394,13 @@ impl Member {
         self.outputs.push_back(line);
     }
 
-    /// This master asks the Sentinels for a coordinated failover until then, or no longer.
+    /// Makes this master ask the Sentinels for a coordinated failover until the given time; `None` withdraws the
+    /// request.
     pub fn hand_over(&mut self, until: Option<Ms>) {
         self.hands_over_until = until;
     }
 
-    /// Whether reads have to wait in a pause of writes.
+    /// Whether this master has yielded to a successor, so that reads must also wait during a write pause.
     pub fn has_yielded(&self) -> bool {
         self.master_state().is_some_and(|master_state| master_state.has_yielded)
     }
@@ -408,18 +414,19 @@ impl Member {
         }
     }
 
-    /// Whether it may write as well. The clock is read only where the loss is bounded by time.
+    /// Whether a command about keys may also write. The clock is read only if the loss is bounded by time.
     #[inline]
     pub fn may_write(&self, now: impl FnOnce() -> Ms) -> Result<(), Refusal> {
         self.master_state().map_or(Ok(()), |master_state| master_state.may_write(now))
     }
 
-    /// Whether the reply to a command about keys that runs now has to wait for its place.
+    /// Whether the reply to a command about keys that runs now must wait for the set's acknowledgement.
     pub fn replies_wait(&self) -> bool {
         self.master_state().is_some() && self.terms.settings.replies_wait()
     }
 
-    /// The place of a reply that has seen the stream up to `end`. The clock has to be read after the command ran.
+    /// The offset that must be acknowledged for a reply that has seen the stream up to `end`. The clock must be read
+    /// after the command ran.
     pub fn place_of_reply(&mut self, now: Ms, end: u64) -> u64 {
         match &mut self.role {
             Role::Serving(master_state) => master_state.place_of_reply(now, end),
@@ -433,7 +440,7 @@ impl Member {
         }
     }
 
-    /// Takes in the present.
+    /// Updates the state machine with the current time and replication state.
     pub fn update(&mut self, now: Ms, facts: &Facts<'_>) {
         self.check();
         self.paused = facts.paused;
@@ -487,12 +494,13 @@ impl Member {
         due.map(|at| at.saturating_sub(now).max(1))
     }
 
-    /// The next thing to do.
+    /// The next action for the driver, if any.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    /// How many replicas the set should have. A master that leaves takes a spare in, if its successor would else have too few.
+    /// How many replicas the set should have. A master that is handing over adds a spare, if its successor would
+    /// otherwise have too few.
     fn target(&self) -> u32 {
         let floor =
             if self.hands_over_until.is_some() && self.settings.min > 0 { self.settings.min + 1 } else { 0 };

@@ -3,15 +3,15 @@
 /// A rule left out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
-    /// Rule 1: dropping the data leaves the id as it is.
+    /// Rule 1: the node keeps its copy id when it drops its data.
     KeepsItsId,
     /// Rule 1: the disk's claim to the old id stays until the start is over.
     EndsClaimLate,
     /// Rule 5: an order for another copy is obeyed.
     ObeysForAnother,
-    /// Rule 6: a newcomer counts only when the master is told.
+    /// Rule 6: a joining replica counts only once the master is told the new set.
     NewcomerCountsLate,
-    /// Rule 7: the master wishes for a newcomer that lacks something.
+    /// Rule 7: the master asks to add a replica that still lacks data.
     WishesTooEarly,
     /// Rule 8: a silent replica ceases to count before the master is told.
     LeavesUntold,
@@ -23,5 +23,5 @@ pub enum Mistake {
     ServesUntold,
 }
 
-/// Which mistake is planted.
+/// The planted mistake, if any.
 pub(crate) type Planted = redoubt_planted::Planted<Mistake>;

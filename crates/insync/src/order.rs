@@ -1,48 +1,49 @@
 //! What an elected Sentinel says to a node: `SLAVEOF INSYNC <order>`, the order being one argument.
 //!
-//! So a Sentinel's user needs no new right, and Redis refuses the order as an invalid port. A node answers OK, or an error if it has
-//! another copy or has heard of a newer epoch.
+//! So a Sentinel's user needs no new permission, and Redis refuses the order as an invalid port. A node answers OK, or
+//! an error if it has another copy or knows of a newer epoch.
 
 use std::fmt;
 
 use crate::{CopyId, LONGEST_ACK_TIMEOUT_MS, Ms, Set, Settings};
 
-/// One order.
+/// An order from an elected Sentinel to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Order {
     /// The epoch that the leader has won.
     pub epoch: u64,
-    /// The copy that is meant.
+    /// The copy that the order is addressed to.
     pub copy: CopyId,
-    /// What it is to do.
+    /// The step that the node is to take.
     pub step: Step,
 }
 
-/// The steps of a change.
+/// The steps of a change to the record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// To a master that is about to be replaced, behind CLIENT PAUSE: trust no old proof. During the pause its reads wait as well,
-    /// and its stream stands still. If it stays the master, each read costs a round trip until it is told again.
+    /// Sent to a master that is about to be replaced, after CLIENT PAUSE: trust no old proof. During the pause its
+    /// reads wait as well, and its stream does not advance. If it stays the master, each read costs a round trip until
+    /// it is told its next record.
     Yield,
     /// Be the master of a record with this set. A replica leaves its master and waits; a master that serves lets the set count.
     /// A leader must not ask again once it has begun to write the record: the node may have restarted and forgotten newer epochs.
     Ask(Set),
     /// A majority has this record on disk. Only a master that serves a set takes it without an `Ask` of the same epoch.
     Tell {
-        /// The set.
+        /// The record's in-sync set.
         set: Set,
-        /// The settings; those that are off end the mode.
+        /// The record's settings. Settings that are off end in-sync mode.
         settings: Settings,
-        /// T, at least 1.
+        /// T, the timeout for a replica's acknowledgement; at least 1.
         ack_timeout_ms: Ms,
-        /// For how long after it was last fed a new master answers nothing: twice the T of the record before. 0 if no other master
-        /// can have a proof.
+        /// The time for which a new master answers nothing, counted from when it last received data: twice the T of the
+        /// previous record. 0 if no other master can have a proof.
         hush_ms: Ms,
     },
 }
 
 impl Order {
-    /// Reads an order. Its set has to have its copy.
+    /// Parses an order. The order's set must contain the copy that it addresses.
     pub fn parse(text: &str) -> Option<Order> {
         let words: Vec<&str> = text.splitn(8, ' ').collect();
         let [epoch, copy, rest @ ..] = &words[..] else { return None };

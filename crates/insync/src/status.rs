@@ -1,10 +1,10 @@
-//! What a node says of itself in `INFO replication`, and Sentinels read there.
+//! The in-sync fields that a node reports in `INFO replication`, and that Sentinels read.
 
 use std::fmt;
 
 use crate::{CopyId, Set, Settings};
 
-/// `insync_state`.
+/// The value of `insync_state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// The node knows of no set in force, and behaves as Redis does.
@@ -15,7 +15,7 @@ pub enum State {
     Waiting,
     /// A master that was told its set.
     Serving,
-    /// The same, but a copy that counts has been silent for 2 T. It refuses commands about keys.
+    /// A master that was told its set, but a copy that counts has been silent for 2 T. It refuses commands about keys.
     Stalled,
 }
 
@@ -28,13 +28,14 @@ impl State {
         (State::Stalled, "stalled"),
     ];
 
-    /// The word in INFO.
+    /// The state's name in INFO.
     pub fn name(self) -> &'static str {
         State::NAMES[self as usize].1
     }
 }
 
-/// The record that a master asks for. It may equal the present one: other copies count until the master is told again.
+/// The record that a master asks for. It may equal the current one, because other copies count until the master is told
+/// a record again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wish {
     /// `insync_wanted`.
@@ -43,31 +44,33 @@ pub struct Wish {
     pub settings: Settings,
 }
 
-/// The fields. `Display` writes their lines.
+/// The in-sync fields of INFO. `Display` writes their lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// `insync_state`.
+    /// The value of `insync_state`.
     pub state: State,
     /// `insync_copy`. While the node loads its files at the start, the id may still change to the one that it had before.
     pub copy: CopyId,
-    /// `insync_epoch`: of the newest record that the node knows. A master that has a `set` was told this one.
+    /// `insync_epoch`: the epoch of the newest record that the node knows. A master that has a `set` was told this
+    /// record.
     pub epoch: u64,
-    /// `insync_promised`: it refuses orders of lower epochs.
+    /// `insync_promised`: the node refuses orders of lower epochs.
     pub promised: u64,
     /// `insync_set`, on a master that serves or is stalled.
     pub set: Option<Set>,
-    /// `insync_unacknowledged_bytes`: what the slowest copy that counts lacks.
+    /// `insync_unacknowledged_bytes`: the bytes that the slowest copy that counts still lacks.
     pub unacknowledged_bytes: u64,
-    /// With a `set`: the change that the master wants. Without: it knows of no record in force, and wants the mode to start.
+    /// With a `set`: the change that the master wants. Without one: the master knows of no record in force, and wants
+    /// in-sync mode to start.
     pub wish: Option<Wish>,
     /// `master_handover:wanted`: the master asks for a coordinated failover, with or without a set.
     pub hands_over: bool,
-    /// `insync_restore:waiting`: a person has chosen this master's data, and no record has named it since.
+    /// `insync_restore:waiting`: an operator has chosen this master's data, and no record has named it since.
     pub awaits_restore: bool,
 }
 
 impl Status {
-    /// Reads the fields out of INFO's text. Redis has none.
+    /// Parses the fields from INFO's text. Redis has none of them.
     pub fn parse(info: &str) -> Option<Status> {
         let ours = &info[info.find("\ninsync_state:")?..];
         let field = |name: &str| {

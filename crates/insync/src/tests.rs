@@ -16,7 +16,7 @@ fn terms(epoch: u64) -> Terms {
     Terms { epoch, ack_timeout_ms: T, settings: ONE }
 }
 
-/// Node A.
+/// The test fixture around the node under test, A.
 struct Stage {
     member: Member,
     settings: Settings,
@@ -35,7 +35,7 @@ impl Stage {
         Stage { member, settings, now: 0, end: 0, paused: false, links: vec![], kept: 0, voids: 0, wakes: 0 }
     }
 
-    /// The master of epoch 1; B is in its set and has everything.
+    /// Sets up A as the master of epoch 1; B is in its set and fully caught up.
     fn pair(settings: Settings) -> Stage {
         let mut stage = Stage::started(true, settings);
         stage.order(1, Step::Ask(set(&[A, B]))).unwrap();
@@ -82,7 +82,7 @@ impl Stage {
         self.settle();
     }
 
-    /// Runs a command that adds `bytes` to the stream, and gives the place of its reply.
+    /// Runs a command that adds `bytes` to the stream, and returns the offset that its reply waits for.
     fn command(&mut self, bytes: u64) -> u64 {
         self.end += bytes;
         let place = self.member.place_of_reply(self.now, self.end);
@@ -90,7 +90,7 @@ impl Stage {
         place
     }
 
-    /// Lets time pass, in which the copies `alive` acknowledge everything.
+    /// Advances time, while the copies in `alive` acknowledge everything.
     fn pass(&mut self, ms: Ms, alive: &[CopyId]) {
         for _ in 0..ms / 10 {
             self.now += 10;
@@ -186,7 +186,7 @@ fn a_master_that_stood_still_has_no_proof_and_blames_nobody() {
     stage.now += 10_000;
     stage.settle();
     assert_eq!((stage.wanted(), stage.voids), (None, 0));
-    // This lay in the socket all the time.
+    // This acknowledgement was waiting in the socket during the master's stall.
     stage.ack(B, write);
     assert!(write <= stage.kept);
     let read = stage.command(0);

@@ -1,19 +1,21 @@
-//! When the recent bytes of a master's stream were written: this dates proofs, and tells how late a replica is.
+//! Records when the recent bytes of a master's stream were written. This dates proofs, and shows how far a replica
+//! lags.
 //!
-//! The timeline is shown the stream's end again and again. New bytes were written between two such looks. A proof takes the earlier
-//! of the two times and a reproach the later, so that a pause of the process flatters no proof and blames no replica.
+//! The timeline samples the stream's end repeatedly, so new bytes were written between two samples. A proof uses the
+//! earlier of the two times and a replica's lag the later, so that a pause of the process neither makes a proof look
+//! fresher nor counts against a replica.
 
 use std::collections::VecDeque;
 
 use crate::Ms;
 
-/// The bytes behind offset `from`, up to the next stretch.
+/// The bytes after offset `from`, up to the next stretch.
 #[derive(Clone, Copy, Debug)]
 struct Stretch {
     from: u64,
-    /// They were written at this time or later. Nobody knows that of what the master has inherited.
+    /// The bytes were written at this time or later. Unknown for bytes that the master has inherited.
     after: Option<Ms>,
-    /// They were first seen then, by the real clock and by [`Timeline::awake`].
+    /// When the bytes were first seen, by the real clock and by [`Timeline::awake`].
     seen: Ms,
     seen_awake: Ms,
 }
@@ -21,10 +23,10 @@ struct Stretch {
 #[derive(Clone, Debug)]
 pub(crate) struct Timeline {
     stretches: VecDeque<Stretch>,
-    /// The end of the stream, and the time, at the last look.
+    /// The end of the stream, and the time, at the last sample.
     pub end: u64,
     pub now: Ms,
-    /// A clock that stands still while the master does not look: its own lateness is held against nobody.
+    /// A clock that stops while the master is stalled, so that its own delays are not counted against replicas.
     pub awake: Ms,
 }
 
@@ -34,7 +36,8 @@ impl Timeline {
         Timeline { stretches: [inherited].into(), end, now, awake: 0 }
     }
 
-    /// Looks at the stream. At most `step_ms` since the last look count as awake; ages are exact up to `memory_ms`.
+    /// Samples the stream's end. At most `step_ms` since the last sample count as awake; ages are exact up to
+    /// `memory_ms`.
     pub fn look(&mut self, now: Ms, end: u64, step_ms: Ms, memory_ms: Ms) {
         debug_assert!(end >= self.end, "the stream of a master that serves a set never shrinks");
         self.awake += now.saturating_sub(self.now).min(step_ms);
@@ -48,18 +51,18 @@ impl Timeline {
         }
     }
 
-    /// A copy that has the stream up to `offset` was fed at this time or later.
+    /// The earliest time at which a copy that has the stream up to `offset` can have last received data.
     pub fn proof(&self, offset: u64) -> Option<Ms> {
         let begun = self.stretches.partition_point(|stretch| stretch.from < offset);
         self.stretches[begun.checked_sub(1)?].after
     }
 
-    /// For how long the master has been awake since the first byte behind `offset`; 0 if there is none.
+    /// How long the master has been awake since the first byte after `offset` appeared; 0 if there is none.
     pub fn lateness(&self, offset: u64) -> Ms {
         self.behind(offset).map_or(0, |stretch| self.awake - stretch.seen_awake)
     }
 
-    /// How old that byte is at `now`.
+    /// The age at `now` of the first byte after `offset`.
     pub fn age(&self, now: Ms, offset: u64) -> Ms {
         self.behind(offset).map_or(0, |stretch| now.saturating_sub(stretch.seen))
     }

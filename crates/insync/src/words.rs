@@ -1,11 +1,11 @@
-//! The values that messages are made of. Each is one word without blanks; `parse` reads what `Display` writes.
+//! The values that messages are made of. Each is one token without spaces; `parse` reads what `Display` writes.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::{LONGEST_ACK_TIMEOUT_MS, LONGEST_UNACKNOWLEDGED_MS, MOST_REPLICAS, Ms};
 
-/// Names what one node holds in memory: 16 hexadecimal digits.
+/// The id of the data that one node holds in memory: 16 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CopyId(pub u64);
 
@@ -22,7 +22,7 @@ impl fmt::Display for CopyId {
     }
 }
 
-/// Copies, the master's among them, with commas between.
+/// An in-sync set: copy ids, including the master's, separated by commas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Set(pub BTreeSet<CopyId>);
 
@@ -57,14 +57,14 @@ impl fmt::Display for Set {
     }
 }
 
-/// The three directives, in this order with commas between.
+/// The values of the three in-sync directives, written in this order and separated by commas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     /// `target-sync-replicas`.
     pub target: u32,
     /// `min-sync-replicas`.
     pub min: u32,
-    /// `max-unacknowledged-ms`; 0 has replies wait.
+    /// `max-unacknowledged-ms`; 0 makes replies wait for the set.
     pub max_unacknowledged_ms: u32,
 }
 
@@ -81,7 +81,7 @@ impl Settings {
         (settings.min <= settings.replicas()).then_some(settings)
     }
 
-    /// How many replicas the set should have. A bound on the loss needs one.
+    /// How many replicas the set should have. `max-unacknowledged-ms` needs at least one.
     pub fn replicas(self) -> u32 {
         self.target.max(u32::from(self.max_unacknowledged_ms > 0))
     }
@@ -103,14 +103,15 @@ impl fmt::Display for Settings {
     }
 }
 
-/// What all nodes learn of a record that a master was told: `<epoch>/<T>/<settings>`. Epoch 0 stands for no record.
+/// The terms of a record that a master was told, which all nodes learn: `<epoch>/<T>/<settings>`. Epoch 0 means no
+/// record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Terms {
     /// The record's epoch.
     pub epoch: u64,
-    /// T.
+    /// T, the timeout for a replica's acknowledgement.
     pub ack_timeout_ms: Ms,
-    /// The settings.
+    /// The record's settings.
     pub settings: Settings,
 }
 
@@ -135,9 +136,9 @@ impl fmt::Display for Terms {
 /// A replica's acknowledgement: `<copy>:<offset>`. Since each one names its copy, none is ever credited to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// Who holds the stream.
+    /// The copy that holds the stream.
     pub copy: CopyId,
-    /// Up to where, for as long as that id lives.
+    /// The offset up to which the copy holds the stream, for as long as it keeps that id.
     pub offset: u64,
 }
 

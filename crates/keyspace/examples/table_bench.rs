@@ -1,7 +1,7 @@
-//! What the keyspace costs: time and memory a key, and the longest single operation while a table grows and
-//! shrinks, by the thread's own CPU clock, so that other processes do not count.
+//! Measures the keyspace: time and memory per key, and the longest single operation while a table grows and shrinks, by
+//! the thread's own CPU clock, so that other processes do not count.
 //!
-//! `cargo run --release -p redoubt-node --example table_bench -- [keys …]`
+//! `cargo run --release -p redoubt-keyspace --example table_bench -- [keys …]`
 
 use std::hint::black_box;
 use std::time::Instant;
@@ -40,7 +40,7 @@ fn per_op(label: &str, keys: usize, mut op: impl FnMut(usize)) {
     println!("  {label:<34} {:>7.1} ns", start.elapsed().as_nanos() as f64 / keys as f64);
 }
 
-/// One operation that took long: how long, and what the kernel did to the thread meanwhile.
+/// A slow operation: its duration, and what the kernel did to the thread meanwhile.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Slow {
     ns: u64,
@@ -53,7 +53,7 @@ fn kernel_events() -> (i64, i64) {
     (usage.minor_page_faults(), usage.involuntary_context_switches())
 }
 
-/// Runs `op` for each number, and tells the longest ones.
+/// Runs `op` for each number, and prints the slowest calls.
 fn longest(label: &str, keys: usize, mut op: impl FnMut(usize)) {
     let mut slowest = [Slow::default(); 6];
     let mut events = kernel_events();

@@ -7,7 +7,7 @@ use redoubt_values::steps::step;
 
 const BITS: usize = u64::BITS as usize;
 
-/// The set. It takes one bit for each number up to the greatest.
+/// A hierarchical bit set. It takes one bit for each number up to the greatest.
 #[derive(Debug, Default)]
 pub(super) struct BitTree {
     first: u64,
@@ -40,7 +40,7 @@ impl BitTree {
         rest.words[index] |= bit;
     }
 
-    /// Takes a number out, if it is there.
+    /// Removes a number, if it is present.
     pub fn remove(&mut self, number: usize) {
         let bit = 1 << (number % BITS);
         let Some(index) = (number / BITS).checked_sub(1) else {
@@ -74,7 +74,7 @@ impl BitTree {
         Some((next + 1) * BITS + rest.words[next].trailing_zeros() as usize)
     }
 
-    /// Gives back the memory for the numbers from `end` on, none of which may be a member.
+    /// Frees the memory for the numbers from `end` on, none of which may be a member.
     pub fn shrink_to(&mut self, end: usize) {
         debug_assert_eq!(self.next(end), None);
         let words = end.div_ceil(BITS).saturating_sub(1);
@@ -88,7 +88,7 @@ impl BitTree {
         }
     }
 
-    /// The bytes that it has allocated.
+    /// The bytes that the set has allocated.
     pub fn bytes(&self) -> usize {
         let of =
             |rest: &Rest| size_of::<Rest>() + rest.words.capacity() * size_of::<u64>() + rest.in_use.bytes();

@@ -1,8 +1,8 @@
 //! One numbered database: its keys lie in one table, or in a cluster in one table for each hash slot.
 //!
-//! Callers ask the database and never see how many tables there are. That keeps loops over 16,384 tables out of every path that
-//! a command, the expiry cycle, an eviction or a step of a cut takes, and makes what concerns one slot (its keys, their number,
-//! emptying it) as cheap as it is for a table.
+//! Callers ask the database and never see how many tables there are. That keeps loops over 16,384 tables out of every
+//! path that a command, the expiry cycle, an eviction or a snapshot step takes, and makes operations on one slot
+//! (listing its keys, counting them, emptying it) as cheap as they are for a table.
 //!
 //! # Hashes and scan order
 //!
@@ -14,13 +14,14 @@
 //!   position  | slot, 14 bits | the same 50 bits backwards               |
 //! ```
 //!
-//! So one number says how far a SCAN or a cut has come, whichever kind of database it goes through, and a slot is one
-//! contiguous range of positions.
+//! So one number says how far a SCAN or a snapshot has come, whichever kind of database it goes through, and a slot is
+//! one contiguous range of positions.
 //!
 //! # Hidden slots
 //!
-//! During a migration a node holds keys of slots that it does not own. Those slots are counted apart, so that scans and samples pass
-//! over them: clients do not see the keys, and neither expiry nor eviction takes them. Lookups and the walk of a cut find them.
+//! During a migration a node holds keys of slots that it does not own. Those slots are counted separately, so that
+//! scans and samples skip them: clients do not see the keys, and neither expiry nor eviction removes them. Lookups and
+//! a snapshot's walk find them.
 
 use ahash::RandomState;
 use rand::{Rng, RngCore};
@@ -35,22 +36,22 @@ use super::slot_counts::SlotCounts;
 use super::slot_tables::SlotTables;
 use super::table::{Hint, ObjectMut, Opened, Stats, Table};
 
-/// Bits of a hash below those of the slot.
+/// The number of hash bits below the slot's bits.
 const SLOT_SHIFT: u32 = 64 - 14;
 const _: () = assert!(SLOT_COUNT == 1 << 14);
 
 /// Whether keys are kept apart by slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Layout {
-    /// One table a database.
+    /// One table per database.
     #[default]
     Together,
-    /// One table a slot, as a member of a cluster needs it.
+    /// One table per hash slot, as a cluster node needs.
     BySlot,
 }
 
 impl Layout {
-    /// A key's place in scan order, from its hash.
+    /// A key's position in scan order, from its hash.
     #[inline]
     pub fn position(self, hash: u64) -> u64 {
         match self {
@@ -87,12 +88,12 @@ struct Slots {
 #[derive(Debug, Default)]
 pub(super) struct ExpiringSlots {
     keys: usize,
-    /// The slots that have any.
+    /// The slots that have keys with an expiry.
     slots: BitTree,
 }
 
 impl ExpiringSlots {
-    /// The `table` of `slot` has just got one key with an expiry more, or one less.
+    /// Records that the `table` of `slot` has just gained or lost a key with an expiry.
     pub(super) fn count(&mut self, slot: usize, table: &Table, is_more: bool) {
         self.keys = if is_more { self.keys + 1 } else { self.keys - 1 };
         match (table.expiring(), is_more) {
@@ -125,7 +126,7 @@ impl Database {
         Database { tables, expiring_hashes: ExpiringHashes::new(&hasher), hasher }
     }
 
-    /// How its keys are kept.
+    /// The layout of the database's keys.
     #[inline]
     pub fn layout(&self) -> Layout {
         match self.tables {
@@ -144,19 +145,19 @@ impl Database {
         }
     }
 
-    /// A key's place in scan order, from its hash.
+    /// A key's position in scan order, from its hash.
     #[inline]
     pub fn position(&self, hash: u64) -> u64 {
         self.layout().position(hash)
     }
 
-    /// Keys in the database.
+    /// The number of keys in the database.
     #[inline]
     pub fn len(&self) -> usize {
         self.visible_len() + self.hidden().map_or(0, |hidden| hidden.counts.total())
     }
 
-    /// Keys that are not hidden.
+    /// The number of keys that are not hidden.
     #[inline]
     pub fn visible_len(&self) -> usize {
         match &self.tables {
@@ -165,12 +166,12 @@ impl Database {
         }
     }
 
-    /// Whether there are none.
+    /// Whether the database has no keys.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Keys in one slot; 0 if it is hidden, and where keys are not kept by slot.
+    /// The number of keys in one slot; 0 if the slot is hidden, or if keys are not kept by slot.
     pub fn slot_len(&self, slot: u16) -> usize {
         if self.hidden().is_some_and(|hidden| hidden.slots.contains(slot)) {
             0
@@ -179,7 +180,7 @@ impl Database {
         }
     }
 
-    /// Keys in one slot, hidden or not.
+    /// The number of keys in one slot, hidden or not.
     pub fn stored_len(&self, slot: u16) -> usize {
         self.slot_table(slot).map_or(0, Table::len)
     }
@@ -189,8 +190,8 @@ impl Database {
         self.stored_keys(slot, limit.min(self.slot_len(slot)), 0)
     }
 
-    /// Up to `limit` keys of any slot, from `cursor` on and around. With a random cursor a caller that empties a large slot in
-    /// turns does not search its emptied start each time.
+    /// Up to `limit` keys of a slot, hidden or not, from `cursor` on and wrapping around. With a random cursor, a
+    /// caller that empties a large slot in steps does not search its emptied start each time.
     pub fn stored_keys(&self, slot: u16, limit: usize, mut cursor: u64) -> Vec<Box<[u8]>> {
         let mut keys = Vec::new();
         let Some(table) = self.slot_table(slot) else { return keys };
@@ -228,7 +229,7 @@ impl Database {
         }
     }
 
-    /// Keys that have an expiry.
+    /// The number of keys that have an expiry.
     #[inline]
     pub fn expiring(&self) -> usize {
         match &self.tables {
@@ -268,7 +269,7 @@ impl Database {
         table.open(hash, key)
     }
 
-    /// The same for a key whose hash is not known, and which may be the `last` one again.
+    /// Like `open`, for a key whose hash is not known and which may be the `last` one again.
     #[inline(always)]
     pub fn open_again(&mut self, last: &mut Hint, key: &[u8]) -> Option<Opened<'_>> {
         match self.tables {
@@ -277,7 +278,7 @@ impl Database {
         }
     }
 
-    /// The object at `key`, with its access field set.
+    /// Finds the object at `key`, and sets its access field (LRU or LFU).
     #[inline]
     pub fn touch(&mut self, hash: u64, key: &[u8], lru: u32) -> Option<&Object> {
         match &mut self.tables {
@@ -304,7 +305,7 @@ impl Database {
         }
     }
 
-    /// Takes the object at `key` out.
+    /// Removes the object at `key` and returns it.
     #[inline]
     pub fn remove(&mut self, hash: u64, key: &[u8]) -> Option<Object> {
         let object = match &mut self.tables {
@@ -324,7 +325,7 @@ impl Database {
         Some(object)
     }
 
-    /// Starts loading the objects of these hashes, for lookups that will follow.
+    /// Prefetches the objects of these hashes, for lookups that will follow.
     pub fn prefetch_objects(&self, hashes: &[u64]) {
         match &self.tables {
             Tables::One(table) => Table::prefetch_objects(hashes.iter().map(|hash| (table, *hash))),
@@ -338,8 +339,8 @@ impl Database {
 
     /// Hands some neighbouring objects to `f`, and gives the cursor for the next call; 0 starts, and 0 is the end.
     ///
-    /// Whatever is in the database from the first call to the last is handed out, some of it perhaps more than
-    /// once, as SCAN promises. Any number is a valid cursor.
+    /// Every object that is in the database from the first call to the last is returned, some perhaps more than once,
+    /// as SCAN promises. Any number is a valid cursor.
     pub fn scan(&self, cursor: u64, f: impl FnMut(&Object)) -> u64 {
         let slots = match &self.tables {
             Tables::One(table) => return table.scan(cursor, f),
@@ -387,7 +388,7 @@ impl Database {
             let Some((slot, table)) = slots.next_expiring(slot_of(cursor)) else { return 0 };
             let from = if slot == slot_of(cursor) { cursor << 14 >> 14 } else { 0 };
             cursor = match table.sample_expiring(from, 1, &mut f) {
-                // Behind the last slot this is 0.
+                // After the last slot, the cursor wraps to 0.
                 0 => (slot as u64 + 1) << SLOT_SHIFT,
                 next => start_of(slot as u16) | next,
             };
@@ -410,15 +411,15 @@ impl Database {
         }
     }
 
-    /// Makes room for `keys` keys in all, unless they are spread over the tables of slots.
+    /// Reserves room for `keys` keys in total, unless keys are kept in one table per slot.
     pub fn reserve(&mut self, keys: usize) {
         if let Tables::One(table) = &mut self.tables {
             table.reserve(keys);
         }
     }
 
-    /// Splits or joins up to `buckets` buckets where the number of keys asks for it; true if more are due. Tables of slots
-    /// do this by themselves with each write, since nobody reserves room in them.
+    /// Splits or joins up to `buckets` buckets if the number of keys requires it; true if more are due. Per-slot tables
+    /// do this by themselves with each write, since room is never reserved in them.
     pub fn rehash_step(&mut self, buckets: usize) -> bool {
         match &mut self.tables {
             Tables::One(table) => table.rehashing() && table.rehash_step(buckets),
@@ -426,12 +427,12 @@ impl Database {
         }
     }
 
-    /// The bytes that the tables take beside their objects. Looks at every table, for reports.
+    /// The bytes that the tables use besides their objects. Visits every table, so it is meant for reports.
     pub fn memory_overhead(&self) -> usize {
         self.each_table().map(Table::memory_overhead).sum()
     }
 
-    /// Figures of the tables' shape. Visits every bucket, for DEBUG HTSTATS.
+    /// Statistics on the tables' shape. Visits every bucket, for DEBUG HTSTATS.
     pub fn stats(&self) -> Stats {
         let mut all = Stats::default();
         self.each_table().for_each(|table| all.add(&table.stats()));
@@ -487,7 +488,7 @@ impl Slots {
         }
     }
 
-    /// The slot in which a walk goes on that has come to `position`, its table, and the position within that table.
+    /// The slot in which a walk continues from `position`, that slot's table, and the position within the table.
     fn at(&self, position: u64) -> Option<(usize, &Table, u64)> {
         let slot = slot_of(position);
         let next = self.counts.next_occupied(slot)?;
@@ -495,7 +496,7 @@ impl Slots {
         Some((next, self.tables.get(next)?, from))
     }
 
-    /// Where a walk goes on that has come to `within` in the table of `slot`, or to its end.
+    /// The position at which a walk continues after reaching `within` in the table of `slot`, or that table's end.
     fn next(&self, slot: usize, within: Option<u64>) -> Option<u64> {
         match within {
             Some(position) => Some((slot as u64) << SLOT_SHIFT | position >> 14),
@@ -518,7 +519,7 @@ mod tests {
         Database::new(layout, RandomState::with_seeds(1, 2, 3, 4))
     }
 
-    /// Many keys share a slot by their tags, and some are alone in theirs.
+    /// A test key. Many keys share a slot through their hash tags, and some are alone in theirs.
     fn key(n: u32) -> Vec<u8> {
         format!("{{{}}}:{n}", n % 7 * (n % 3)).into_bytes()
     }

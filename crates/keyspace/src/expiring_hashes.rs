@@ -1,7 +1,7 @@
 //! The hashes of a database that have expiring fields, each under the time of its earliest field.
 //!
-//! The timer asks for the first hash and need not search. A database keeps the list when a hash comes or goes; a command that
-//! changes the earliest time of a hash in place calls [`Keyspace::reschedule`].
+//! The timer asks for the first hash and need not search. A database updates the list when a hash is added or removed;
+//! a command that changes the earliest time of a hash in place calls [`Keyspace::reschedule`].
 
 use ahash::RandomState;
 use redoubt_values::schedule::Schedule;
@@ -9,7 +9,7 @@ use redoubt_values::schedule::Schedule;
 use super::Keyspace;
 use super::object::{Object, ValueRef};
 
-/// The keys of such hashes, the earliest first.
+/// The keys of hashes with expiring fields, the earliest expiry first.
 #[derive(Debug)]
 pub struct ExpiringHashes {
     keys: Schedule,
@@ -26,7 +26,7 @@ impl ExpiringHashes {
         ExpiringHashes { keys: Schedule::default(), hash_seed: hasher.hash_one("expiring hashes") }
     }
 
-    /// `object` enters the database.
+    /// Records that `object` is added to the database.
     #[inline]
     pub(super) fn add(&mut self, object: &Object) {
         if let Some(at_ms) = next_expiry_ms(object) {
@@ -34,7 +34,7 @@ impl ExpiringHashes {
         }
     }
 
-    /// `object` has left the database.
+    /// Records that `object` was removed from the database.
     #[inline]
     pub(super) fn remove(&mut self, object: &Object) {
         if next_expiry_ms(object).is_some() {

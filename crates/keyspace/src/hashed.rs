@@ -1,8 +1,8 @@
 //! The key of a command, hashed once.
 //!
-//! A key's hash is needed to prefetch its object, to route the command in a cluster, and for each look at the key. In a cluster it
-//! includes the slot's checksum. Handlers pass arguments on as they got them, so a key is recognised by where its bytes lie. They stay
-//! there, unchanged, until the batch ends or more requests are parsed.
+//! A key's hash is needed to prefetch its object, to route the command in a cluster, and for each lookup of the key. In
+//! a cluster it includes the slot's checksum. Handlers pass arguments on as they got them, so a key is recognised by
+//! the address of its bytes. They stay there, unchanged, until the batch ends or more requests are parsed.
 
 use redoubt_values::memory::Ahead;
 
@@ -10,17 +10,17 @@ use super::Keyspace;
 use super::database::{Layout, slot_of};
 use super::table::Hint;
 
-/// A longer first argument is rather a script than a key, and is not hashed until somebody asks.
+/// A first argument longer than this is more likely a script than a key, and is hashed only on demand.
 const LIKELY_KEY_BYTES: usize = 128;
 
-/// The hashes that are known.
+/// The cached hashes of the running and the next commands' keys.
 #[derive(Debug, Default)]
 pub(super) struct Known {
     /// The first argument of the running command.
     running: Hashed,
     /// The keys of the next commands, the last one first.
     ahead: Vec<Hashed>,
-    /// Where the last object lay that was opened without a known hash.
+    /// The lookup hint for the last object that was opened without a known hash.
     pub(super) last_opened: Hint,
 }
 
@@ -62,26 +62,27 @@ impl Keyspace {
         self.known.running.hash
     }
 
-    /// The slot of `key`, where keys are kept by slot.
+    /// The hash slot of `key`, if keys are kept by slot.
     #[inline]
     pub fn slot(&self, key: &[u8]) -> u16 {
         slot_of(self.hash(key)) as u16
     }
 
-    /// Starts loading the objects at the keys of the next commands, and keeps their hashes until [`Keyspace::forget_ahead`].
+    /// Prefetches the objects at the keys of the next commands, and keeps their hashes until
+    /// [`Keyspace::forget_ahead`].
     pub fn hash_ahead(&mut self, db: usize, keys: &[&[u8]]) {
         let hashes: Ahead<_> = keys.iter().map(|key| self.table(db).hash(key)).collect();
         self.table(db).prefetch_objects(&hashes);
         self.known.ahead.extend(keys.iter().zip(&hashes).rev().map(|(key, hash)| Hashed::new(key, *hash)));
     }
 
-    /// Other bytes may come to lie where the keys of the next commands did.
+    /// Drops the cached hashes of the next commands, because their keys' memory may be reused.
     #[inline]
     pub fn forget_ahead(&mut self) {
         self.known.ahead.clear();
     }
 
-    /// A command with this first argument begins; with `None`, the command has ended.
+    /// Sets the first argument of the command that begins; `None` means that the command has ended.
     #[inline(always)]
     pub fn set_running(&mut self, first: Option<&[u8]>) {
         let hashed = first.and_then(|key| match self.known.ahead.pop_if(|next| next.is(key)) {

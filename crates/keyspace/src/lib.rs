@@ -1,8 +1,8 @@
-//! The keyspace: databases of objects, and the low half of the one door to a value.
+//! The keyspace: databases of objects, and the lower half of the access layer, which is the only way to a value.
 //!
-//! Every change of a stored object passes through this file, because a snapshot in progress
-//! must see the object as it was at the cut. The high half of the door (expiry, watches,
-//! events, effects) is the engine's; nothing outside of `engine` reaches a table.
+//! Every change of a stored object passes through this file, because a snapshot in progress must see the object as it
+//! was at the snapshot point. The upper half of the access layer (expiry, watches, events, effects) is the engine's;
+//! nothing outside of `engine` reaches a table.
 //!
 //! The table's buckets follow the design of Valkey's hash table: one cache line with seven pointers and a byte of each
 //! key's hash, and a chain when a bucket overflows. Unlike Valkey's, the table grows by linear hashing
@@ -33,15 +33,15 @@ use table::Opened;
 pub use trash::Trash;
 use trash::{Bin, SIZE_SAMPLES};
 
-/// One numbered database, and what is known of it beside its keys.
+/// One numbered database: its keys and its bookkeeping.
 #[derive(Debug)]
 pub struct Db {
-    /// The number that it had at first. SWAPDB gives it another, and does not change this.
+    /// The database's original number. SWAPDB gives it another number, but does not change this one.
     identity: usize,
     keys: Database,
-    /// Its place in the cut in progress; `None` when there is none or the walker is through.
+    /// The database's position in the running snapshot; `None` if there is none or the walker has finished it.
     walk: Option<DbWalk>,
-    /// Where the active expiry cycle goes on.
+    /// The cursor at which the active expiry cycle resumes.
     expire_cursor: u64,
     /// A moving average of the remaining time of keys with an expiry, in ms, for INFO keyspace.
     avg_ttl_ms: i64,
@@ -60,12 +60,12 @@ pub struct Keyspace {
 /// Values of at least this many bytes are freed outside of the engine's lock.
 const LARGE_VALUE_BYTES: usize = 16 * 1024;
 
-/// What one turn of the active expiry cycle on one database found.
+/// The result of one step of the active expiry cycle on one database.
 #[derive(Debug, Default)]
 pub struct ExpirySample {
-    /// Keys looked at: all have an expiry.
+    /// The number of keys checked, all of which have an expiry.
     pub sampled: usize,
-    /// Those whose time is over.
+    /// The sampled keys that have expired.
     pub expired: Vec<Box<[u8]>>,
 }
 
@@ -99,7 +99,8 @@ impl Keyspace {
         &self.dbs[db].keys
     }
 
-    /// What [`Keyspace::table_of`] finds database `db` by, also when SWAPDB has given it another number.
+    /// The stable id by which [`Keyspace::table_of`] finds database `db`, even after SWAPDB has given it another
+    /// number.
     pub fn identity(&self, db: usize) -> usize {
         self.dbs[db].identity
     }
@@ -115,12 +116,12 @@ impl Keyspace {
         self.dbs[db].avg_ttl_ms
     }
 
-    /// Keys in all databases.
+    /// The number of keys in all databases.
     pub fn len(&self) -> usize {
         self.dbs.iter().map(|db| db.keys.len()).sum()
     }
 
-    /// No key in any database.
+    /// Whether all databases are empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -130,12 +131,12 @@ impl Keyspace {
         self.dbs[db].keys.find(self.hash(key), key)
     }
 
-    /// Brings the objects at `keys` towards the cache before the commands that need them run.
+    /// Prefetches the objects at `keys` before the commands that need them run.
     pub fn prefetch<'k>(&self, db: usize, keys: impl Iterator<Item = &'k [u8]>) {
         self.dbs[db].keys.prefetch_objects(&keys.map(|key| self.hash(key)).collect::<Ahead<_>>());
     }
 
-    /// The object at `key`, with its access field set. That is no change of the value.
+    /// Finds the object at `key`, and sets its access field (LRU or LFU). This does not count as a change of the value.
     #[inline]
     pub fn touch(&mut self, db: usize, key: &[u8], lru: u32) -> Option<&Object> {
         let hash = self.hash(key);
@@ -159,7 +160,7 @@ impl Keyspace {
         Some(object)
     }
 
-    /// Puts `object` at its key, in place of what was there. Returns whether the key is new.
+    /// Stores `object` at its key, replacing any old one. Returns whether the key is new.
     pub fn put(&mut self, db: usize, mut object: Object) -> bool {
         let hash = self.hash(object.key());
         let old = self.remove_hashed(db, hash, object.key());
@@ -175,7 +176,7 @@ impl Keyspace {
         }
     }
 
-    /// Takes the object at `key` out.
+    /// Removes the object at `key` and returns it.
     pub fn remove(&mut self, db: usize, key: &[u8]) -> Option<Object> {
         self.remove_hashed(db, self.hash(key), key)
     }
@@ -191,7 +192,7 @@ impl Keyspace {
         keys.remove(hash, key)
     }
 
-    /// Sets or takes away the expiry of `key`, in Unix ms; false if there is no such key.
+    /// Sets or removes the expiry of `key`, in Unix ms; false if there is no such key.
     pub fn set_expiry(&mut self, db: usize, key: &[u8], expiry_ms: Option<i64>) -> bool {
         let hash = self.hash(key);
         let Db { keys, walk: place, .. } = &mut self.dbs[db];
@@ -212,7 +213,7 @@ impl Keyspace {
         }
     }
 
-    /// [`Keyspace::discard`] for an object that is known to have so many `bytes`.
+    /// [`Keyspace::discard`] for an object whose size in `bytes` is already known.
     pub fn discard_weighed(&mut self, object: Object, bytes: usize) {
         if object.value().is_outside() && bytes >= LARGE_VALUE_BYTES {
             self.trash.push_counted(Trash::Object(object), 1, bytes);
@@ -234,7 +235,7 @@ impl Keyspace {
         count
     }
 
-    /// As many databases, hashed alike and empty.
+    /// An empty keyspace with the same number of databases and the same hashing.
     pub fn empty_like(&self) -> Keyspace {
         let db = |db: &Db| Db {
             identity: db.identity,
@@ -252,8 +253,8 @@ impl Keyspace {
         }
     }
 
-    /// Takes over the databases of `other`, made by [`Keyspace::empty_like`]; our own have to be empty.
-    /// They are not part of a cut in progress.
+    /// Takes over the databases of `other`, made by [`Keyspace::empty_like`]; our own have to be empty. The adopted
+    /// ones are not part of a snapshot in progress.
     pub fn adopt(&mut self, other: Keyspace) {
         debug_assert!(
             self.is_empty() && other.walk.is_none(),
@@ -293,7 +294,7 @@ impl Keyspace {
         more
     }
 
-    /// Looks at the keys with an expiry in the next `buckets` buckets of `db` that have any.
+    /// Checks the keys with an expiry in the next `buckets` buckets of `db` that have any.
     pub fn sample_expiring(&mut self, db: usize, buckets: usize, now_ms: i64) -> ExpirySample {
         let db = &mut self.dbs[db];
         let mut sample = ExpirySample::default();
@@ -314,14 +315,14 @@ impl Keyspace {
         });
         if alive > 0 {
             let average = ttl_sum / alive;
-            // A sample weighs one part in fifty, as INFO's avg_ttl does in Redis.
+            // A new sample has a weight of 1/50 in the average, as for INFO's avg_ttl in Redis.
             db.avg_ttl_ms = if db.avg_ttl_ms == 0 { average } else { db.avg_ttl_ms / 50 * 49 + average / 50 };
         }
         sample
     }
 
-    /// Starts a cut at this instant: from now on `sink` receives every object as it is now.
-    /// Fails while another cut is in progress (or being swept after an abort).
+    /// Starts a snapshot at this instant: from now on `sink` receives every object as it is now. Fails while another
+    /// snapshot is in progress (or being swept after an abort).
     pub fn begin_snapshot(&mut self, sink: Box<dyn SnapshotSink>) -> Result<(), Box<dyn SnapshotSink>> {
         if self.walk.is_some() {
             return Err(sink);
@@ -333,17 +334,17 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Bytes of old values that wait for the slow reader of a cut, as an estimate.
+    /// The estimated bytes of old values that are kept for a snapshot's slow reader.
     pub fn held_by_cut(&self) -> usize {
         self.walk.as_ref().map_or(0, |walk| walk.held_bytes)
     }
 
-    /// Whether a cut is in progress.
+    /// Whether a snapshot is in progress.
     pub fn has_snapshot(&self) -> bool {
         self.walk.is_some()
     }
 
-    /// Visits at least `objects` objects, or all that are left. Returns whether some are left.
+    /// Advances the snapshot by at least `objects` objects, or all that are left. Returns whether some are left.
     pub fn snapshot_step(&mut self, objects: usize) -> bool {
         let Some(walk) = &mut self.walk else { return false };
         let mut visited = 0;
@@ -370,14 +371,13 @@ impl Keyspace {
         !walk.orphans.is_empty() || self.dbs.iter().any(|db| db.walk.is_some())
     }
 
-    /// Ends a cut whose steps are all done and gives its sink back; `None` if it was aborted.
+    /// Ends a snapshot whose steps are all done, and returns its sink; `None` if it was aborted.
     pub fn end_snapshot(&mut self) -> Option<Box<dyn SnapshotSink>> {
         debug_assert!(self.dbs.iter().all(|db| db.walk.is_none()), "ended before the walker was through");
         self.walk.take().and_then(Walk::into_sink)
     }
 
-    /// The cut is not wanted any more. It still has to be stepped to its end, so that no mark
-    /// is left behind.
+    /// Aborts the snapshot. It still has to be stepped to its end, so that no mark is left behind.
     pub fn abort_snapshot(&mut self) {
         if let Some(walk) = &mut self.walk {
             walk.abort();

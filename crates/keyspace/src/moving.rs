@@ -13,12 +13,13 @@ impl Keyspace {
         self.dbs[0].keys.hide(slots);
     }
 
-    /// One step of a walk through the slot that position `from` lies in. Returns the next position, and nothing at the slot's end.
+    /// One step of a walk through the slot that position `from` lies in. Returns the next position, or `None` at the
+    /// slot's end.
     pub fn walk_slot(&mut self, from: u64, mut visit: impl FnMut(&Object)) -> Option<u64> {
         self.dbs[0].keys.walk_slot(from, |object| visit(object))
     }
 
-    /// Puts `object` at its key if that belongs to one of `slots`. Returns whether it does. A new key is hashed only once.
+    /// Stores `object` if its key belongs to one of `slots`, and returns whether it did. A new key is hashed only once.
     pub fn put_within(&mut self, slots: &SlotSet, mut object: Object) -> bool {
         let db = &mut self.dbs[0];
         let hash = db.keys.hash(object.key());

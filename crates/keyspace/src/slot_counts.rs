@@ -1,4 +1,4 @@
-//! How many keys each hash slot holds, summed so that a place among all keys names its slot.
+//! The number of keys in each hash slot, summed so that a key's rank among all keys gives its slot.
 //!
 //! A Fenwick tree (P. M. Fenwick, "A new data structure for cumulative frequency tables", 1994): node `i` has the sum of the
 //! `i & -i` slots that end with it. Counting and finding take one step for each bit of a slot's number, so nothing that asks for
@@ -11,22 +11,22 @@ const SLOTS: usize = SLOT_COUNT as usize;
 /// The counts of all slots.
 #[derive(Debug)]
 pub(super) struct SlotCounts {
-    /// Node 0 is unused.
+    /// The tree's partial sums. Node 0 is unused.
     sums: Box<[usize]>,
 }
 
 impl SlotCounts {
-    /// All slots are empty.
+    /// Creates counts in which all slots are empty.
     pub fn new() -> Self {
         SlotCounts { sums: vec![0; SLOTS + 1].into() }
     }
 
-    /// Keys in all slots.
+    /// The number of keys in all slots.
     pub fn total(&self) -> usize {
         self.sums[SLOTS]
     }
 
-    /// Keys in the slots below `slot`.
+    /// The number of keys in the slots below `slot`.
     pub fn below(&self, slot: usize) -> usize {
         let (mut node, mut sum) = (slot, 0);
         while node > 0 {
@@ -36,17 +36,18 @@ impl SlotCounts {
         sum
     }
 
-    /// A key came into `slot`.
+    /// Counts a key that was added to `slot`.
     pub fn increment(&mut self, slot: usize) {
         self.change(slot, |sum| *sum += 1);
     }
 
-    /// A key of `slot` went.
+    /// Counts a key that was removed from `slot`.
     pub fn decrement(&mut self, slot: usize) {
         self.change(slot, |sum| *sum -= 1);
     }
 
-    /// The slot of the key with number `rank`, counted over all slots in their order from 0; `None` if there are not so many.
+    /// The slot of the key with number `rank`, counted from 0 over all slots in order; `None` if there are not that
+    /// many keys.
     pub fn slot_at(&self, mut rank: usize) -> Option<usize> {
         if rank >= self.total() {
             return None;
@@ -67,12 +68,12 @@ impl SlotCounts {
         self.slot_at(self.below(slot))
     }
 
-    /// Takes in the keys of `other`.
+    /// Adds the counts of `other`.
     pub fn add(&mut self, other: &SlotCounts) {
         self.sums.iter_mut().zip(&other.sums).for_each(|(sum, more)| *sum += more);
     }
 
-    /// Takes the keys of `slots` out, and returns their counts.
+    /// Removes the counts of `slots`, and returns them.
     pub fn split_off(&mut self, slots: impl Iterator<Item = u16>) -> SlotCounts {
         let mut taken = SlotCounts::new();
         slots

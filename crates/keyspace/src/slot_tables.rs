@@ -1,7 +1,7 @@
 //! The tables of a cluster's slots.
 //!
-//! They lie side by side in groups. The list of groups is short enough to stay in the processor's cache, and a node pays only for the
-//! ranges of slots in which it has had keys.
+//! The tables are allocated in groups. The list of groups is short enough to stay in the CPU cache, and a node pays
+//! only for the ranges of slots in which it has had keys.
 
 use ahash::RandomState;
 use redoubt_wire::slots::SLOT_COUNT;

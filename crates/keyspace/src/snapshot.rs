@@ -1,38 +1,38 @@
-//! Snapshots without fork: a cut of the keyspace at one instant.
+//! Snapshots without fork: the keyspace as it was at one instant, the snapshot point.
 //!
-//! From the cut on, a walker visits every object in scan order in short turns, and the door
-//! emits an object that the walker has not reached yet before it lets it change. Whether an
-//! object still has to be emitted is a function of two things only:
+//! From the snapshot point on, a walker visits every object in scan order in short steps, and the access layer emits an
+//! object that the walker has not reached yet before it lets it change. Whether an object still has to be emitted is a
+//! function of two things only:
 //!
-//! - its place: an object whose scan position lies before the walker's has been visited;
-//! - its mark: set on an object ahead of the walker that was emitted early, or that was
-//!   inserted after the cut. The walker passes over a marked object and clears its mark.
+//! - its position: an object whose scan position lies before the walker's has been visited;
+//! - its mark: set on an object ahead of the walker that was emitted early, or that was inserted after the snapshot
+//!   point. The walker skips a marked object and clears its mark.
 //!
-//! The position of a key depends on its hash alone, so neither rehashing nor RENAME can lose
-//! or double a key. A database carries its place in the cut with it, so SWAPDB needs no care;
-//! FLUSHALL hands the unvisited table over to the cut as an orphan. No mark is left behind at
-//! the end; an aborted cut therefore goes on walking, without emitting, until all are cleared.
+//! The position of a key depends on its hash alone, so neither rehashing nor RENAME can lose or double a key. A
+//! database carries its position in the snapshot with it, so SWAPDB needs no care; FLUSHALL hands the unvisited table
+//! over to the snapshot as an orphan. No mark is left behind at the end; an aborted snapshot therefore goes on walking,
+//! without emitting, until all are cleared.
 
 use super::database::Database;
 use super::object::Object;
 use super::trash::SIZE_SAMPLES;
 use super::{Keyspace, LARGE_VALUE_BYTES};
 
-/// Receives the objects of a cut, each exactly once, in no particular order.
+/// Receives the objects of a snapshot, each exactly once, in no particular order.
 ///
-/// It is called under the engine's lock: it copies small values and shares the root of
-/// large ones, and leaves all else for later.
+/// The sink is called under the engine's lock: it copies small values and shares the root of large ones, and leaves all
+/// other work for later.
 pub trait SnapshotSink: Send {
-    /// `object` belongs to the snapshot, in database `db`.
+    /// Adds `object` to the snapshot, in database `db`.
     fn emit(&mut self, db: usize, object: &Object);
 }
 
-/// A database's place in the cut: what lies at `from` or beyond is still to be visited.
+/// A snapshot's progress in one database: objects at `from` or beyond are still to be visited.
 #[derive(Clone, Copy, Debug)]
 pub struct DbWalk {
-    /// The number the database had at the cut.
+    /// The number that the database had at the snapshot point.
     pub db: usize,
-    /// The walker's scan position in it.
+    /// The walker's scan position in the database.
     pub from: u64,
 }
 
@@ -42,20 +42,20 @@ impl DbWalk {
     }
 }
 
-/// What a flush took out of a database before the walker was through with it.
+/// The contents of a database that was flushed before the snapshot's walker had finished it.
 #[derive(Debug)]
 pub struct Orphan {
-    /// What was in the database.
+    /// The flushed keys.
     pub keys: Database,
-    /// How far the walker had come.
+    /// The walker's position at the time of the flush.
     pub walk: DbWalk,
 }
 
-/// A cut in progress. `sink` is absent once it was aborted.
+/// A snapshot in progress. `sink` is absent once the snapshot was aborted.
 pub struct Walk {
     sink: Option<Box<dyn SnapshotSink>>,
     pub(super) orphans: Vec<Orphan>,
-    /// An estimate of what the sink keeps of objects that have changed since the walker's last step.
+    /// The estimated bytes that the sink holds of objects that have changed since the walker's last step.
     pub(super) held_bytes: usize,
 }
 
@@ -69,8 +69,8 @@ impl std::fmt::Debug for Walk {
 }
 
 impl Keyspace {
-    /// Takes all keys out, to be read elsewhere. A cut in progress goes on without those that it has not reached, so it has to be
-    /// called off.
+    /// Takes all keys out, to be read elsewhere. A snapshot in progress would miss those that it has not reached, so it
+    /// has to be aborted.
     pub fn take_all(&mut self) -> Keyspace {
         let mut taken = self.empty_like();
         std::mem::swap(&mut self.dbs, &mut taken.dbs);
@@ -79,22 +79,22 @@ impl Keyspace {
 }
 
 impl Walk {
-    /// A cut whose objects go to `sink`.
+    /// A snapshot whose objects go to `sink`.
     pub fn new(sink: Box<dyn SnapshotSink>) -> Self {
         Walk { sink: Some(sink), orphans: Vec::new(), held_bytes: 0 }
     }
 
-    /// Nothing is emitted from now on.
+    /// Aborts the snapshot: nothing is emitted from now on.
     pub fn abort(&mut self) {
         self.sink = None;
     }
 
-    /// Gives the sink back at the end; `None` if the cut was aborted.
+    /// Returns the sink at the end; `None` if the snapshot was aborted.
     pub fn into_sink(self) -> Option<Box<dyn SnapshotSink>> {
         self.sink
     }
 
-    /// `object`, at `position` in scan order, is about to change, or it `leaves`.
+    /// Called before `object`, at `position` in scan order, is changed, or removed if `leaves` is set.
     pub(super) fn before_change(
         &mut self,
         place: Option<DbWalk>,
@@ -109,10 +109,10 @@ impl Walk {
             self.emit(place.db, object);
             object.set_mark(true);
             self.held_bytes += match object.memory_usage(SIZE_SAMPLES) {
-                // A copy lies in a buffer that grows by doubling.
+                // A small value is copied into a buffer that grows by doubling.
                 bytes @ ..LARGE_VALUE_BYTES => 2 * bytes,
                 bytes if leaves => bytes,
-                // All but the changed chunk stays shared.
+                // A large value stays shared, except for the changed chunk.
                 _ => LARGE_VALUE_BYTES,
             };
         }
@@ -123,10 +123,10 @@ impl Walk {
         place.is_some_and(|p| p.ahead(position))
     }
 
-    /// Visits one range of `keys` from the walker's place on. Returns the objects visited and
-    /// whether the database is done.
+    /// Visits one range of `keys` from the walker's position on. Returns the number of objects visited and whether the
+    /// database is done.
     pub(super) fn walk(&mut self, keys: &mut Database, place: &mut DbWalk) -> (usize, bool) {
-        // The walker goes on when the sink is being emptied.
+        // The walker only advances while the sink is being drained, so reset the estimate.
         self.held_bytes = 0;
         let mut visited = 0;
         let next = keys.walk(place.from, |object| {

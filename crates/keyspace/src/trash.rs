@@ -1,7 +1,8 @@
 //! Large values and whole databases on their way to the thread that frees them.
 //!
-//! Their memory is still allocated meanwhile. `maxmemory` must not count it, or the commands that come during that time would
-//! evict keys for nothing. So a receipt follows each of them, and takes it off the count when it is dropped in its turn.
+//! Their memory is still allocated meanwhile. `maxmemory` must not count it, or the commands that come during that time
+//! would evict keys for nothing. So a receipt follows each of them, and subtracts it from the pending count when the
+//! receipt is dropped after it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -11,25 +12,26 @@ use super::Keyspace;
 use super::database::Database;
 use super::object::{Kind, Object};
 
-/// Parts of a value by which its size is judged.
+/// The number of a value's parts that are sampled to estimate its size.
 pub const SIZE_SAMPLES: usize = 5;
-/// Steps of a scan by which the size of a database's keys is judged.
+/// The number of scan steps that are sampled to estimate the size of a database's keys.
 const SCAN_SAMPLES: usize = 16;
 
-/// What is freed outside of the engine's lock, since freeing it takes long. A list of it is dropped in its order.
+/// An item that is freed outside of the engine's lock, since freeing it takes long. A list of items is dropped in
+/// order.
 #[derive(Debug)]
 pub enum Trash {
     /// A large value.
     Object(Object),
     /// A whole database.
     Database(Box<Database>),
-    /// Something that is not of the keyspace, and how many objects it counts as.
+    /// An item from outside the keyspace, and how many objects it counts as.
     Other(usize, Box<dyn std::any::Any + Send>),
-    /// Stands behind each of the others.
+    /// Follows each other item in the list, and counts that item as freed when it is dropped.
     Receipt(Receipt),
 }
 
-/// How far the freeing has come.
+/// The progress of background freeing.
 #[derive(Debug, Default)]
 pub struct Freeing {
     pending_objects: AtomicUsize,
@@ -39,27 +41,28 @@ pub struct Freeing {
 }
 
 impl Freeing {
-    /// Objects that wait to be freed.
+    /// The number of objects that wait to be freed.
     pub fn pending_objects(&self) -> usize {
         self.pending_objects.load(Relaxed)
     }
 
-    /// An estimate of their bytes.
+    /// The estimated bytes of the objects that wait to be freed.
     pub fn pending_bytes(&self) -> usize {
         self.pending_bytes.load(Relaxed)
     }
 
-    /// Whether that estimate rests on samples, which a value of uneven size makes wrong by any amount.
+    /// Whether the estimate of pending bytes rests on samples, which a value of uneven size can make wrong by any
+    /// amount.
     pub fn is_guessed(&self) -> bool {
         self.pending_guesses.load(Relaxed) > 0
     }
 
-    /// Objects that were freed this way since the start or the last reset.
+    /// The number of objects freed in the background since the start or the last reset.
     pub fn freed_objects(&self) -> usize {
         self.freed_objects.load(Relaxed)
     }
 
-    /// CONFIG RESETSTAT.
+    /// Resets the statistics, for CONFIG RESETSTAT.
     pub fn reset(&self) {
         self.freed_objects.store(0, Relaxed);
     }
@@ -98,7 +101,7 @@ impl Bin {
             Trash::Object(object) => (1, object.memory_usage(SIZE_SAMPLES)),
             Trash::Database(keys) => (keys.len(), estimate_bytes(keys)),
             Trash::Other(objects, _) => (*objects, 0),
-            // It is another bin's, whose items get new receipts here.
+            // Drop a receipt that comes from another bin: its item gets a new receipt here.
             Trash::Receipt(_) => return,
         };
         self.push_counted(trash, objects, bytes);
@@ -134,12 +137,12 @@ fn estimate_bytes(keys: &Database) -> usize {
 }
 
 impl Keyspace {
-    /// Has something freed outside of the lock that counts as so many `objects`.
+    /// Queues an item to be freed outside of the lock, counting it as `objects` objects.
     pub fn free_later(&mut self, objects: usize, what: impl Send + 'static) {
         self.trash.push(Trash::Other(objects, Box::new(what)));
     }
 
-    /// What waits to be freed outside of the lock.
+    /// Takes the items that wait to be freed outside of the lock.
     pub fn take_trash(&mut self) -> Vec<Trash> {
         std::mem::take(&mut self.trash.items)
     }

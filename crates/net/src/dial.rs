@@ -1,4 +1,4 @@
-//! Connections that we open. They send without delay, since every protocol here waits for answers to small messages.
+//! Outgoing connections. They send without delay, since every protocol here waits for answers to small messages.
 //!
 //! No function here has a time limit: each protocol has its own, and drops the attempt when that is over.
 
@@ -14,7 +14,7 @@ pub async fn to_host(host: &str, port: u16, source: Option<IpAddr>) -> io::Resul
 
 /// Connects to the first of `addresses` that accepts; the error is that of the last.
 ///
-/// Where this host lacks the address `source`, the system chooses another, as in Redis.
+/// If this host lacks the address `source`, the system chooses another, as in Redis.
 pub async fn to_any(
     addresses: impl IntoIterator<Item = SocketAddr>,
     source: Option<IpAddr>,

@@ -20,36 +20,36 @@ pub enum ListenError {
         hint(source)
     )]
     Tcp {
-        /// The word of `bind`.
+        /// The address as `bind` gives it.
         host: String,
-        /// The port.
+        /// The port that could not be bound.
         port: u16,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
     /// None of the addresses could be bound.
     #[error("Configured to not listen anywhere, exiting. Set 'port' and 'bind', or 'unixsocket'.")]
     Nowhere,
-    /// The socket's file cannot be made.
+    /// The Unix socket's file cannot be created.
     #[error("Failed opening Unix socket {path}: {source}. Check that its folder exists and is writable.")]
     Unix {
-        /// Where.
+        /// The path of the Unix socket.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
 }
 
-/// Where clients are to find a program.
+/// The addresses on which a program listens for clients.
 #[derive(Clone, Copy, Debug)]
 pub struct Addresses<'a> {
-    /// `bind`.
+    /// The addresses of `bind`.
     pub bind: &'a [String],
     /// `port`; 0 for no TCP.
     pub port: u16,
-    /// `tcp-backlog`.
+    /// The value of `tcp-backlog`.
     pub backlog: u32,
-    /// `unixsocket`.
+    /// The path of `unixsocket`, if any.
     pub unixsocket: Option<&'a Path>,
     /// `unixsocketperm`; 0 leaves the mode to the umask.
     pub unixsocketperm: u32,
@@ -58,7 +58,7 @@ pub struct Addresses<'a> {
 /// The bound sockets.
 #[derive(Debug, Default)]
 pub struct Listeners {
-    /// One for each address.
+    /// The TCP listeners, one for each address.
     pub tcp: Vec<TcpListener>,
     /// The Unix socket, with the address that CLIENT LIST shows for its clients.
     pub unix: Option<(UnixListener, String)>,
@@ -89,8 +89,8 @@ impl Addresses<'_> {
 
 /// Listens on `port` of each address of `bind`.
 ///
-/// An address that starts with `-` may be missing, and is served from when it comes. So a program can wait for a virtual address
-/// without listening on every other address as well.
+/// An address that starts with `-` may be missing, and is served as soon as it appears. So a program can wait for a
+/// virtual address without listening on every other address as well.
 pub fn tcp(bind: &[String], port: u16, backlog: u32) -> Result<Vec<TcpListener>, ListenError> {
     let mut listeners = Vec::new();
     for word in bind {
@@ -104,10 +104,10 @@ pub fn tcp(bind: &[String], port: u16, backlog: u32) -> Result<Vec<TcpListener>,
     Ok(listeners)
 }
 
-/// The next connection: `next(|| listener.accept())`.
+/// Accepts the next connection: `next(|| listener.accept())`.
 ///
-/// Failures pass (too many open files, mostly), but trying again at once would spin. So the pause grows, and the log has the
-/// first failure only.
+/// Failures are temporary (too many open files, mostly), but retrying at once would spin. So the delay grows, and only
+/// the first failure is logged.
 pub async fn next<T, F: Future<Output = io::Result<T>>>(accept: impl Fn() -> F) -> T {
     let mut pause = Duration::ZERO;
     loop {
@@ -123,9 +123,10 @@ pub async fn next<T, F: Future<Output = io::Result<T>>>(accept: impl Fn() -> F) 
     }
 }
 
-/// Has a connection send without delay, and probe a peer that is silent for `keepalive_s` (`tcp-keepalive`; 0 for never).
+/// Makes a connection send without delay, and probe a peer that is silent for `keepalive_s` (`tcp-keepalive`; 0 for
+/// never).
 pub fn tune(stream: &TcpStream, keepalive_s: u64) {
-    // A connection works without either.
+    // Errors are ignored: a connection works without either option.
     let _ = stream.set_nodelay(true);
     if keepalive_s > 0 {
         let third = Duration::from_secs((keepalive_s / 3).max(1));
@@ -138,7 +139,7 @@ pub fn tune(stream: &TcpStream, keepalive_s: u64) {
 }
 
 fn bind_unix(path: &Path, mode: u32) -> io::Result<UnixListener> {
-    // One that an earlier run has left gives way. Anything else is there by the path's mistake.
+    // A socket left by an earlier run is removed. Any other file there means that the path is wrong.
     match fs::symlink_metadata(path) {
         Ok(found) if found.file_type().is_socket() => fs::remove_file(path)?,
         Ok(_) => {
@@ -157,7 +158,7 @@ fn bind_unix(path: &Path, mode: u32) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// An IPv6 socket takes IPv6 alone, so that both families can have the same port.
+/// Binds a TCP listener. An IPv6 socket accepts only IPv6, so that both families can have the same port.
 fn bind_tcp(name: &str, port: u16, backlog: u32, may_be_missing: bool) -> io::Result<TcpListener> {
     let address = match name {
         "*" => SocketAddr::from(([0, 0, 0, 0], port)),
@@ -170,7 +171,7 @@ fn bind_tcp(name: &str, port: u16, backlog: u32, may_be_missing: bool) -> io::Re
         socket.set_only_v6(true)?;
     }
     if may_be_missing {
-        // A system that does not know this has the address now or leaves it out.
+        // On a system without free binding, the address either exists now or is skipped.
         let _ = if address.is_ipv6() { socket.set_freebind_v6(true) } else { socket.set_freebind_v4(true) };
     }
     socket.set_nonblocking(true)?;

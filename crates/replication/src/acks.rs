@@ -1,8 +1,8 @@
-//! Acknowledgements: what replicas have told us that they have, and who counts as having everything.
+//! Acknowledgements: the offsets that replicas have confirmed, and which replicas count as having everything.
 //!
-//! REPLCONF GETACK is itself a part of the stream, and a redis-server answers it before it counts it. So after a
-//! GETACK at the end of the stream a replica has everything that was written once it has acknowledged what
-//! stands before it:
+//! REPLCONF GETACK is itself a part of the stream, and a redis-server answers it before it counts it. So after a GETACK
+//! at the end of the stream a replica has everything that was written once it has acknowledged the bytes before the
+//! GETACK:
 //!
 //! ```text
 //! stream          ... SET k v | REPLCONF GETACK *
@@ -17,8 +17,8 @@ use super::info::ReplicaInfo;
 pub(super) const GETACK: &[u8] = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n";
 
 impl Feed {
-    /// REPLCONF ACK from a replica. Returns whether it acknowledged more than before, which is when
-    /// WAIT and WAITAOF are worth another look.
+    /// Handles REPLCONF ACK from a replica. Returns whether it acknowledged more than before, in which case WAIT and
+    /// WAITAOF should be checked again.
     pub fn handle_ack(&mut self, now_ms: u64, id: ReplicaId, offset: i64, fsynced: Option<i64>) -> bool {
         let Some(replica) = self.replicas.get_mut(&id) else { return false };
         let before = (replica.ack_offset, replica.fsynced_offset);
@@ -40,36 +40,36 @@ impl Feed {
         advanced
     }
 
-    /// An acknowledgement has said whether the replica's data may differ from ours.
+    /// Records whether, according to its acknowledgement, the replica's data may differ from ours.
     pub fn handle_difference(&mut self, id: ReplicaId, may_differ: bool) {
         if let Some(replica) = self.replicas.get_mut(&id) {
             replica.may_differ = may_differ;
         }
     }
 
-    /// The newline by which a replica that is loading shows that it lives.
+    /// Handles the newline that a loading replica sends as a keepalive.
     pub fn handle_newline(&mut self, now_ms: u64, id: ReplicaId) {
         if let Some(replica) = self.replicas.get_mut(&id) {
             replica.ack_ms = now_ms;
         }
     }
 
-    /// Asks all replicas to acknowledge at once. However many ask in one turn, one GETACK goes out.
+    /// Asks all replicas to acknowledge at once. Several requests before the next poll result in one GETACK.
     pub fn request_acks(&mut self) {
         self.ack_wanted = true;
     }
 
-    /// Online replicas that have applied the stream up to `offset` (WAIT).
+    /// The number of online replicas that have applied the stream up to `offset` (WAIT).
     pub fn count_acks(&self, offset: u64) -> usize {
         self.replicas.values().filter(|r| r.is_online() && r.ack_offset >= offset).count()
     }
 
-    /// Online replicas that have it up to `offset` in an AOF on disk (WAITAOF).
+    /// The number of online replicas whose AOF is on disk up to `offset` (WAITAOF).
     pub fn count_fsynced(&self, offset: u64) -> usize {
         self.replicas.values().filter(|r| r.is_online() && r.fsynced_offset >= offset).count()
     }
 
-    /// Puts GETACK into the stream although it may be about to stand still, or stand still already.
+    /// Puts GETACK into the stream, even if the stream is paused or about to be.
     pub fn put_getack(&mut self) {
         self.outputs.push_back(FeedOutput::Append(GETACK));
     }
@@ -99,8 +99,8 @@ impl Feed {
         })
     }
 
-    /// The replicas that have not acknowledged exactly the stream up to `offset`, in any state: how
-    /// the log names each and what it lacks.
+    /// Describes for the log each replica, in any state, that has not acknowledged exactly the stream up to `offset`:
+    /// its name and what it lacks.
     pub fn lagging(&self, now_ms: u64, offset: u64) -> Vec<String> {
         let lags = |r: &&Replica| !self.has_all(r, offset);
         let describe = |r: &Replica| {

@@ -1,8 +1,8 @@
-//! How a replica comes to be fed: SYNC and PSYNC, and what stands against them.
+//! How a replica attaches: SYNC and PSYNC, and the reasons to refuse them.
 //!
-//! A replica that can go on where it is gets the stream from there. Any other waits for a snapshot
-//! (`schedule.rs`), unless we are a former master that waits to be confirmed: it might hold more than we
-//! do, and would lose it.
+//! A replica that can continue from its offset gets the stream from there. Any other waits for a snapshot
+//! (`schedule.rs`), unless we are a former master that waits to be confirmed: the replica might hold more than we do,
+//! and would lose it.
 
 use redoubt_wire::log::Level;
 use redoubt_wire::resp::number::parse_integer;
@@ -12,8 +12,8 @@ use super::feed::{Feed, FeedOutput, Replica, ReplicaId, State, SyncRequest, Upst
 use super::lineage::{Mismatch, ReplId};
 
 impl Feed {
-    /// SYNC or PSYNC. A replica that is accepted gets an id at once, and everything else later by
-    /// `poll_output`. An error is its full text without the leading `-`.
+    /// Handles SYNC or PSYNC. An accepted replica gets an id at once, and everything else later through `poll_output`.
+    /// An error is the full reply text without the leading `-`.
     pub fn handle_sync(&mut self, now_ms: u64, request: &SyncRequest<'_>) -> Result<ReplicaId, String> {
         self.refuse_sync(request)?;
         self.refuse_second(request.options)?;
@@ -67,7 +67,7 @@ impl Feed {
             self.stats.partial_err += u64::from(!replid.starts_with(b"?"));
         }
         if self.is_guarded() && !request.options.is_tool() {
-            // It may hold more than we do, which a snapshot of ours would destroy.
+            // The replica may hold more than we do, which a snapshot of ours would destroy.
             return Err("NOMASTERLINK Can't SYNC while this former master waits to be confirmed (master-rejoin-guard)".into());
         }
         self.next_id += 1;
@@ -88,8 +88,7 @@ impl Feed {
         Ok(id)
     }
 
-    /// Adds a replica. What is due once a period counts from when there is somebody to hear it; while there was nobody,
-    /// no timer ran.
+    /// Adds a replica. The first one restarts the PING period, since no timer runs without replicas.
     fn join(&mut self, now_ms: u64, id: ReplicaId, replica: Replica) {
         if self.replicas.is_empty() {
             self.next_ping = now_ms + self.config.ping_period_ms;
@@ -157,8 +156,8 @@ impl Feed {
         None
     }
 
-    /// Gives a replica its place in the snapshot that was cut at `position`: FULLRESYNC, and a
-    /// reader that holds everything after the cut.
+    /// Attaches a replica to the snapshot that was taken at `position`: sends FULLRESYNC, and gives it a reader that
+    /// holds everything after the snapshot point.
     pub(super) fn join_snapshot(
         &mut self,
         now_ms: u64,

@@ -4,12 +4,12 @@
 //! them beyond what readers need, and knows them by replication offset. It begins where a history begins that replicas may know,
 //! and ends with it: a reader of one backlog never gets a byte of the next.
 //!
-//! Trimming follows Redis: the oldest segment goes once what remains still fills
-//! `repl-backlog-size`, but not while a reader stands in it. A slow replica therefore makes the
-//! backlog longer than its size, until its output buffer limit ends it ([`OutputLimit`]).
+//! Trimming follows Redis: the oldest segment is dropped once what remains still fills `repl-backlog-size`, but not
+//! while a reader is in it. A slow replica therefore makes the backlog longer than its size, until its output buffer
+//! limit disconnects it ([`OutputLimit`]).
 //!
-//! Offsets here count the bytes before a place. The replication protocol counts bytes from one: the
-//! first byte that a backlog holds has the offset `span().start + 1`.
+//! Offsets here count the bytes before a position. The replication protocol counts bytes from one: the first byte that
+//! a backlog holds has the offset `span().start + 1`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,11 +25,11 @@ pub const BACKLOG_MIN_SIZE: u64 = 16 * 1024;
 #[derive(Debug)]
 pub struct Backlog {
     stream: Arc<Stream>,
-    /// The count of bytes for replicas at which it began.
+    /// The stream's count of bytes for replicas when the backlog began.
     start: u64,
-    /// The replication offset there.
+    /// The replication offset at which the backlog began.
     offset: u64,
-    /// The position at which it ended; as far as one can count while it goes on.
+    /// The stream position at which the backlog ended; the maximum value while it is still in use.
     ends: Arc<AtomicU64>,
 }
 
@@ -41,7 +41,7 @@ impl Drop for Backlog {
 }
 
 impl Backlog {
-    /// An empty backlog of a stream of its own, whose first byte will be the one after `offset`; `size` in bytes.
+    /// An empty backlog with its own stream, whose first byte will be the one after `offset`; `size` is in bytes.
     pub fn new(offset: u64, size: u64) -> Backlog {
         Backlog::of(Arc::default(), offset, size)
     }
@@ -52,12 +52,12 @@ impl Backlog {
         Backlog { start: stream.fed(), stream, offset, ends: Arc::new(AtomicU64::new(u64::MAX)) }
     }
 
-    /// The replication offset after which a byte stands before which replicas were given `fed`.
+    /// Converts the stream's count of bytes for replicas, `fed`, into a replication offset.
     fn offset_of(&self, fed: u64) -> u64 {
         self.offset + (fed - self.start)
     }
 
-    /// Adds units for everybody to the stream.
+    /// Appends units that are meant for all readers of the stream.
     pub fn append(&self, bytes: &[u8]) {
         self.stream.append(bytes, &[Stretch { part: Part::ALL, end: bytes.len() }]);
     }
@@ -88,13 +88,13 @@ impl Backlog {
         self.stream.kept()
     }
 
-    /// Changes `repl-backlog-size`; what is too much goes at once.
+    /// Changes `repl-backlog-size`; any excess is trimmed at once.
     pub fn set_size_limit(&self, size: u64) {
         self.stream.keep(Some(size.max(BACKLOG_MIN_SIZE)));
     }
 
-    /// A reader that starts at `offset`, or `None` if the backlog does not reach back that far, or
-    /// not that far forward. From now on nothing behind the reader is trimmed.
+    /// A reader that starts at `offset`, or `None` if that is outside the backlog. From now on nothing that the reader
+    /// has yet to read is trimmed.
     pub fn reader(&self, offset: u64) -> Option<Reader> {
         let fed = offset.checked_sub(self.offset)? + self.start;
         self.stream.reader(fed, offset, self.ends.clone())
@@ -119,9 +119,9 @@ impl Default for OutputLimit {
 }
 
 impl OutputLimit {
-    /// Whether a replica with `pending` unread bytes has to go. `soft_since` is its memory of when
-    /// the soft limit was first found exceeded. A hard limit below the size of the backlog would cut
-    /// off replicas that were just allowed to continue, so that it counts as that size.
+    /// Whether a replica with `pending` unread bytes must be disconnected. `soft_since` records when it first exceeded
+    /// the soft limit. A hard limit below the backlog's size counts as that size, since it would otherwise cut off
+    /// replicas that were just allowed to continue.
     pub fn exceeded(
         &self,
         now_ms: u64,
@@ -145,7 +145,7 @@ mod tests {
 
     use super::*;
 
-    /// The smallest piece of memory that the stream takes.
+    /// The smallest segment that the stream allocates.
     const SEGMENT_MIN: u64 = 16 * 1024;
 
     fn drain(reader: &mut Reader, max: usize) -> Vec<u8> {
@@ -251,7 +251,7 @@ mod tests {
         });
     }
 
-    /// Figures for people: `cargo test --release -- --ignored --nocapture backlog_figures`.
+    /// Prints measurements: `cargo test --release -- --ignored --nocapture backlog_figures`.
     #[test]
     #[ignore = "measures, checks nothing"]
     fn backlog_figures() {

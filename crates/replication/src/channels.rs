@@ -1,5 +1,6 @@
-//! The master's side of a full synchronisation on two connections. The snapshot takes the second, so the stream can flow on the
-//! first from the cut on, and waits in the replica's memory instead of ours. `second.rs` is the replica's side.
+//! The master's side of a full synchronisation on two connections. The snapshot uses the second, so the stream can flow
+//! on the first from the snapshot point on, and waits in the replica's memory instead of ours. `second.rs` is the
+//! replica's side.
 //!
 //! A *ticket* tells which two connections belong together. There are two dialects:
 //!
@@ -14,8 +15,8 @@
 //!                                                         +CONTINUE, stream
 //! ```
 //!
-//! To the feed the second connection is one more replica, which wants a snapshot alone. Tickets are random, so that one of
-//! another run or another node fits nobody.
+//! To the feed the second connection is one more replica, which wants only a snapshot. Tickets are random, so that one
+//! from another run or another node matches no replica.
 
 use rand::Rng;
 use redoubt_wire::log::Level;
@@ -26,7 +27,7 @@ use super::feed::{CloseReason, Feed, FeedOutput, Replica, ReplicaId, State, Sync
 use super::lineage::ReplId;
 use super::options::ReplicaOptions;
 
-/// Keeps the stream behind a cut until a Valkey's first connection asks for it.
+/// Keeps the stream after a snapshot point until a Valkey replica's first connection asks for it.
 #[derive(Debug)]
 pub(super) struct Reserved {
     ticket: i64,
@@ -39,8 +40,8 @@ impl Feed {
         self.config.two_channels && self.config.diskless_sync && options.capabilities.eof && !options.rdb_only
     }
 
-    /// Whether this PSYNC is answered with `+DUALCHANNELSYNC` instead of going to [`Feed::handle_sync`]. Only a master does so:
-    /// the dialect counts on a SELECT behind the cut, and a replica cannot put one into the stream.
+    /// Whether this PSYNC is answered with `+DUALCHANNELSYNC` instead of going to [`Feed::handle_sync`]. Only a master
+    /// does so: the dialect relies on a SELECT after the snapshot point, and a replica cannot put one into the stream.
     pub fn offers_dual_channel(&mut self, request: &SyncRequest<'_>) -> bool {
         let Some((replid, offset)) = request.psync else { return false };
         let offers = request.options.speaks_dual_channel
@@ -51,14 +52,15 @@ impl Feed {
             && self.refuse_sync(request).is_ok()
             && parse_integer(offset).is_some_and(|offset| {
                 self.lineage.can_continue(replid, offset, self.backlog.as_deref()).is_err()
-                    // For the log, which says why.
+                    // Called only to log why a partial sync is refused.
                     && self.try_partial(request.peer_ip, replid, offset).is_none()
             });
         self.stats.partial_err += u64::from(offers && !replid.starts_with(b"?"));
         offers
     }
 
-    /// Tells a replica that needs everything to open a second connection, if it can. Returns whether it was told.
+    /// Tells a replica that needs a full sync to open a second connection, if it supports that. Returns whether it was
+    /// told.
     pub(super) fn invite_second(&mut self, id: ReplicaId) -> bool {
         let can = |r: &Replica| {
             !r.pre_psync && r.options.speaks_rdb_channel && self.has_two_channels_for(&r.options)
@@ -73,7 +75,7 @@ impl Feed {
         true
     }
 
-    /// What stands against a second connection, beyond what stands against any.
+    /// Checks the reasons for refusal that apply only to a second connection.
     pub(super) fn refuse_second(&self, options: &ReplicaOptions) -> Result<(), String> {
         let mut holders = self.replicas.values().filter(|replica| replica.options.ticket == options.ticket);
         match (options.ticket, holders.next(), holders.next()) {
@@ -85,7 +87,8 @@ impl Feed {
         }
     }
 
-    /// The snapshot for the second connection `id` is cut; `reader` has what follows.
+    /// Starts or reserves the stream that goes with the snapshot just begun for the second connection `id`; `reader`
+    /// has what follows the snapshot point.
     pub(super) fn stream_beside(&mut self, now_ms: u64, id: ReplicaId, replid: ReplId, reader: Reader) {
         let Some((first, replica)) =
             self.partner(id).and_then(|first| Some((first, self.replicas.get_mut(&first)?)))
@@ -100,14 +103,15 @@ impl Feed {
         self.outputs.push_back(FeedOutput::StartStream { replica: first, reader });
     }
 
-    /// The replica `id` continues. With a ticket it is a Valkey, which has yet to load its snapshot.
+    /// Handles the partial sync of replica `id`. If it has a ticket, it is a Valkey replica that has yet to load its
+    /// snapshot.
     pub(super) fn redeem_ticket(&mut self, id: ReplicaId) {
         let Some(ticket) = self.replicas.get(&id).and_then(|replica| replica.options.ticket) else { return };
         self.reserved.retain(|reserved| reserved.ticket != ticket);
         self.set_state(id, State::Beside);
     }
 
-    /// The stream is kept no longer, and no more of it, than for a replica that is there.
+    /// Drops reserved streams that exceed the timeout or the output limit of a connected replica.
     pub(super) fn expire_reserved(&mut self, now_ms: u64, end: u64) {
         let config = &self.config;
         self.reserved.retain(|Reserved { reader, since_ms, .. }| {
@@ -121,7 +125,7 @@ impl Feed {
         });
     }
 
-    /// If `id` takes the stream beside a snapshot: it has all of the snapshot now.
+    /// Marks replica `id` as online if it was receiving the stream alongside a snapshot, which it now has in full.
     pub(super) fn snapshot_is_through(&mut self, now_ms: u64, id: ReplicaId) {
         let Some(replica @ Replica { state: State::Beside, .. }) = self.replicas.get_mut(&id) else { return };
         replica.state = State::Online;
@@ -130,8 +134,9 @@ impl Feed {
         self.refresh_good_replicas(now_ms);
     }
 
-    /// One of two connections is `gone`. A snapshot is of no use without the first. The first outlives the second, which a
-    /// replica may close before we know that all is sent; if not all was, the replica closes the first as well.
+    /// Handles the loss of one of a replica's two connections, `gone`. A snapshot is useless without the first. The
+    /// first outlives the second, which a replica may close before we know that all is sent; if not all was, the
+    /// replica closes the first as well.
     pub(super) fn part_from(&mut self, now_ms: u64, gone: &Replica) {
         match self.partner_of(gone) {
             Some(first) if gone.options.is_second() => self.handle_newline(now_ms, first),

@@ -1,25 +1,24 @@
-//! What the feeding side does by the clock: keeps replicas awake, drops the silent and the slow,
-//! frees the backlog that nobody uses.
+//! The timers of the feeding side: keeps replicas alive, drops silent and slow ones, and frees an unused backlog.
 
 use redoubt_wire::log::Level;
 
 use super::feed::{CloseReason, Feed, FeedOutput, Replica, ReplicaId, State, Upstream};
 
-/// How often waiting replicas are kept awake and all are checked, in milliseconds.
+/// The interval at which waiting replicas get a keepalive and all replicas are checked, in milliseconds.
 pub(super) const TICK_MS: u64 = 1_000;
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
-/// So long the stream waits for a sign of a replica that asked with SYNC.
+/// How long the stream is held back for an acknowledgement from a replica that asked with SYNC.
 const SYNC_HOLD_MS: u64 = 3_000;
 
 impl Feed {
-    /// When `handle_timeout` wants to be called next.
+    /// When `handle_timeout` must be called next.
     pub fn poll_timeout(&self) -> Option<u64> {
         let idle = self.replicas.is_empty() && self.backlog.is_none();
         let tick = (!idle).then_some(self.next_tick);
         tick.into_iter().chain(self.snapshot_due()).chain(self.guard.due_ms()).min()
     }
 
-    /// Does what is due.
+    /// Fires the timers that are due.
     pub fn handle_timeout(&mut self, now_ms: u64) {
         self.guard.date_decision(now_ms);
         self.expire_ahead(now_ms);
@@ -39,7 +38,8 @@ impl Feed {
         self.refresh_good_replicas(now_ms);
     }
 
-    /// A replica injects nothing into the stream that it passes on, nor does a paused master.
+    /// Whether we may add our own commands to the stream. A replica adds none to the stream that it passes on, nor does
+    /// a paused master.
     pub(super) fn may_inject(&self) -> bool {
         self.upstream == Upstream::None && !self.paused && !self.replicas.is_empty()
     }
@@ -67,7 +67,8 @@ impl Feed {
         }
     }
 
-    /// A replica that asked with SYNC need not acknowledge its payload, and those of the first release do not. Tools name no port.
+    /// Starts the stream for SYNC replicas that do not acknowledge their payload: they need not, and those of the first
+    /// release do not. Tools, which announce no port, are excluded.
     fn feed_replicas_that_never_acknowledge(&mut self, now_ms: u64) {
         let is_due = |replica: &Replica| {
             matches!(replica.state, State::OnlineHeld(_))
@@ -110,8 +111,8 @@ impl Feed {
         }
     }
 
-    /// Without a backlog the offset no longer counts what is written, so that the history must not
-    /// go on under the same name: somebody who has its beginning could wrongly be let continue.
+    /// Frees an unused backlog. Without one the offset no longer counts what is written, so the history must get a new
+    /// id: otherwise a replica that has its beginning could wrongly be allowed to continue.
     fn expire_backlog(&mut self, now_ms: u64) {
         let ttl = self.config.backlog_ttl_ms;
         let idle = self.replicas.is_empty() && self.upstream == Upstream::None && self.backlog.is_some();

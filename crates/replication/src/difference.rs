@@ -1,8 +1,9 @@
 //! The one fact that a replica's data may differ from its master's at the same offset.
 //!
-//! A replica differs once a client has written to it, it has evicted a key, or a command of its master has failed on it. Only a
-//! full synchronisation ends that. Until then it vouches for nothing in an in-sync set and ranks last in every failover. Promoted all
-//! the same, it begins an unrelated history, so that nobody continues with it as if they held the same.
+//! A replica differs once a client has written to it, it has evicted a key, or a command of its master has failed on
+//! it. Only a full synchronisation ends that. Until then it vouches for nothing in an in-sync set and ranks last in
+//! every failover. If it is promoted anyway, it begins an unrelated history, so that no node continues from it as if
+//! they held the same data.
 
 use redoubt_wire::log::Level;
 
@@ -15,7 +16,7 @@ impl Replication {
         self.may_differ || self.link().is_some_and(|link| link.failed_commands() > 0)
     }
 
-    /// This node has changed its data by itself. That makes a difference only on a replica.
+    /// Records that this node has changed its data by itself. That matters only on a replica.
     pub fn note_own_change(&mut self) {
         if self.link().is_some() && !std::mem::replace(&mut self.may_differ, true) {
             self.feed.renew_copy();
@@ -23,7 +24,7 @@ impl Replication {
         }
     }
 
-    /// The files that this node is about to load were written while it differed from its master.
+    /// Records that the files which this node is about to load were written while it differed from its master.
     pub fn recall_difference(&mut self) {
         self.files_differ = true;
         self.note_own_change();
@@ -34,13 +35,14 @@ impl Replication {
         self.files_differ
     }
 
-    /// A key of the master's snapshot has no place here.
+    /// Records that a key of the master's snapshot could not be loaded here.
     pub fn note_key_left_out(&mut self) {
         self.load_is_incomplete = true;
     }
 
-    /// Has a replica that differs ask for a new copy when the cause is gone: on its next connection, or at once for an in-sync set.
-    /// `changes_itself` says that its directives let it write or evict. A set cannot wait to see whether it does.
+    /// Makes a replica that differs ask for a full sync once the cause is gone: on its next connection, or at once for
+    /// an in-sync set. `changes_itself` says that its directives let it write or evict. An in-sync set cannot wait to
+    /// see whether it really does.
     pub fn note_difference(&mut self, now_ms: u64, changes_itself: bool) {
         let Some(link) = &self.link else { return };
         let has_failed = link.failed_commands() > 0;
@@ -56,7 +58,8 @@ impl Replication {
         }
     }
 
-    /// The stream selects a database that this node lacks. What follows must not go into another one, so the link ends before it.
+    /// Ends the link because the stream selects a database that this node lacks: the commands that follow must not go
+    /// into another one.
     pub fn refuse_database(&mut self, now_ms: u64, db: u32) {
         self.with_link(|link| {
             link.note_failed_command(false);

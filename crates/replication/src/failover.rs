@@ -1,9 +1,8 @@
 //! FAILOVER: a master hands its role over to a replica that has everything.
 //!
-//! The stream stands still (the engine pauses writes) until a replica has acknowledged all of it;
-//! then this node follows that replica, with a PSYNC that asks it to take over. There is never a
-//! moment with two masters that take writes: ours are paused until we are a replica, or know that
-//! we stay the master.
+//! The stream is frozen (the engine pauses writes) until a replica has acknowledged all of it; then this node follows
+//! that replica, with a PSYNC that asks it to take over. There is never a moment with two masters that take writes:
+//! ours are paused until we are a replica, or know that we stay the master.
 //!
 //! One rule is stricter than Redis's. A connection that breaks after the request was sent and
 //! before it was answered says nothing about whether the target took over, so that we do not become
@@ -19,15 +18,15 @@ use super::role::Replication;
 /// What FAILOVER asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FailoverRequest {
-    /// Address and port of the replica, as INFO shows them; without it, whichever has all first.
+    /// The target's address and port, as INFO shows them; if `None`, the first replica that catches up.
     pub target: Option<(String, u16)>,
-    /// How long to wait for the target to have everything, in ms; 0 for as long as it takes.
+    /// How long to wait for the target to catch up, in ms; 0 for no limit.
     pub timeout_ms: u64,
     /// Have the target take over after the timeout although it lacks writes.
     pub force: bool,
 }
 
-/// What the engine has to do for a FAILOVER under way.
+/// The engine's next action in a running FAILOVER.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FailoverStep {
     /// Follow this replica, which is asked to take over.
@@ -55,7 +54,8 @@ impl Failover {
     }
 }
 
-/// FAILOVER promises to lose nothing, which a replica with other data cannot keep.
+/// The error for a target whose data may differ: FAILOVER promises to lose nothing, which such a replica cannot
+/// guarantee.
 pub(super) const DIFFERS: &str = "ERR FAILOVER target replica may differ from its master (replica_may_differ in its INFO). Let it copy the master anew, or promote it with REPLICAOF NO ONE.";
 
 impl Replication {
@@ -100,8 +100,8 @@ impl Replication {
         let target = failover.target_name();
         self.feed.log(Level::Notice, format!("FAILOVER requested to {target}."));
         if self.caught_up(&failover, offset).is_none() {
-            // The last that enters the stream before it stands still; what would otherwise be
-            // waited for is the replicas' own next acknowledgement, up to a second from now.
+            // Send GETACK as the last command before the stream is frozen. Otherwise we would wait up to a second for
+            // the replicas' next periodic acknowledgement.
             self.feed.put_getack();
         }
         self.failover = Some(failover);
@@ -124,8 +124,7 @@ impl Replication {
         self.failover.as_ref().filter(|f| f.state == FailoverState::WaitingForSync)?.deadline_ms
     }
 
-    /// What is due: to be called whenever something has happened, with the offset after the last
-    /// write.
+    /// Returns the next due step of a FAILOVER. Call it after every event, with the offset after the last write.
     pub fn failover_step(&mut self, now_ms: u64, offset: u64) -> Option<FailoverStep> {
         let failover = self.failover.as_ref()?;
         if failover.state == FailoverState::InProgress {

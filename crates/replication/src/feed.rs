@@ -1,17 +1,16 @@
 //! The feeding side of a node: its stream, and the replicas that take it.
 //!
-//! A master feeds its replicas with what it writes; a replica feeds its own with exactly the
-//! bytes it received. [`Feed`] is the same machine for both. It decides how each replica gets
-//! in step (continue from the backlog, or take a snapshot first, alone or together with
-//! others), keeps the books of acknowledgements, and drops who does not keep up. It does no
-//! I/O: the driver calls `handle_*` with what happened and then carries out what
-//! [`Feed::poll_output`] says, in that order. When snapshots start is decided in `schedule.rs`.
+//! A master feeds its replicas with what it writes; a replica feeds its own with exactly the bytes it received.
+//! [`Feed`] is the same machine for both. It decides how each replica synchronises (continue from the backlog, or take
+//! a snapshot first, alone or together with others), tracks acknowledgements, and drops replicas that do not keep up.
+//! It does no I/O: the driver calls `handle_*` with what happened and then carries out what [`Feed::poll_output`] says,
+//! in that order. When snapshots start is decided in `schedule.rs`.
 //!
 //! The stream has one more reader, the node's append-only file. While either it or a backlog is there, what is written is
 //! encoded; else it is only counted.
 //!
-//! A replica gets a [`Reader`] at the snapshot's cut, long before it can be sent stream bytes:
-//! the reader holds the backlog, so that nothing of what follows the cut is lost.
+//! A replica gets a [`Reader`] at the snapshot point, long before it can be sent stream bytes: the reader holds the
+//! backlog, so that nothing after the snapshot point is lost.
 
 mod replica;
 
@@ -56,11 +55,11 @@ pub struct FeedConfig {
     pub output_limit: OutputLimit,
     /// Whether there are save points (`save`), so that a snapshot in a file is of use without replicas.
     pub save_points: bool,
-    /// `repl-rdb-channel`: replicas that can are given their snapshot on a second connection.
+    /// `repl-rdb-channel`: replicas that support it get their snapshot on a second connection.
     pub two_channels: bool,
     /// `repl-max-write-delay-ms`.
     pub max_write_delay_ms: u64,
-    /// `repl-hold-timeout`, in milliseconds; 0 has a replica copy a master that forgot.
+    /// `repl-hold-timeout`, in milliseconds; with 0 a replica copies even a master that forgot its data.
     pub hold_timeout_ms: u64,
 }
 
@@ -85,99 +84,99 @@ impl Default for FeedConfig {
     }
 }
 
-/// Names a replica for as long as it is attached; never used again afterwards.
+/// Identifies a replica while it is attached; never reused afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaId(pub(super) u64);
 
 /// Where our own stream comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Upstream {
-    /// From ourselves: we are a master.
+    /// We are a master, and produce the stream ourselves.
     None,
-    /// From a master whose link is down.
+    /// We are a replica, and the link to our master is down.
     Down,
-    /// From a master whose stream we follow.
+    /// We are a replica, and follow our master's stream.
     Up,
 }
 
 /// Where a snapshot for replicas goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotTarget {
-    /// To a file, which then is sent with its length announced.
+    /// The snapshot goes to a file, which is then sent with its length announced.
     Disk,
-    /// Straight to the replicas, ended by this mark.
+    /// The snapshot goes straight to the replicas' sockets, and ends with a mark.
     Sockets {
-        /// What follows `$EOF:` before the payload, and the payload itself afterwards.
+        /// The mark that is sent after `$EOF:` before the payload, and again after the payload.
         eof_mark: [u8; REPLID_LEN],
     },
 }
 
-/// What the driver has to do.
+/// An action for the driver to perform.
 #[derive(Debug)]
 pub enum FeedOutput {
     /// Write this line to the replica's connection, outside the stream.
     Send {
-        /// To whom.
+        /// The replica to send the file to.
         replica: ReplicaId,
-        /// What.
+        /// The bytes to write.
         bytes: Vec<u8>,
     },
     /// From now on write to the replica what this reader gives.
     StartStream {
-        /// To whom.
+        /// The replica to send the file to.
         replica: ReplicaId,
-        /// The stream from where the replica is.
+        /// A reader of the stream, positioned at the replica's offset.
         reader: Reader,
     },
-    /// Cut a snapshot, and call `snapshot_started` at the cut or `snapshot_failed` if there is none.
+    /// Start a snapshot, and call `snapshot_started` at the snapshot point, or `snapshot_failed` if it cannot start.
     StartSnapshot {
-        /// What is left out.
+        /// The parts to leave out of the snapshot.
         filter: super::options::RdbFilter,
-        /// Whether it goes to sockets rather than to a file.
+        /// Whether the snapshot goes to sockets rather than to a file.
         to_sockets: bool,
     },
     /// Send the finished file to the replica, then call `payload_sent`.
     SendFile {
-        /// To whom.
+        /// The replica to send the file to.
         replica: ReplicaId,
     },
-    /// Nobody takes the snapshot any more: stop it.
+    /// No replica needs the snapshot any more: stop it.
     AbortSnapshot,
-    /// Put these commands (PING, GETACK) in the stream, through the engine's door.
+    /// Put these commands (PING, GETACK) into the stream, through the engine's access layer.
     Append(&'static [u8]),
-    /// The replica is detached: close its connection, after sending what was put out for it.
+    /// The replica is detached: close its connection, after sending the output queued for it.
     Close {
-        /// Whose.
+        /// The replica whose connection is closed.
         replica: ReplicaId,
-        /// Why.
+        /// The reason for closing the connection.
         reason: CloseReason,
     },
-    /// Log this.
+    /// Write this line to the log.
     Log(LogLine),
 }
 
 /// Why a replica's connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
-    /// The history changed under it; it will come back and learn how.
+    /// Our history changed; the replica will reconnect and learn the new one.
     LineageChanged,
-    /// It was not heard for `repl-timeout`.
+    /// The replica was silent for `repl-timeout`.
     Timeout,
-    /// It lags by more than `client-output-buffer-limit replica`. The driver logs this one, as the
-    /// text describes the client: `Client <info> scheduled to be closed ASAP for overcoming of output buffer limits.`
+    /// The replica lags by more than `client-output-buffer-limit replica`. The driver logs this one, as the text
+    /// describes the client: `Client <info> scheduled to be closed ASAP for overcoming of output buffer limits.`
     OutputLimit,
-    /// The snapshot for it failed.
+    /// The snapshot for the replica failed.
     SnapshotFailed,
-    /// It wanted a snapshot alone, and has it.
+    /// The replica wanted only a snapshot, and has received it.
     RdbOnlyDone,
 }
 
 /// A request to be fed: SYNC, or PSYNC with its two arguments.
 #[derive(Clone, Debug)]
 pub struct SyncRequest<'a> {
-    /// The id and the offset; `None` for SYNC.
+    /// The replication id and the offset; `None` for SYNC.
     pub psync: Option<(&'a [u8], &'a [u8])>,
-    /// What the connection has said with REPLCONF.
+    /// The options that the connection has set with REPLCONF.
     pub options: &'a ReplicaOptions,
     /// The address that the connection comes from, without port.
     pub peer_ip: &'a str,
@@ -203,11 +202,11 @@ pub struct Feed {
     pub insync: Member,
     pub(super) config: FeedConfig,
     pub(super) lineage: Lineage,
-    /// All that is written, for whoever reads it.
+    /// The stream of all writes, shared by its readers.
     pub(super) stream: Arc<Stream>,
-    /// The append-only file reads the stream.
+    /// Whether the append-only file reads the stream.
     filed: bool,
-    /// The history that the stream was last told.
+    /// The history that was last announced to the stream.
     named: Option<Name>,
     pub(super) backlog: Option<Arc<Backlog>>,
     pub(super) upstream: Upstream,
@@ -269,18 +268,18 @@ impl Feed {
         }
     }
 
-    /// Adds units for everybody to the stream, and returns its new offset.
+    /// Appends units that are meant for all readers, and returns the stream's new offset.
     pub fn append(&mut self, now_ms: u64, bytes: &[u8]) -> u64 {
         self.append_parts(now_ms, bytes, &[Stretch { part: Part::ALL, end: bytes.len() }])
     }
 
-    /// Adds what replicas alone are to get: PING and GETACK.
+    /// Appends commands that only replicas get: PING and GETACK.
     pub fn append_bare(&mut self, now_ms: u64, bytes: &[u8]) -> u64 {
         self.append_parts(now_ms, bytes, &[Stretch { part: Part::BARE, end: bytes.len() }])
     }
 
-    /// Adds units to the stream, and returns its new offset. `parts` says whom they are for. Without a reader nobody can ever
-    /// ask for these bytes, yet the offset moves by one.
+    /// Appends units to the stream, and returns its new offset. `parts` says which readers they are for. Without a
+    /// reader these bytes can never be requested, but the offset still advances by one.
     pub fn append_parts(&mut self, now_ms: u64, bytes: &[u8], parts: &[Stretch]) -> u64 {
         if !self.is_read() {
             self.lineage.advance(u64::from(!bytes.is_empty()));
@@ -296,7 +295,7 @@ impl Feed {
         }
         debug_assert!(self.backlog.as_ref().is_none_or(|backlog| backlog.end() == self.lineage.offset()));
         if appended.sealed {
-            // What was just added had no chance yet to be written to anybody.
+            // Exclude the bytes just added: there was no chance yet to send them to any replica.
             self.check_output_limits(now_ms, before);
         }
         if bytes == GETACK {
@@ -315,7 +314,7 @@ impl Feed {
         }
     }
 
-    /// Whether somebody reads the stream, or may want to.
+    /// Whether the stream has a reader, or may get one.
     pub fn is_read(&self) -> bool {
         self.filed || self.backlog.is_some()
     }
@@ -325,23 +324,23 @@ impl Feed {
         self.filed
     }
 
-    /// The append-only file reads what is written from now on. To be called between units.
+    /// Makes the append-only file read the stream from now on. To be called between units.
     pub fn open_file(&mut self) -> FileReader {
         self.filed = true;
         self.stream.file_reader()
     }
 
-    /// The append-only file reads no more.
+    /// Detaches the append-only file from the stream.
     pub fn close_file(&mut self) {
         self.filed = false;
     }
 
-    /// The stream that is read.
+    /// The stream that replicas and the append-only file read.
     pub fn stream(&self) -> &Arc<Stream> {
         &self.stream
     }
 
-    /// Without a reader the offset tells all the same that there was a write: moves it on to `offset`.
+    /// Advances the offset to `offset` while the stream has no reader, so that it still shows that there was a write.
     pub fn count_unread(&mut self, offset: u64) {
         debug_assert!(!self.is_read(), "the offset counts the bytes of the stream");
         if offset > self.lineage.offset() {
@@ -350,7 +349,7 @@ impl Feed {
         }
     }
 
-    /// What we hold goes on under a new name, so that nobody can continue (DEBUG CHANGE-REPL-ID).
+    /// Gives our history a new id, so that no replica can continue it (DEBUG CHANGE-REPL-ID).
     pub fn renew_history(&mut self) {
         self.lineage.renew(&mut self.rng);
     }
@@ -439,14 +438,14 @@ impl Feed {
         self.backlog = None;
     }
 
-    /// The time to live of the backlog counts from here.
+    /// Notes that there are no replicas from now on, which starts the backlog's time to live.
     pub(super) fn start_without_replicas(&mut self, now_ms: u64) {
         self.no_replicas_since = now_ms;
     }
 
-    /// Begins to keep the stream.
+    /// Creates the backlog, which keeps the stream from now on.
     pub(super) fn create_backlog(&mut self) {
-        // One that there was ends first: the stream keeps bytes for one at a time.
+        // Drop any old backlog first: the stream keeps bytes for only one at a time.
         self.backlog = None;
         let backlog = Backlog::of(self.stream.clone(), self.lineage.offset(), self.config.backlog_size);
         self.backlog = Some(Arc::new(backlog));
@@ -469,9 +468,9 @@ impl Feed {
         self.good_replicas = self.replicas.values().filter(good).count();
     }
 
-    /// The next thing to do, in order.
+    /// The next action for the driver, in order.
     pub fn poll_output(&mut self) -> Option<FeedOutput> {
-        // What is asked for during a pause is asked for after it.
+        // A GETACK that is requested during a pause is sent after the pause.
         if self.outputs.is_empty()
             && !self.paused
             && std::mem::take(&mut self.ack_wanted)
@@ -482,8 +481,8 @@ impl Feed {
         self.outputs.pop_front()
     }
 
-    /// Whether SELECT must precede the next effect even if the database is the same: after a cut,
-    /// whose takers start without one, and after a promotion. Asking clears it.
+    /// Whether SELECT must precede the next effect even if the database is the same: after a snapshot point, whose
+    /// replicas start with none selected, and after a promotion. Calling this clears the flag.
     pub fn take_select_needed(&mut self) -> bool {
         std::mem::take(&mut self.select_needed)
     }
@@ -503,7 +502,7 @@ impl Feed {
         &self.config
     }
 
-    /// Takes over changed directives.
+    /// Applies changed directives.
     pub fn set_config(&mut self, now_ms: u64, config: FeedConfig) {
         if let Some(backlog) = &self.backlog {
             backlog.set_size_limit(config.backlog_size);
@@ -525,7 +524,7 @@ impl Feed {
         self.backlog.as_ref()
     }
 
-    /// Puts a line out for the log.
+    /// Queues a line for the log.
     pub fn log(&mut self, level: Level, text: String) {
         self.outputs.push_back(FeedOutput::Log(LogLine { level, text }));
     }

@@ -22,7 +22,7 @@ impl Bench {
         Bench { feed: Feed::new(0, config, StdRng::seed_from_u64(1)), log: Vec::new(), readers: Vec::new() }
     }
 
-    /// The outputs in short, logs and readers set aside.
+    /// The feed's outputs as short strings, without logs and readers.
     fn outputs(&mut self) -> Vec<String> {
         let mut outputs = Vec::new();
         while let Some(output) = self.feed.poll_output() {
@@ -58,7 +58,7 @@ impl Bench {
             .handle_sync(now, &SyncRequest { psync, options, peer_ip: "10.0.0.9", pending_output: false })
     }
 
-    /// A replica that takes the stream.
+    /// Attaches a replica and brings it online.
     fn online(&mut self, now: u64) -> ReplicaId {
         let id = self.sync(now, EOF);
         self.feed.handle_timeout(now + 5_000);
@@ -173,7 +173,7 @@ fn a_streamed_payload_waits_for_company_and_holds_the_stream_until_the_first_ack
     let reply = format!("+FULLRESYNC {} {offset}\r\n", bench.feed.lineage().replid());
     assert_eq!(bench.outputs(), [reply.clone(), reply]);
     bench.feed.append(6_001, b"after the cut");
-    // The second loads faster than the driver notices that the snapshot has ended.
+    // The second replica finishes loading before the driver notices that the snapshot has ended.
     bench.feed.handle_ack(6_500, second, offset as i64, None);
     bench.feed.snapshot_finished(6_600, true);
     assert_eq!(bench.outputs(), [format!("stream from {offset}")]);
@@ -384,7 +384,8 @@ fn a_replica_that_asks_with_sync_and_never_acknowledges_gets_the_stream_after_a_
 }
 
 impl Bench {
-    /// The first connection of a replica that was told to open a second, and what it will say on that.
+    /// Attaches a replica that is told to open a second connection. Returns its first connection, and the options that
+    /// it will send on the second.
     fn invited(&mut self) -> (ReplicaId, ReplicaOptions) {
         let plain = ReplicaOptions { capabilities: EOF, ..ReplicaOptions::default() };
         let first = self.sync_with(0, &ReplicaOptions { speaks_rdb_channel: true, ..plain.clone() }).unwrap();

@@ -1,4 +1,4 @@
-//! The figures that the two sides tell of themselves; `info.rs` words them for INFO and ROLE.
+//! The statistics of both sides of replication; `info.rs` formats them for INFO and ROLE.
 
 use super::feed::{Feed, Replica, SyncStats};
 use super::info::{BacklogInfo, LinkState, ReplicaInfo, ReplicationInfo, Role, TransferInfo, UpstreamInfo};
@@ -77,7 +77,7 @@ impl Feed {
         self.stats
     }
 
-    /// CONFIG RESETSTAT.
+    /// Resets the statistics, for CONFIG RESETSTAT.
     pub fn reset_stats(&mut self) {
         self.stats = SyncStats::default();
     }
@@ -122,7 +122,7 @@ impl Feed {
 }
 
 impl ReplicaLink {
-    /// Seconds since the master was heard, while connected.
+    /// Seconds since data last came from the master, while connected.
     pub fn last_io_seconds_ago(&self, now_ms: u64) -> Option<u64> {
         matches!(self.state, State::Connected).then(|| now_ms.saturating_sub(self.last_io) / 1000)
     }
@@ -140,7 +140,7 @@ impl ReplicaLink {
         self.down_since.map(|since| now_ms.saturating_sub(since) / 1000)
     }
 
-    /// Progress of the payload under way.
+    /// The progress of the snapshot transfer, if one is running.
     pub fn transfer(&self, now_ms: u64) -> Option<TransferInfo> {
         let total = |framing| match framing {
             Framing::Sized(bytes) => bytes as i64,

@@ -1,4 +1,4 @@
-//! A master that was started, and may not be the right one.
+//! Guards a master that was just started, and may not be the rightful one.
 //!
 //! It refuses writes and full synchronisations for either of two reasons: `master-rejoin-guard` has it wait for a confirmation, or
 //! a replica has said that it holds writes which this master forgot (`REPLCONF ahead <ms>`; `hold.rs` is the replica's side).
@@ -13,25 +13,25 @@ use super::introduction::{Introduction, Started};
 use super::lineage::ReplId;
 use super::options::ReplicaOptions;
 
-/// The most replicas whose objections are kept. Any one of them is enough to refuse writes.
+/// The maximum number of replicas whose objections are kept. Any one of them is enough to refuse writes.
 const MOST_AHEAD: usize = 64;
 
-/// What stands against this node being the master.
+/// The reasons why this node may not act as the master yet.
 #[derive(Debug)]
 pub(super) struct Guard {
-    /// Names this run of the node.
+    /// The id of this run of the node.
     run: ReplId,
-    /// When it began to serve, while it is the master only because it was started as one.
+    /// When the node began to serve; set while it is the master only because it was started as one.
     started_ms: Option<u64>,
     /// When a person or a supervisor last decided its role. `None` also until the next timeout has dated that decision.
     decided_ms: Option<u64>,
-    /// It started without keys and functions.
+    /// The node started without keys and functions.
     started_empty: bool,
-    /// `master-rejoin-guard` has it wait.
+    /// `master-rejoin-guard` makes the node wait for confirmation.
     waits: bool,
-    /// The replicas that hold more, by address, and until when each holds back.
+    /// The replicas that hold more data than this master, by address, and until when each holds back.
     ahead: BTreeMap<String, u64>,
-    /// A person chose its data.
+    /// An operator declared this node's data a restore.
     restored: bool,
 }
 
@@ -48,7 +48,7 @@ impl Guard {
         }
     }
 
-    /// The node has loaded its files, which may have taken long: its age counts from here.
+    /// Records that the node has loaded its files, which may have taken long: its age counts from here.
     pub(super) fn serves_from(&mut self, now_ms: u64) {
         self.started_ms = self.started_ms.map(|_| now_ms);
     }
@@ -76,7 +76,7 @@ impl Guard {
 }
 
 impl Feed {
-    /// This node was a master before it was started, and others may have gone on without it.
+    /// Turns the guard on: this node was a master before its restart, and the others may have continued without it.
     pub fn set_guard(&mut self) {
         if !self.guard.restored && !std::mem::replace(&mut self.guard.waits, true) {
             self.log(Level::Warning, "This node was a master before it was started, or fed replicas of its own: it refuses writes until a replica continues with it, a Sentinel confirms it, or REPLICAOF NO ONE says that it is the master (master-rejoin-guard)".into());
@@ -100,7 +100,8 @@ impl Feed {
         self.ease_guard(reason, |guard| guard.waits = false);
     }
 
-    /// A person or a supervisor has decided this node's role: it serves, and no replica holds back against it.
+    /// Records that an operator or a supervisor has decided this node's role: it serves, and no replica holds back
+    /// against it.
     pub fn confirm(&mut self, reason: &str) {
         self.guard.note_decision();
         self.ease_guard(reason, |guard| {
@@ -117,7 +118,7 @@ impl Feed {
         }
     }
 
-    /// The node has found neither keys nor functions at its start.
+    /// Records that the node found neither keys nor functions at its start.
     pub fn note_empty_start(&mut self) {
         self.guard.started_empty = true;
     }
@@ -131,7 +132,7 @@ impl Feed {
         self.guard.restored = restored;
     }
 
-    /// What a replica is told before PSYNC. `node` is our id in a cluster.
+    /// The introduction that a replica gets before PSYNC. `node` is our id in a cluster.
     pub fn introduction(&self, now_ms: u64, node: Option<String>) -> Introduction {
         let Guard { run, started_ms, decided_ms, started_empty: empty, restored, .. } = self.guard;
         // A restore overrules the replicas, however long ago it was declared.
@@ -146,7 +147,8 @@ impl Feed {
         }
     }
 
-    /// A replica holds writes that this master forgot, and holds back for `for_ms` more.
+    /// Handles a replica's report that it has writes which this master forgot, and that it holds back for `for_ms`
+    /// more.
     ///
     /// A hold begins within `repl-hold-timeout` of the start and lasts as long again. So no replica can stop a master that has
     /// served for longer than twice that time.
@@ -165,7 +167,7 @@ impl Feed {
         }
     }
 
-    /// A replica that asks to be fed holds back no longer.
+    /// Drops the objection of a replica that now asks to be fed, and so no longer holds back.
     pub(super) fn withdraw_ahead(&mut self, options: &ReplicaOptions, peer_ip: &str) {
         let address = address(options, peer_ip);
         self.ease_guard(&format!("replica {address} follows it"), |guard| {

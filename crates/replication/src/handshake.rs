@@ -14,14 +14,14 @@ use super::link::{LinkConfig, LinkEvent, LinkOutput, Queued, ReplicaLink, State,
 use super::payload::{Framing, Payload};
 use super::second::{Dialect, parse_place};
 
-/// The longest line taken, in bytes. Redis's explanation of its protected mode, the longest reply that a
+/// The longest handshake line accepted, in bytes. Redis's explanation of its protected mode, the longest reply that a
 /// master is known to give, has about 900.
 const LINE_MAX: usize = 4096;
-/// So much of a longer line is logged, in bytes.
+/// The number of bytes of an overlong line that are logged.
 const LINE_SHOWN: usize = 200;
-/// How a node that is a master answers PSYNC … FAILOVER.
+/// A master's answer to PSYNC … FAILOVER.
 pub(super) const IS_A_MASTER: &[u8] = b"-ERR PSYNC FAILOVER can't be sent to a master.";
-/// How a replica answers it whose history is not ours any more.
+/// The answer to PSYNC … FAILOVER from a replica whose history is no longer ours.
 const GOES_ON: &[u8] = b"-ERR PSYNC FAILOVER replid must match my replid.";
 
 impl ReplicaLink {
@@ -56,7 +56,7 @@ impl ReplicaLink {
                 self.log(Level::Warning, format!("Unable to AUTH to MASTER: {text}"));
                 self.retry_later(now_ms);
             }
-            // A master cannot say what it holds before it has loaded its files.
+            // A master cannot describe its data before it has loaded its files.
             State::Handshake(Step::Version) if line.starts_with(b"-LOADING") => {
                 self.log(
                     Level::Notice,
@@ -116,7 +116,7 @@ impl ReplicaLink {
             can.extend([&b"capa"[..], b"rdb-channel-repl", b"capa", b"dual-channel"]);
         }
         self.send(&can);
-        // By default Valkey 9 sends a snapshot that only itself can read. A replica that says to be older gets
+        // By default Valkey 9 sends a snapshot that only Valkey 9 can read. A replica that claims an older version gets
         // one in a common format.
         self.send(&[b"REPLCONF", b"version", REDIS_VERSION.as_bytes()]);
         self.state = State::Handshake(if password.is_some() { Step::Auth } else { Step::Port });
@@ -174,8 +174,8 @@ impl ReplicaLink {
         } else if matches!(self.takeover, Takeover::Wanted { asked: 2.. })
             && (line.starts_with(IS_A_MASTER) || line.starts_with(GOES_ON))
         {
-            // It took over when it was asked before and its answer was lost, or another did: whoever
-            // is the master, it is not us.
+            // Either the peer took over at an earlier request whose answer was lost, or another node did. In both cases
+            // we are not the master.
             self.granted();
             self.outputs.push_back(Queued::Psync);
         } else {
@@ -204,8 +204,8 @@ impl ReplicaLink {
         }
     }
 
-    /// The peer says that it does not take over. If a request before this one was never answered, it may
-    /// have done so all the same; then only an answer that tells which will do.
+    /// Handles the peer's refusal to take over. It is final only for the first request: after an unanswered one, the
+    /// peer may have taken over anyway.
     fn refused(&mut self) {
         if matches!(self.takeover, Takeover::Wanted { asked: 1 }) {
             self.takeover = Takeover::Refused;
@@ -257,7 +257,7 @@ impl LinkConfig {
 }
 
 impl Step {
-    /// The option that the reply answers, in log lines.
+    /// The name of this step's REPLCONF option, for log lines.
     fn option(self) -> &'static str {
         match self {
             Step::Port => "listening-port",

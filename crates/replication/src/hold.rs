@@ -1,4 +1,4 @@
-//! A replica that keeps its data rather than copy whoever answers at its master's address.
+//! A replica that keeps its data rather than copy any node that answers at its master's address.
 //!
 //! It *holds back* against a stranger, and against a master that forgot: one that was restarted, and lacks writes that this replica
 //! has. A supervisor then promotes the replica. The replica decides, since the data at stake are its own:
@@ -8,10 +8,11 @@
 //! | Redoubt | from its introduction | from its introduction, before PSYNC | `REPLCONF ahead`, and refuses writes (`guard.rs`) |
 //! | Redis, Valkey | from the cluster's bus | from the offset and size of the snapshot that it offers | nothing |
 //!
-//! A name and an offset do not always tell who is behind. A master's history that is unknown here may also be a later one, which
-//! this replica has missed. So it counts against the master only if the link was up until about the restart. Two cases need no such
-//! witness: the master holds a shorter part of this replica's own history, or it started with nothing. If the unknown history is
-//! the longer one, the master may have been restarted twice, so the replica must also have seen it down all the time.
+//! An id and an offset do not always show which node is behind. A master's history that is unknown here may also be a
+//! later one, which this replica has missed. So it counts against the master only if the link was up until about the
+//! restart. Two cases need no such evidence: the master holds a shorter part of this replica's own history, or it
+//! started with nothing. If the unknown history is the longer one, the master may have been restarted twice, so the
+//! replica must also have seen it down all the time.
 //!
 //! Outside of a cluster nodes have no ids. There a stranger is a node with an unrelated history that already had its role while
 //! the master still fed this replica. It is treated like a master that forgot, since Sentinels act on that hold.
@@ -23,7 +24,8 @@ use super::lineage::ReplId;
 use super::link::{Queued, ReplicaLink, State, Step};
 use super::role::Replication;
 
-/// The bus's word on who is at the master's address counts for this long, in ms. It covers the longest pause between two attempts.
+/// How long an answer on the cluster bus proves which node is at the master's address, in ms. It covers the longest
+/// delay between two connection attempts.
 const BUS_ANSWER_MS: u64 = 10_000;
 /// Sentinels' hellos reach a replica every two seconds. After a longer silence, in ms, what arrives may have waited on the way.
 const SILENCE_MS: u64 = 3_000;
@@ -33,11 +35,11 @@ const DRAIN_MS: u64 = 5_000;
 /// Why a replica holds back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hold {
-    /// Another node answers at the master's address. This hold has no end of its own.
+    /// Another node answers at the master's address. This hold has no timeout.
     Stranger,
     /// The master was restarted with less than this replica has. Outside of a cluster it may also be a stranger.
     MasterForgot {
-        /// When the replica gives in.
+        /// The time at which the replica stops holding back.
         until_ms: u64,
     },
 }
@@ -52,12 +54,12 @@ impl Hold {
     }
 }
 
-/// What the rest of the node knows, and the decision needs.
+/// The facts from the rest of the node that the decision to hold back needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
     /// The replica has keys or functions.
     pub has_data: bool,
-    /// Its directives and its cluster let it become the master.
+    /// The replica's directives and its cluster allow it to become the master.
     pub may_be_promoted: bool,
     /// In a cluster: the master has answered on the bus since [`Replication::bus_answer_wanted_since`].
     pub master_answered: bool,
@@ -66,9 +68,9 @@ pub struct Standing {
 /// The master whose data a replica holds. A hold is only ever against this one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Followed {
-    /// Its node id, or outside of a cluster its address.
+    /// The master's node id, or outside of a cluster its address.
     pub name: String,
-    /// The run of it that fed the replica, if it named one.
+    /// The id of the master's run that fed the replica, if the master gave one.
     pub run: Option<ReplId>,
 }
 
@@ -106,11 +108,12 @@ pub(super) struct Custody {
     /// In a cluster, the id of the master.
     node: Option<String>,
     followed: Option<Followed>,
-    /// A redoubt-sentinel has spoken to this node.
+    /// A redoubt-sentinel has contacted this node.
     has_sentinels: bool,
-    /// When that master was last heard on an earlier link, at another address.
+    /// When data last came from the followed master on an earlier link, at another address.
     heard_ms: Option<u64>,
-    /// The offset of the snapshot on its way says that the master may have forgotten. Its size will tell.
+    /// The offset of the incoming snapshot suggests that the master may have forgotten data. The snapshot's size will
+    /// decide.
     doubts_snapshot: bool,
     liveness: Liveness,
     standing: Standing,
@@ -118,22 +121,22 @@ pub(super) struct Custody {
 }
 
 impl Replication {
-    /// A redoubt-sentinel watches this node.
+    /// Records that a redoubt-sentinel watches this node.
     pub fn note_sentinel(&mut self) {
         self.custody.has_sentinels = true;
     }
 
-    /// Whether one has, in this run or an earlier one.
+    /// Whether a redoubt-sentinel has watched this node, in this run or an earlier one.
     pub fn has_sentinels(&self) -> bool {
         self.custody.has_sentinels
     }
 
-    /// Whether somebody would promote this replica: the cluster, or Sentinels.
+    /// Whether a supervisor would promote this replica: the cluster, or Sentinels.
     pub fn is_supervised(&self) -> bool {
         self.custody.has_sentinels || self.custody.node.is_some()
     }
 
-    /// The cluster names the master by its id.
+    /// Sets the master's node id, as the cluster names it.
     pub fn set_master_node(&mut self, node: String) {
         self.custody.node = Some(node);
         self.forget_other_master();
@@ -149,7 +152,7 @@ impl Replication {
         self.custody.followed.as_ref()
     }
 
-    /// Before its restart this node followed `master`.
+    /// Records that this node followed `master` before its restart.
     pub fn recall_followed(&mut self, master: Followed) {
         self.custody.followed = Some(master);
     }
@@ -159,18 +162,19 @@ impl Replication {
         self.custody.hold
     }
 
-    /// Whether the next bytes of the master may need a decision. Then [`Replication::set_standing`] comes first.
+    /// Whether the master's next bytes may require a decision to hold back. If so, call [`Replication::set_standing`]
+    /// first.
     pub fn wants_standing(&self) -> bool {
         self.link().is_some_and(|link| matches!(link.state, State::Handshake(_) | State::Announce { .. }))
     }
 
-    /// An answer on the bus shows who is at the master's address only if it came at or after this time.
+    /// The earliest time at which an answer on the bus still proves which node is at the master's address.
     pub fn bus_answer_wanted_since(&self, now_ms: u64) -> u64 {
         let lost_ms = self.link().and_then(|link| link.down_since);
         now_ms.saturating_sub(BUS_ANSWER_MS).max(lost_ms.unwrap_or(0))
     }
 
-    /// Takes what the next decision rests on.
+    /// Sets the facts on which the next decision to hold back rests.
     pub fn set_standing(&mut self, standing: Standing) {
         self.custody.standing = standing;
     }
@@ -189,20 +193,22 @@ impl Replication {
         true
     }
 
-    /// Whether the snapshot on its way may lack changes that this node holds. Valid from `StartLoad` until the load begins.
+    /// Whether the incoming snapshot may lack changes that this node holds. Valid from `StartLoad` until the load
+    /// begins.
     pub fn gives_up_history(&self) -> bool {
         let Some(link) = self.link() else { return false };
         let introduced = link.introduction.iter().flat_map(Introduction::histories);
         !self.feed.lineage.is_within(introduced.chain(link.offered()))
     }
 
-    /// Whether [`Replication::refuses_snapshot`] has to be asked before the snapshot on its way is loaded.
+    /// Whether [`Replication::refuses_snapshot`] must be called before the incoming snapshot is loaded.
     pub fn doubts_snapshot(&self) -> bool {
         self.custody.doubts_snapshot
     }
 
-    /// The doubted snapshot has `offered` keys where this replica has `own`. Returns whether the replica holds back, and has closed the
-    /// link. A master that has all its data may still have fewer keys, by those that expired meanwhile.
+    /// Judges a doubted snapshot that has `offered` keys where this replica has `own`. Returns whether the replica
+    /// holds back, and has closed the link. A master that has all its data may still have fewer keys, because some
+    /// expired meanwhile.
     pub fn refuses_snapshot(&mut self, now_ms: u64, offered: u64, own: u64) -> bool {
         if !std::mem::take(&mut self.custody.doubts_snapshot) || offered >= own - own / 10 {
             return false;
@@ -220,19 +226,20 @@ impl Replication {
         Some(self.custody.node.clone().unwrap_or_else(address))
     }
 
-    /// The link has come up.
+    /// Records the master that we follow, once the link has come up.
     pub(super) fn note_followed(&mut self) {
         let run = self.link().and_then(|link| link.introduction.as_ref()?.run);
         self.custody.followed = self.master_name().map(|name| Followed { name, run });
         self.custody.hold = None;
     }
 
-    /// The link is about to be replaced. In a cluster the new one may lead to the same master.
+    /// Called before the link is replaced. In a cluster the new one may lead to the same master.
     pub(super) fn note_link_ends(&mut self) {
         self.custody.heard_ms = self.link().and_then(ReplicaLink::in_sync_until).or(self.custody.heard_ms);
     }
 
-    /// Somebody has given this node a role or a master. That decision stands, unless it only repeats the last one.
+    /// Forgets the previous master and any hold after this node was given a role or a master, unless that only repeats
+    /// the last assignment.
     pub(super) fn forget_other_master(&mut self) {
         if self.link().is_none() {
             self.custody.node = None;
@@ -261,7 +268,7 @@ impl Replication {
         }
     }
 
-    /// Looks at what the master has just said. Returns whether this attempt ends, so that the data stay.
+    /// Checks the master's latest reply. Returns whether this attempt ends, so that the replica keeps its data.
     pub(super) fn holds_back(&mut self, now_ms: u64) -> bool {
         let Some(link) = &mut self.link else { return false };
         self.custody.liveness.note_bytes(now_ms, matches!(link.state, State::Connected));
@@ -331,8 +338,9 @@ impl Replication {
         begun.or_else(|| if has_forgotten { self.meet_forgetful_master(now_ms) } else { None })
     }
 
-    /// Judges a master that does not introduce itself. Its offset only ever grows, unless it was restarted. Then it goes on from that
-    /// of its snapshot, or from zero: Redis forgets its offset also when it loads all its data from an append-only file.
+    /// Judges a master that does not introduce itself. Its offset only ever grows, unless it was restarted. Then it
+    /// continues from its snapshot's offset, or from zero: Redis forgets its offset even when it loads all its data
+    /// from an append-only file.
     fn judge_offer(&mut self, now_ms: u64, offered: Option<(ReplId, u64)>) -> Option<Hold> {
         if self.is_unidentified() {
             return self.meet_stranger("it has not answered on the cluster's bus yet");
@@ -374,7 +382,7 @@ impl Replication {
         let Standing { has_data, may_be_promoted, .. } = self.custody.standing;
         let timeout_ms = self.feed.config.hold_timeout_ms;
         let is_successor = has_data && may_be_promoted && self.is_supervised();
-        // An in-sync set has rules of its own, which never give in.
+        // An in-sync set has its own rules for holding back, which never time out.
         if !is_successor || timeout_ms == 0 || self.feed.insync.is_on() || !self.follows_as_before() {
             return None;
         }

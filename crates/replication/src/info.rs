@@ -1,15 +1,15 @@
 //! What a node tells people about its replication: INFO's section and the reply to ROLE.
 //!
-//! The fields are plain data filled in by whoever holds the state, and their names and order
-//! are Redis 7.2's, since Sentinel and other tools read them by name and people by eye.
+//! The fields are plain data, filled in by the code that holds the state. Their names and order are Redis 7.2's, since
+//! Sentinel and other tools read them by name and people by eye.
 
 use std::fmt::Write;
 
 use super::hold::Hold;
 use super::lineage::ReplId;
 
-/// Appends a line of INFO. A line's end in the value becomes a space: tools would read what follows it as further fields, and values
-/// such as host names come from clients.
+/// Appends a line of INFO. A line break in the value becomes a space: tools would read what follows it as further
+/// fields, and values such as host names come from clients.
 pub fn write_field(out: &mut String, name: &str, value: &dyn std::fmt::Display) {
     const LINE_ENDS: [char; 2] = ['\r', '\n'];
     let start = out.len();
@@ -24,7 +24,7 @@ pub fn write_field(out: &mut String, name: &str, value: &dyn std::fmt::Display) 
 /// The state of a replica's link to its master, by the names that ROLE uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkState {
-    /// Not connected; will try.
+    /// Not connected; the replica will try to connect.
     Connect,
     /// Waiting for the connection to be made.
     Connecting,
@@ -37,7 +37,7 @@ pub enum LinkState {
 }
 
 impl LinkState {
-    /// The name in ROLE.
+    /// The state's name in ROLE.
     pub fn as_str(self) -> &'static str {
         match self {
             LinkState::Connect => "connect",
@@ -52,7 +52,7 @@ impl LinkState {
 /// The progress of a coordinated FAILOVER, as `master_failover_state` shows it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FailoverState {
-    /// None under way.
+    /// No FAILOVER is in progress.
     #[default]
     NoFailover,
     /// Waiting for the target to have the whole stream.
@@ -62,7 +62,7 @@ pub enum FailoverState {
 }
 
 impl FailoverState {
-    /// The name in INFO.
+    /// The state's name in INFO.
     pub fn as_str(self) -> &'static str {
         match self {
             FailoverState::NoFailover => "no-failover",
@@ -72,14 +72,14 @@ impl FailoverState {
     }
 }
 
-/// A snapshot under way from the master to this node.
+/// The progress of a snapshot transfer from the master to this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransferInfo {
     /// Bytes announced: -1 before the announcement, 0 if the end is marked instead.
     pub total_bytes: i64,
     /// Bytes received.
     pub read_bytes: u64,
-    /// Seconds since the last of them.
+    /// Seconds since the last bytes were received.
     pub last_io_seconds_ago: u64,
 }
 
@@ -92,13 +92,13 @@ pub struct UpstreamInfo {
     pub port: u16,
     /// State of the link.
     pub state: LinkState,
-    /// Seconds since the master was heard; `None` unless connected.
+    /// Seconds since data last came from the master; `None` unless connected.
     pub last_io_seconds_ago: Option<u64>,
     /// Stream offset received; 1, as in Redis, if there is nothing to continue from.
     pub read_offset: u64,
-    /// Stream offset applied; 1 likewise.
+    /// Stream offset applied; 1, as in Redis, if there is nothing to continue from.
     pub applied_offset: u64,
-    /// A transfer under way.
+    /// The snapshot transfer in progress, if any.
     pub transfer: Option<TransferInfo>,
     /// Seconds since the link was lost; `None` if there never was one.
     pub down_since_seconds: Option<u64>,
@@ -112,20 +112,20 @@ pub struct UpstreamInfo {
     pub failed_commands: u64,
     /// Why the replica keeps its data instead of copying its master.
     pub hold: Option<Hold>,
-    /// Its data may differ from the master's.
+    /// The replica's data may differ from the master's.
     pub may_differ: bool,
     /// Bytes of the stream that wait here for the end of a full synchronisation.
     pub ahead_bytes: u64,
 }
 
-/// One line of our replicas.
+/// One replica's line in INFO.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaInfo {
-    /// Address: announced, or else of the connection.
+    /// The replica's announced address, or else that of its connection.
     pub ip: String,
-    /// Announced port.
+    /// The replica's announced port.
     pub port: i64,
-    /// Its state's name.
+    /// The name of the replica's state.
     pub state: &'static str,
     /// Stream offset acknowledged.
     pub ack_offset: u64,
@@ -136,36 +136,36 @@ pub struct ReplicaInfo {
 /// The backlog's fields; all zero but the size if there is none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BacklogInfo {
-    /// Whether there is one.
+    /// Whether there is a backlog.
     pub active: bool,
     /// `repl-backlog-size`, in bytes.
     pub size: u64,
     /// Offset of the first byte held, counting from 1.
     pub first_byte_offset: u64,
-    /// Bytes held.
+    /// The number of bytes in the backlog.
     pub histlen: u64,
-    /// Memory that is held for them, in bytes.
+    /// The memory that the backlog uses, in bytes.
     pub memory_bytes: usize,
 }
 
 /// The section `# Replication` of INFO.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReplicationInfo {
-    /// A former master that waits to be confirmed.
+    /// This node is a former master that waits to be confirmed.
     pub guarded: bool,
     /// A replica has told this master that it forgot writes.
     pub forgot: bool,
-    /// A master whose data were declared a restore.
+    /// This node is a master whose data were declared a restore.
     pub restored: bool,
-    /// By how many ms writers are slowed for a replica that is far behind.
+    /// The delay imposed on writers for a replica that is far behind, in ms.
     pub write_delay_ms: u64,
-    /// Set on a replica.
+    /// The fields about the master; set only on a replica.
     pub upstream: Option<UpstreamInfo>,
     /// Number of replicas, those without a line of their own included.
     pub connected_replicas: usize,
     /// Replicas with a small enough lag, if `min-replicas-to-write` is in force.
     pub good_replicas: Option<usize>,
-    /// Replicas that have a line.
+    /// The replicas that get a line of their own in INFO.
     pub replicas: Vec<ReplicaInfo>,
     /// Progress of FAILOVER.
     pub failover: FailoverState,
@@ -177,7 +177,7 @@ pub struct ReplicationInfo {
     pub offset: u64,
     /// `second_repl_offset`, -1 without a second id.
     pub second_offset: i64,
-    /// The backlog.
+    /// The backlog's fields.
     pub backlog: BacklogInfo,
 }
 
@@ -272,14 +272,14 @@ impl TransferInfo {
 /// The reply to ROLE, for the server to encode.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// `master`, the offset, and of each online replica address, port and acknowledged offset.
+    /// `master`, the offset, and each online replica's address, port and acknowledged offset.
     Master {
         /// `master_repl_offset`.
         offset: u64,
         /// Address, port and acknowledged offset, all sent as strings.
         replicas: Vec<(String, i64, u64)>,
     },
-    /// `slave`, and where it stands.
+    /// `slave`, with its master, link state and offset.
     Replica {
         /// The master's host.
         host: String,

@@ -1,4 +1,4 @@
-//! What replication carries for the in-sync set (crate `redoubt-insync`). Redis passes over all of it.
+//! The messages that replication carries for the in-sync set (crate `redoubt-insync`). Redis ignores all of them.
 //!
 //! ```text
 //! replica → master   REPLCONF capa eof capa psync2 capa insync
@@ -21,13 +21,13 @@ impl Feed {
         CopyId(self.rng.next_u64())
     }
 
-    /// The node is about to drop or replace its data.
+    /// Takes a new copy id, because the node is about to drop or replace its data.
     pub fn renew_copy(&mut self) {
         let copy = self.new_copy_id();
         self.insync.replace_copy(copy);
     }
 
-    /// What came with a replica's acknowledgement.
+    /// Records the receipt that came with a replica's acknowledgement.
     pub fn handle_receipt(&mut self, id: ReplicaId, receipt: Option<Receipt>) {
         if let Some(replica) = self.replicas.get_mut(&id) {
             replica.receipt = receipt;
@@ -37,7 +37,7 @@ impl Feed {
         }
     }
 
-    /// Shows the in-sync set's machine the stream and the replicas. The time is of that machine's clock.
+    /// Updates the in-sync state machine with the stream and the replicas. `now_ms` is on that machine's clock.
     pub fn update_insync(&mut self, now_ms: u64) {
         let mut links = SmallVec::<[Link<'_>; 4]>::new();
         for replica in self.replicas.values_mut().filter(|replica| !replica.options.is_second()) {
@@ -52,12 +52,13 @@ impl Feed {
 }
 
 impl ReplicaLink {
-    /// Whether the beats in the stream count for this replica.
+    /// Whether the in-sync heartbeats in the stream count for this replica.
     pub fn heeds_beats(&self) -> bool {
         self.heeds_beats
     }
 
-    /// Asks a master for nothing that may know an older record than we do. Returns whether the attempt ends for that.
+    /// Refuses to sync from a master that may know only an older record than we do. Returns whether the attempt ends
+    /// for that reason.
     pub(super) fn refuses_master(&mut self, now_ms: u64, insync: &mut Member) -> bool {
         let ours = insync.terms().epoch;
         let text = match self.greeting.take() {
@@ -76,7 +77,7 @@ impl ReplicaLink {
         true
     }
 
-    /// Ends the pause before the next attempt to connect.
+    /// Cuts short the delay before the next connection attempt.
     pub(super) fn hurry(&mut self, now_ms: u64) {
         if matches!(self.state, State::Connect { .. }) && !self.is_waiting() {
             self.state = State::Connect { retry_at: now_ms };

@@ -8,25 +8,27 @@
 //!
 //! A master whose role a person or a supervisor has decided says `confirmed=<ms>` instead of `started` and `empty`.
 //!
-//! Redis and Valkey ignore the capability and introduce nobody. Unknown fields are skipped, so later versions may add some.
+//! Redis and Valkey ignore the capability and send no introduction. Unknown fields are skipped, so later versions may
+//! add some.
 
 use std::fmt;
 
 use super::lineage::ReplId;
 use super::second::parse_place;
 
-/// A master's account of itself.
+/// A master's description of itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Introduction {
-    /// Its history, and the offset up to which it holds it.
+    /// The master's history, and the offset up to which it holds it.
     pub current: (ReplId, u64),
-    /// The history that it was promoted in or restarted from, and the offset at which it left it.
+    /// The history in which the master was promoted or from which it restarted, and the offset at which it left that
+    /// history.
     pub former: Option<(ReplId, u64)>,
-    /// Its node id, in a cluster.
+    /// The master's node id, in a cluster.
     pub node: Option<String>,
     /// Tells this run of the master from earlier ones, and from other nodes.
     pub run: Option<ReplId>,
-    /// Present while it is the master only because it was started as one.
+    /// Present while the node is the master only because it was started as one.
     pub started: Option<Started>,
     /// How long ago it was promoted or confirmed, in ms.
     pub confirmed_age_ms: Option<u64>,
@@ -35,9 +37,9 @@ pub struct Introduction {
 /// The start of a master that no person or supervisor has confirmed since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Started {
-    /// How long it has been serving, in ms.
+    /// How long the master has been serving, in ms.
     pub age_ms: u64,
-    /// It started without keys and functions.
+    /// The master started without keys and functions.
     pub empty: bool,
 }
 

@@ -11,19 +11,19 @@
 //! - **Outputs.** After any call: `feed.poll_output()` and `poll_output()` until both are
 //!   empty, each carried out in order. Then sleep until `poll_timeout()` and call
 //!   `handle_timeout`, but hand in first what has arrived meanwhile.
-//! - **A command wrote something.** Ask `feed.take_select_needed()` before wording an effect;
-//!   `feed.append` the batch's bytes, and wake the writers of the replicas' sockets. The offset that it
-//!   returns is what WAIT compares with `feed.count_acks`.
+//! - **A command wrote something.** Ask `feed.take_select_needed()` before encoding an effect; `feed.append` the
+//!   batch's bytes, and wake the writers of the replicas' sockets. The offset that it returns is what WAIT compares
+//!   with `feed.count_acks`.
 //! - **A connection becomes a replica.** Its REPLCONF goes to [`options::ReplicaOptions`], its SYNC or
 //!   PSYNC to `feed.handle_sync` (first to `take_over` if it ends in FAILOVER), which gives it a
 //!   [`feed::ReplicaId`]; then ACKs to `feed.handle_ack`, blank lines to `feed.handle_newline`, and
 //!   its end to `feed.detached`. With `StartStream` its writer gets a reader, whose slices it writes.
-//! - **Snapshots.** `StartSnapshot` asks for a cut; at the cut, under the engine's lock,
-//!   `feed.snapshot_started` says who takes it and how. To sockets the driver writes
-//!   `$EOF:<mark>`, the payload and the mark to each, reports with `feed.payload_progress`, and calls
-//!   `feed.snapshot_finished` when all of it is handed over. To a file it calls that when the file is
-//!   complete, sends it where `SendFile` says (`$<length>` before it), and calls `feed.payload_sent`. When
-//!   BGSAVE and its like hold the one cut, `feed.set_background_busy`.
+//! - **Snapshots.** `StartSnapshot` asks for a snapshot; at the snapshot point, under the engine's lock,
+//!   `feed.snapshot_started` says which replicas receive it and how. To sockets the driver writes `$EOF:<mark>`, the
+//!   payload and the mark to each, reports with `feed.payload_progress`, and calls `feed.snapshot_finished` when all of
+//!   it is handed over. To a file it calls that when the file is complete, sends it where `SendFile` says (`$<length>`
+//!   before it), and calls `feed.payload_sent`. When BGSAVE or the like runs the one snapshot that there can be,
+//!   `feed.set_background_busy`.
 //! - **REPLICAOF.** `follow` and `promote`. `Connect`, `Close` and `handle` concern the one connection to the
 //!   master; after `Close` nothing of the old connection is reported any more, and what was
 //!   read from it is thrown away.

@@ -1,17 +1,17 @@
 //! What becomes of a replica that falls behind: first the writers are slowed for it, then it is dropped.
 //!
-//! A dropped replica comes back for a full synchronisation, which costs more than the writes that it missed. So from half of
-//! `client-output-buffer-limit replica` on, each batch of writes is answered later: at first by a millisecond, at the limit by
-//! `repl-max-write-delay-ms`. The delay settles where the writers are as fast as the replica. Nobody is slowed for a replica that
-//! gives no sign of life.
+//! A dropped replica comes back for a full synchronisation, which costs more than the writes that it missed. So from
+//! half of `client-output-buffer-limit replica` on, each batch of writes is answered later: at first by a millisecond,
+//! at the limit by `repl-max-write-delay-ms`. The delay settles where the writers are as fast as the replica. Writers
+//! are not slowed for a replica that gives no sign of life.
 
 use redoubt_wire::log::Level;
 
 use super::feed::{CloseReason, Feed, Replica, ReplicaId, State, Upstream};
 
-/// A replica is heard each second. After so many ms without a word it counts as hung.
+/// A replica reports once a second. After this many ms of silence it counts as hung.
 const SILENT_MS: u64 = 3_000;
-/// The log tells of slowed writers at most once in so many ms.
+/// The minimum interval between log lines about slowed writers, in ms.
 const TELL_EVERY_MS: u64 = 60_000;
 
 /// How much the writers are slowed.
@@ -35,12 +35,13 @@ impl Replica {
 }
 
 impl Feed {
-    /// For how many ms a client that has written waits for its replies.
+    /// The delay before a client that has written gets its replies, in ms.
     pub fn write_delay_ms(&self) -> u64 {
         self.brake.delay_ms
     }
 
-    /// Drops the replicas that have left too much unread of the stream up to `end`, and slows the writers for those near to that.
+    /// Drops the replicas that have too much of the stream up to `end` unread, and slows the writers for those that are
+    /// close to the limit.
     pub(super) fn check_output_limits(&mut self, now_ms: u64, end: u64) {
         let (limit, backlog_size) = (self.config.output_limit, self.config.backlog_size);
         let over = |replica: &mut Replica| {
@@ -76,7 +77,7 @@ impl Feed {
             0 => 0.0,
             bytes => replica.lag(end) as f64 / bytes.max(self.config.backlog_size) as f64,
         };
-        // Only a replica that takes the stream can get back under the soft limit.
+        // Only a replica that is receiving the stream can get back under the soft limit.
         let since =
             replica.soft_limit_since.filter(|_| matches!(replica.state, State::Online | State::Beside));
         let of_soft =

@@ -26,7 +26,7 @@ const EARLIER_IDS: usize = 16;
 pub struct ReplId([u8; REPLID_LEN]);
 
 impl ReplId {
-    /// What stands where there is no id: forty zeros.
+    /// The placeholder for a missing id: forty zeros.
     pub const NONE: ReplId = ReplId([b'0'; REPLID_LEN]);
 
     /// A fresh random id.
@@ -34,7 +34,7 @@ impl ReplId {
         ReplId(random_hex(rng))
     }
 
-    /// Takes an id as a peer or an RDB file gives it; `None` unless it is 40 printable characters.
+    /// Parses an id from a peer or an RDB file; `None` unless it is 40 printable characters.
     pub fn parse(text: &[u8]) -> Option<ReplId> {
         let id: [u8; REPLID_LEN] = text.try_into().ok()?;
         id.iter().all(u8::is_ascii_graphic).then_some(ReplId(id))
@@ -79,16 +79,16 @@ pub struct Lineage {
     changed_at: u64,
     /// The former id and the highest PSYNC offset (1-based) that it is valid for.
     second: Option<(ReplId, u64)>,
-    /// The same of the ids before that one, oldest first.
+    /// The ids before the former one, each with the highest PSYNC offset that it is valid for, oldest first.
     earlier: Vec<(ReplId, u64)>,
-    /// Somebody else has learnt the current id.
+    /// Another node has learnt the current id.
     told: bool,
 }
 
-/// Why a replica's wish to continue cannot be granted; decides between two log lines.
+/// The reason why a partial sync is refused; it decides between two log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mismatch {
-    /// The id is none of ours.
+    /// The requested id is not one of ours.
     UnknownId,
     /// The id is a former one of ours, but the histories had parted before the wanted offset.
     BeyondSecond {
@@ -112,7 +112,7 @@ impl Lineage {
         }
     }
 
-    /// The name of the current history.
+    /// The id of the current history.
     pub fn replid(&self) -> ReplId {
         self.replid
     }
@@ -132,12 +132,12 @@ impl Lineage {
         self.second.map_or(-1, |(_, offset)| offset as i64)
     }
 
-    /// Moves the offset over bytes that joined the stream.
+    /// Advances the offset over bytes that were appended to the stream.
     pub fn advance(&mut self, bytes: u64) {
         self.offset += bytes;
     }
 
-    /// The bytes that joined the stream last have changed the data.
+    /// Records that the bytes last appended to the stream have changed the data.
     pub fn note_change(&mut self) {
         self.changed_at = self.offset;
     }
@@ -167,7 +167,7 @@ impl Lineage {
         histories.any(|(replid, end)| has_last_change(replid) && self.changed_at <= end)
     }
 
-    /// Promotion: a new history that shares everything up to here with the old one.
+    /// Starts a new history on promotion, which shares everything up to here with the old one.
     pub fn shift(&mut self, rng: &mut impl RngCore) {
         self.rename(ReplId::random(rng));
         self.told = false;
@@ -179,13 +179,12 @@ impl Lineage {
         self.replid = replid;
     }
 
-    /// A replica is told the current id.
+    /// Records that a replica was told the current id.
     pub fn tell(&mut self) {
         self.told = true;
     }
 
-    /// Whether a new history was begun and nothing has become of it: nothing was written since, and
-    /// nobody knows its name.
+    /// Whether a new history was begun but is still unused: nothing was written since, and no other node knows its id.
     pub fn is_unused(&self) -> bool {
         !self.told && self.second.is_some_and(|(_, limit)| limit == self.offset + 1)
     }
@@ -195,9 +194,9 @@ impl Lineage {
         if self.is_unused() { self.replid2() } else { self.replid }
     }
 
-    /// Goes back to the former history if the new one is unused. So a master that was restarted, or
-    /// promoted for a moment, can continue with whoever goes on under the name that all know.
-    /// Returns whether it did.
+    /// Reverts to the former history if the new one is unused. So a master that was restarted, or promoted for a
+    /// moment, can do a partial sync with a node that continues under the id that all know. Returns whether it
+    /// reverted.
     pub fn take_back(&mut self) -> bool {
         let unused = self.is_unused();
         if unused {
@@ -206,7 +205,7 @@ impl Lineage {
         unused
     }
 
-    /// A new history that shares nothing with the old one; the offset stays, as it only ever grows.
+    /// Starts a new history that shares nothing with the old one. The offset is kept, as it only ever grows.
     pub fn renew(&mut self, rng: &mut impl RngCore) {
         self.replid = ReplId::random(rng);
         self.second = None;
@@ -214,13 +213,13 @@ impl Lineage {
         self.told = false;
     }
 
-    /// A full synchronization ended: the history is now the master's, at the offset of its snapshot.
+    /// Adopts the master's history after a full synchronization, at the offset of its snapshot.
     pub fn adopt(&mut self, replid: ReplId, offset: u64) {
         *self = Lineage { replid, offset, changed_at: offset, second: None, earlier: Vec::new(), told: true };
     }
 
-    /// The master continues our history under `replid`. Returns whether that is a new name, in
-    /// which case our own replicas have to be disconnected so that they learn it.
+    /// Records that the master continues our history under `replid`. Returns whether that is a new id, in which case
+    /// our own replicas have to be disconnected so that they learn it.
     pub fn continue_as(&mut self, replid: ReplId) -> bool {
         if replid == self.replid {
             return false;

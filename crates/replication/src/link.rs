@@ -32,7 +32,7 @@ use super::second::{Dialect, SecondStep};
 pub struct LinkConfig {
     /// Host name or address of the master.
     pub host: String,
-    /// Its port.
+    /// The master's port.
     pub port: u16,
     /// `masteruser`.
     pub user: Option<String>,
@@ -48,46 +48,47 @@ pub struct LinkConfig {
     pub diskless_load: bool,
     /// `repl-rdb-channel`: we offer to take a snapshot on a second connection.
     pub two_channels: bool,
-    /// So many bytes of the stream wait here meanwhile, at most.
+    /// The maximum number of stream bytes buffered here while a snapshot arrives on a second connection.
     pub ahead_bytes: u64,
 }
 
-/// What the replica has at this moment: what it acknowledges, and what it continues from.
+/// The replica's current replication state: what it acknowledges, and what it continues from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// The id of its history.
+    /// The id of the replica's history.
     pub replid: ReplId,
-    /// Offset applied.
+    /// The applied offset.
     pub offset: u64,
     /// Offset that the AOF has on disk, if there is an AOF.
     pub fsynced: Option<u64>,
-    /// What it vouches for as a member of the in-sync set.
+    /// The receipt that the replica vouches for as a member of the in-sync set.
     pub receipt: Option<Receipt>,
-    /// Its data may differ from the master's.
+    /// The replica's data may differ from the master's.
     pub may_differ: bool,
 }
 
-/// What the bytes from the master mean.
+/// An event parsed from the master's bytes.
 #[derive(Debug, PartialEq, Eq)]
 pub enum LinkEvent<'a> {
-    /// The master continues our history, under this name if it gave one.
+    /// The master continues our history, under this id if it gave one.
     Continue(Option<ReplId>),
     /// A payload begins; our history will be `lineage` at its end.
     StartLoad {
         /// Id and offset of the snapshot; `None` from a master too old to have them.
         lineage: Option<(ReplId, u64)>,
-        /// Its frame.
+        /// How the payload's end is recognised.
         payload: Framing,
     },
     /// A part of the payload.
     Payload(Cow<'a, [u8]>),
-    /// The payload is complete: load it, then call `load_succeeded` or `load_failed`. Until then nothing is taken.
+    /// The payload is complete: load it, then call `load_succeeded` or `load_failed`. Until then the link accepts no
+    /// bytes.
     PayloadEnd,
     /// Bytes of the stream.
     Stream(&'a [u8]),
 }
 
-/// What the driver has to do.
+/// An action for the driver to perform.
 #[derive(Debug, PartialEq, Eq)]
 pub enum LinkOutput {
     /// Connect to the configured master, then call `connected` or `connect_failed`.
@@ -96,35 +97,34 @@ pub enum LinkOutput {
     Send(Vec<u8>),
     /// Make a second connection to the same master; call `closed` if that fails.
     ConnectSecond,
-    /// Write this to it, once it is made.
+    /// Write this to the second connection, once it is established.
     SendSecond(Vec<u8>),
-    /// Close the connections (or give up making them). A payload under way is void.
+    /// Close the connections, or stop connecting. A payload in progress is discarded.
     Close,
-    /// Log this.
+    /// Write this line to the log.
     Log(LogLine),
 }
 
 /// Whether the peer is asked to take over the mastership (FAILOVER).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Takeover {
-    /// It is not.
+    /// The peer is not asked to take over.
     #[default]
     None,
-    /// The next PSYNC asks for it.
+    /// The next PSYNC asks the peer to take over.
     Wanted {
-        /// How often it was asked already, without an answer.
+        /// The number of times that the peer was already asked without answering.
         asked: u32,
     },
     /// The peer is the master now.
     Granted,
-    /// The peer will not.
+    /// The peer refuses to take over.
     Refused,
 }
 
 #[derive(Debug)]
 pub(super) enum State {
-    /// Not connected; connects at `retry_at`, which is `u64::MAX` for a link that waits to be begun or
-    /// that was given up.
+    /// Not connected; connects at `retry_at`, which is `u64::MAX` for a link that has not been started or was given up.
     Connect {
         retry_at: u64,
     },
@@ -163,13 +163,13 @@ pub(super) enum Step {
     Second(SecondStep),
 }
 
-/// An output that is worded only when it is taken.
+/// An output that is encoded only when it is polled.
 #[derive(Debug)]
 pub(super) enum Queued {
     Ready(LinkOutput),
-    /// PSYNC, with what we have at that moment.
+    /// PSYNC, with our id and offset at the time of polling.
     Psync,
-    /// REPLCONF ACK, likewise.
+    /// REPLCONF ACK, with our offset at the time of polling.
     Ack,
 }
 
@@ -181,17 +181,18 @@ pub struct ReplicaLink {
     /// Our history may be the master's, so that it is worth asking to continue.
     pub(super) resumable: bool,
     pub(super) takeover: Takeover,
-    /// What the master has just said of the in-sync set, or its error.
+    /// The in-sync terms that the master has just sent, or its error.
     pub(super) greeting: Option<Result<Terms, String>>,
-    /// What the master has said of itself on this connection.
+    /// The master's introduction on this connection.
     pub(super) introduction: Option<Introduction>,
-    /// The handshake has just come as far as PSYNC, and `hold.rs` has not looked at it yet.
+    /// The handshake has just reached PSYNC, and `hold.rs` has not checked it yet.
     pub(super) is_greeted: bool,
-    /// `hold.rs` has looked at the snapshot that was granted on this connection.
+    /// `hold.rs` has checked the snapshot that was granted on this connection.
     pub(super) offer_is_judged: bool,
-    /// The master has greeted with terms. Redis passes beats on, but cannot vouch for them at the next connection.
+    /// The master sent in-sync terms in its greeting. Redis passes heartbeats on, but cannot vouch for them at the next
+    /// connection.
     pub(super) heeds_beats: bool,
-    /// The master numbers its stream, so that acknowledging makes sense.
+    /// The master's stream has offsets, so acknowledgements make sense.
     numbered: bool,
     failed: Failed,
     /// This attempt has a second connection.
@@ -199,22 +200,23 @@ pub struct ReplicaLink {
     pub(super) second_failed: bool,
     /// How long to wait before the next connection.
     pub(super) retry: Retry,
-    /// A line that has not arrived whole, and when it began.
+    /// An incomplete line, and when it began to arrive.
     pub(super) line: Vec<u8>,
     pub(super) line_since: u64,
     pub(super) last_io: u64,
-    /// When the master was last heard before the link was lost.
+    /// When data last came from the master before the link was lost.
     pub(super) fed_until: Option<u64>,
     pub(super) down_since: Option<u64>,
     next_tick: u64,
     pub(super) outputs: VecDeque<Queued>,
 }
 
-/// Commands of the master that failed here, since we copied its dataset. Whoever executes them has the link only to look at.
+/// The master's commands that failed here since we copied its dataset. The fields are atomic because the code that
+/// executes commands has only shared access to the link.
 #[derive(Debug, Default)]
 struct Failed {
     count: AtomicU64,
-    /// A new copy of the dataset would be better than to go on.
+    /// A full sync would be better than continuing.
     copy_helps: AtomicBool,
 }
 
@@ -258,7 +260,7 @@ impl ReplicaLink {
         }
     }
 
-    /// Connects, if the link has waited to be begun.
+    /// Connects, if the link was waiting to be started.
     pub fn begin(&mut self, now_ms: u64) {
         if self.is_waiting() {
             self.announce_connect();
@@ -266,17 +268,17 @@ impl ReplicaLink {
         }
     }
 
-    /// Whether the link waits to be begun.
+    /// Whether the link is waiting to be started.
     pub(super) fn is_waiting(&self) -> bool {
         matches!(self.state, State::Connect { retry_at: u64::MAX })
     }
 
-    /// An RDB file says that what we hold may be the beginning of what the master holds.
+    /// Records that, according to an RDB file, our data may be a prefix of the master's history.
     pub fn history_restored(&mut self) {
         self.resumable = true;
     }
 
-    /// Takes over changed directives; what the handshake says is said anew with the next connection.
+    /// Applies changed directives. Those that the handshake sends take effect with the next connection.
     pub fn configure(&mut self, config: LinkConfig) {
         self.config = config;
     }
@@ -286,7 +288,7 @@ impl ReplicaLink {
         self.takeover = Takeover::Wanted { asked: 0 };
     }
 
-    /// How far that has come.
+    /// The state of the request that the peer take over.
     pub fn takeover(&self) -> Takeover {
         self.takeover
     }
@@ -312,7 +314,7 @@ impl ReplicaLink {
         }
     }
 
-    /// The connection is gone, for this reason. What the stream gave and was not applied is void.
+    /// The connection was lost, for this reason. Stream bytes that were received but not applied are discarded.
     pub fn closed(&mut self, now_ms: u64, reason: &str) {
         match self.state {
             State::Connect { .. } => {}
@@ -330,9 +332,9 @@ impl ReplicaLink {
         }
     }
 
-    /// Bytes from the master: takes what it can off the front of `input` and says what that means.
-    /// To be called until it returns `None`. What is left in `input` then has to be offered again
-    /// after loading, before anything newer.
+    /// Consumes what it can from the front of `input`, the master's bytes, and returns the resulting event. Call it
+    /// until it returns `None`. What is then left in `input` must be offered again after loading, before anything
+    /// newer.
     pub fn handle_bytes<'i>(&mut self, now_ms: u64, input: &mut &'i [u8]) -> Option<LinkEvent<'i>> {
         if !input.is_empty() && self.wants_bytes() {
             self.last_io = now_ms;
@@ -371,7 +373,7 @@ impl ReplicaLink {
         !matches!(self.state, State::Connect { .. } | State::Connecting | State::Loading { .. })
     }
 
-    /// What we held was given up for what is being loaded, so that there is nothing to continue.
+    /// Records that our data were dropped for the payload being loaded, so there is no history to continue.
     pub fn history_dropped(&mut self) {
         self.resumable = false;
     }
@@ -386,7 +388,7 @@ impl ReplicaLink {
         self.numbered = lineage.is_some();
         self.resumable = self.numbered;
         if matches!(framing, Framing::EofMarked(_)) || self.second.is_some() {
-            // The master holds the stream until it hears from us, also one that numbers nothing.
+            // Acknowledge the load: the master holds the stream until we do, even a master without offsets.
             self.outputs.push_back(Queued::Ack);
         }
         lineage
@@ -399,7 +401,7 @@ impl ReplicaLink {
         }
     }
 
-    /// The stream cannot be understood: what we hold may be wrong, so that it is not continued.
+    /// Handles an unparsable stream: our data may be wrong, so no partial sync is attempted.
     pub fn stream_corrupt(&mut self, now_ms: u64) {
         if matches!(self.state, State::Connected) {
             self.resumable = false;
@@ -424,7 +426,7 @@ impl ReplicaLink {
         self.state = State::Connect { retry_at: u64::MAX };
     }
 
-    /// The next thing to do, in order. `applied` is what the node has at this moment.
+    /// The next action for the driver, in order. `applied` is the node's current replication state.
     pub fn poll_output(&mut self, applied: &Applied) -> Option<LinkOutput> {
         Some(match self.outputs.pop_front()? {
             Queued::Ready(output) => output,
@@ -481,24 +483,25 @@ impl ReplicaLink {
         matches!(self.state, State::Loading { .. })
     }
 
-    /// Whom the link goes to.
+    /// The link's configuration, including the master's address.
     pub fn config(&self) -> &LinkConfig {
         &self.config
     }
 
-    /// Whether we would ask to continue rather than for everything.
+    /// Whether we would ask for a partial sync rather than a full one.
     pub fn is_resumable(&self) -> bool {
         self.resumable && !self.failed.copy_helps.load(Ordering::Relaxed)
     }
 
-    /// A command of the master failed here, so that our data differ from the master's. If `copy_helps`, the next connection
-    /// asks for the whole dataset. A copy does not help where we lack the command: the next one would make us differ again.
+    /// Records that a command of the master failed here, so our data differ from the master's. If `copy_helps`, the
+    /// next connection asks for a full sync. That does not help if we lack the command: its next use would make us
+    /// differ again.
     pub fn note_failed_command(&self, copy_helps: bool) {
         self.failed.count.fetch_add(1, Ordering::Relaxed);
         self.failed.copy_helps.fetch_or(copy_helps, Ordering::Relaxed);
     }
 
-    /// The next connection asks for the whole dataset.
+    /// Makes the next connection ask for a full sync.
     pub(super) fn want_copy(&self) {
         self.failed.copy_helps.store(true, Ordering::Relaxed);
     }
@@ -508,12 +511,12 @@ impl ReplicaLink {
         self.failed.count.load(Ordering::Relaxed)
     }
 
-    /// Whether the master numbers its stream; one from before PSYNC does not.
+    /// Whether the master's stream has offsets; that of a master from before PSYNC has none.
     pub fn is_numbered(&self) -> bool {
         self.numbered
     }
 
-    /// The stream follows, after a snapshot if `took_snapshot`.
+    /// Starts following the stream, after a snapshot if `took_snapshot`.
     pub(super) fn follow(&mut self, now_ms: u64, took_snapshot: bool) {
         self.state = State::Connected;
         self.second_failed = false;
@@ -551,7 +554,7 @@ impl ReplicaLink {
     }
 }
 
-/// A command as RESP writes it.
+/// Encodes a command as RESP.
 pub(super) fn command(words: &[&[u8]]) -> Vec<u8> {
     let mut out = format!("*{}\r\n", words.len()).into_bytes();
     for word in words {

@@ -1,4 +1,4 @@
-//! The link to the master, word by word.
+//! Tests of the link to the master, message by message.
 
 use redoubt_wire::secret::Secret;
 
@@ -29,7 +29,7 @@ impl Bench {
         Bench { link: ReplicaLink::new(0, config, resumable), log: Vec::new() }
     }
 
-    /// The outputs, logs set aside, as text in which a line break is a space.
+    /// The link's outputs, without logs, as text in which line breaks are spaces.
     fn outputs(&mut self) -> Vec<String> {
         let applied = Applied { replid: HERE, offset: 99, fsynced: None, receipt: None, may_differ: false };
         let mut outputs = Vec::new();
@@ -63,7 +63,7 @@ impl Bench {
         events
     }
 
-    /// As far as PSYNC.
+    /// Runs the handshake up to PSYNC.
     fn shake_hands(&mut self) -> Vec<String> {
         self.outputs();
         self.link.connected(1);
@@ -74,7 +74,8 @@ impl Bench {
         self.outputs()
     }
 
-    /// From a lost connection to a payload under way; returns how long the link waited before it connected.
+    /// Drives the link from a lost connection to the start of a payload. Returns how long it waited before it
+    /// connected.
     fn ask_again(&mut self, now_ms: u64) -> u64 {
         let at = self.link.poll_timeout().expect("it tries again");
         self.link.handle_timeout(at);

@@ -1,9 +1,8 @@
 //! Splits the stream that a replica receives into commands, and says how far it is applied.
 //!
-//! The offset of a replica may only stand where the master's data set stood at some moment:
-//! between commands, and not inside MULTI. What comes before the end of such a unit is kept
-//! here, so that a link that breaks in the middle loses it and asks for it again. The bytes of
-//! a finished unit are handed on as they came, for the replicas of this replica.
+//! A replica's offset may only be at a point where the master's data set was at some moment: between commands, and not
+//! inside MULTI. The bytes of an unfinished unit are kept here, so that a link that breaks in the middle discards them
+//! and asks for them again. The bytes of a finished unit are passed on unchanged, for the replicas of this replica.
 
 use redoubt_wire::resp::ProtocolError;
 use redoubt_wire::resp::request::{Limits, Parsed, RequestParser};
@@ -12,10 +11,10 @@ use smallvec::SmallVec;
 /// Why a stream cannot be followed any further.
 #[derive(Debug, thiserror::Error)]
 pub enum StreamError {
-    /// Text where a command should be: the two sides disagree about where in the stream they are.
+    /// Inline text where a command should be: the two sides disagree about their position in the stream.
     #[error("inline protocol from master, master stream corruption?")]
     Inline,
-    /// Bytes that are no command.
+    /// Bytes that are not a valid command.
     #[error("{} from master, master stream corruption?", .0.reply_text())]
     Protocol(ProtocolError),
 }
@@ -23,14 +22,14 @@ pub enum StreamError {
 /// One command of the stream.
 #[derive(Debug)]
 pub struct StreamCommand<'a> {
-    /// Its name and arguments; at least one.
+    /// The command's name and arguments; never empty.
     pub args: SmallVec<[&'a [u8]; 8]>,
-    /// The database it applies to (meaningful for commands that have one).
+    /// The database that the command applies to (meaningful for commands that have one).
     pub db: u32,
-    /// The database that is selected after it.
+    /// The database that is selected after the command.
     pub db_after: u32,
-    /// Whether with it the data set is at a place where the master's was: call
-    /// [`StreamReader::finish_unit`] after executing it.
+    /// Whether this command brings the data set to a state that the master's had: call [`StreamReader::finish_unit`]
+    /// after executing it.
     pub ends_unit: bool,
     /// REPLCONF GETACK: acknowledge at once, after finishing the unit.
     pub wants_ack: bool,
@@ -40,21 +39,21 @@ pub struct StreamCommand<'a> {
 #[derive(Debug, Default)]
 pub struct StreamReader {
     parser: RequestParser,
-    /// Received bytes; those before `taken` are of the units not yet discarded.
+    /// The received bytes; those before `taken` belong to units that are not yet discarded.
     buf: Vec<u8>,
     /// Bytes before this belong to finished units.
     unit_start: usize,
-    /// Bytes before this were given out as commands.
+    /// Bytes before this were returned as commands.
     taken: usize,
-    /// Where the command found last begins.
+    /// The start of the most recently found command.
     current: Option<usize>,
     in_multi: bool,
     db: u32,
-    /// The database after the unit under way.
+    /// The database that is selected after the current unit.
     unit_db: u32,
 }
 
-/// The master is not limited, yet a length that it claims must fit the arithmetic.
+/// Parser limits for the master. It is not restricted, but a length that it claims must not overflow the arithmetic.
 const LIMITS: Limits = Limits {
     max_bulk_len: isize::MAX as usize / 2,
     max_multibulk: i32::MAX as usize,
@@ -85,7 +84,7 @@ impl StreamReader {
     /// Looks for the next complete command, which [`StreamReader::command`] then gives.
     ///
     /// # Errors
-    /// What arrived is not a stream of commands; the link is of no use any more.
+    /// The bytes are not a stream of commands; the link is no longer usable.
     pub fn advance(&mut self) -> Result<(), StreamError> {
         self.current = None;
         loop {
@@ -123,12 +122,12 @@ impl StreamReader {
         })
     }
 
-    /// A newline that keeps the link alive, outside the stream: it is not counted or passed on.
+    /// Skips a keepalive newline, which is outside the stream: it is not counted or passed on.
     fn skip(&mut self, len: usize) {
         self.buf.drain(self.taken..self.taken + len);
     }
 
-    /// The unit is applied: returns its bytes, which move the offset and go to our own replicas.
+    /// Marks the unit as applied. Returns its bytes, which advance the offset and go to our own replicas.
     pub fn finish_unit(&mut self) -> &[u8] {
         let unit = self.unit_start..self.taken;
         self.unit_start = self.taken;
@@ -146,7 +145,7 @@ impl StreamReader {
         self.db
     }
 
-    /// The link broke: what is not applied will be asked for again. The engine has to discard an
+    /// Discards the unapplied bytes after the link broke; they will be requested again. The engine has to discard an
     /// open MULTI as well.
     pub fn rewind(&mut self) {
         *self = StreamReader::at_db(self.db);
@@ -267,7 +266,7 @@ mod tests {
     }
 
     proptest! {
-        /// However the stream is cut, the same commands come out and every byte is passed on.
+        /// However the stream is split, the same commands come out and every byte is passed on.
         #[test]
         fn cuts_change_nothing(
             picks in prop::collection::vec(0usize..3, 0..40),

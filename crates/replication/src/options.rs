@@ -6,22 +6,22 @@
 use redoubt_wire::quoting;
 use redoubt_wire::resp::number::parse_integer as integer;
 
-/// What a replica can do.
+/// A replica's capabilities.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Capabilities {
-    /// `capa eof`: takes a payload whose end is marked rather than announced.
+    /// `capa eof`: accepts a payload whose end is marked rather than announced.
     pub eof: bool,
-    /// `capa psync2`: takes a new replication id with `+CONTINUE`.
+    /// `capa psync2`: accepts a new replication id with `+CONTINUE`.
     pub psync2: bool,
 }
 
 impl Capabilities {
-    /// What both can do.
+    /// The capabilities that both have.
     pub fn and(self, other: Capabilities) -> Capabilities {
         Capabilities { eof: self.eof && other.eof, psync2: self.psync2 && other.psync2 }
     }
 
-    /// Whether everything that `other` can do is here too.
+    /// Whether these capabilities include all of `other`'s.
     pub fn covers(self, other: Capabilities) -> bool {
         self.and(other) == other
     }
@@ -30,9 +30,9 @@ impl Capabilities {
 /// What a replica wants left out of its snapshot (`rdb-filter-only`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RdbFilter {
-    /// No keys.
+    /// Leave out the keys.
     pub without_data: bool,
-    /// No functions.
+    /// Leave out the functions.
     pub without_functions: bool,
 }
 
@@ -43,34 +43,33 @@ impl RdbFilter {
     }
 }
 
-/// Everything a connection has said with REPLCONF.
+/// All options that a connection has set with REPLCONF.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaOptions {
     /// The port that the replica says it listens on; 0 if it has not said.
     pub listening_port: i64,
-    /// The address that it wants to be known by, if not the one it connects from.
+    /// The address that the replica announces, if not the one it connects from.
     pub ip_address: Option<String>,
-    /// What it can do.
+    /// The replica's capabilities.
     pub capabilities: Capabilities,
-    /// It wants a snapshot and no stream.
+    /// The replica wants a snapshot and no stream.
     pub rdb_only: bool,
-    /// What it wants left out of the snapshot.
+    /// The parts that the replica wants left out of the snapshot.
     pub filter: RdbFilter,
-    /// `capa rdb-channel-repl`: it can open a second connection for a snapshot, as Redis 8 does.
+    /// `capa rdb-channel-repl`: the replica can open a second connection for a snapshot, as Redis 8 does.
     pub speaks_rdb_channel: bool,
-    /// `capa dual-channel`: likewise, as Valkey 8 does.
+    /// `capa dual-channel`: the replica can open a second connection for a snapshot, as Valkey 8 does.
     pub speaks_dual_channel: bool,
     /// `capa introduction`: the master answers its `version` with an introduction.
     pub wants_introduction: bool,
-    /// `rdb-channel`: this is such a connection.
+    /// `rdb-channel`: this is a replica's second connection, for a snapshot.
     pub rdb_channel: bool,
-    /// What the two connections of a replica have in common.
+    /// The ticket that pairs the two connections of a replica.
     pub ticket: Option<i64>,
 }
 
-/// Whether a replica's version has the form `major.minor.patch`. Replicas say theirs (Valkey since 8.0) so
-/// that a master can choose a snapshot format that they read. All of them read ours, so that a valid version
-/// changes nothing.
+/// Whether a replica's version has the form `major.minor.patch`. Replicas send theirs (Valkey since 8.0) so that a
+/// master can choose a snapshot format that they read. All of them read ours, so a valid version changes nothing.
 fn is_version(value: &[u8]) -> bool {
     let mut numbers = 0;
     value.split(|byte| *byte == b'.').all(|number| {
@@ -79,7 +78,7 @@ fn is_version(value: &[u8]) -> bool {
     }) && numbers == 3
 }
 
-/// What is to be done after a REPLCONF.
+/// The action to take after a REPLCONF.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Replconf {
     /// Reply `+OK`.
@@ -96,14 +95,14 @@ pub enum Replconf {
     Ack {
         /// Stream offset applied by the replica.
         offset: i64,
-        /// Stream offset that its AOF has on disk, if it said so.
+        /// The stream offset that the replica's AOF has on disk, if it reported one.
         fsynced: Option<i64>,
     },
     /// Reply nothing, and if we follow a master acknowledge to it at once.
     GetAck,
 }
 
-/// The longest address taken from `ip-address`, in bytes (Redis: 255).
+/// The longest address accepted in `ip-address`, in bytes (Redis: 255).
 const ADDRESS_MAX: usize = 255;
 const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 
@@ -150,12 +149,12 @@ impl ReplicaOptions {
         Replconf::Ok
     }
 
-    /// Whether this connection takes the snapshot for a replica that takes the stream on another.
+    /// Whether this connection receives the snapshot for a replica that receives the stream on another.
     pub fn is_second(&self) -> bool {
         self.rdb_only && self.rdb_channel
     }
 
-    /// Whether it wants a snapshot that will replace no replica's data.
+    /// Whether the connection wants a snapshot that will replace no replica's data.
     pub fn is_tool(&self) -> bool {
         self.rdb_only && !self.rdb_channel
     }
@@ -203,8 +202,7 @@ fn switch(value: &[u8]) -> Result<bool, String> {
     }
 }
 
-/// Reads `ack <offset> [fack <offset>]`; what cannot be read is passed over in silence, as there
-/// is no reply to this option.
+/// Parses `ack <offset> [fack <offset>]`. Invalid input is silently ignored, as there is no reply to this option.
 fn acknowledgement(args: &[&[u8]]) -> Replconf {
     let Some(offset) = integer(args[1]) else { return Replconf::Silent };
     let fsynced = match args.get(2..4) {

@@ -1,9 +1,8 @@
 //! Receives the payload of a full synchronization: finds its announcement and its end.
 //!
-//! A payload comes in one of two frames: `$<length>` and that many bytes, or `$EOF:<mark>` and
-//! bytes until the same forty characters come again. The mark may be cut anywhere by the
-//! network. It is looked for wherever it may stand, not only where a read ends, so that a master
-//! that does not wait before it goes on with the stream is understood as well.
+//! A payload comes in one of two frames: `$<length>` and that many bytes, or `$EOF:<mark>` and bytes until the same
+//! forty characters come again. The network may split the mark anywhere. It is searched for at every offset, not only
+//! where a read ends, so that a master that does not wait before it continues with the stream is understood as well.
 
 use std::borrow::Cow;
 
@@ -14,9 +13,9 @@ use super::lineage::REPLID_LEN;
 /// How a payload's end is recognised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Framing {
-    /// After this many bytes.
+    /// The payload ends after this many bytes.
     Sized(u64),
-    /// Where these characters stand.
+    /// The payload ends at this mark.
     EofMarked([u8; REPLID_LEN]),
 }
 
@@ -31,11 +30,11 @@ impl Framing {
     }
 }
 
-/// A payload under way.
+/// A payload that is being received.
 #[derive(Debug)]
 pub(super) struct Payload {
     framing: Framing,
-    /// Payload bytes given out so far.
+    /// The number of payload bytes returned so far.
     received: u64,
     /// Bytes withheld because a mark may begin with them; always fewer than a mark has.
     withheld: Vec<u8>,
@@ -48,12 +47,12 @@ impl Payload {
         Payload { framing, received: 0, withheld: Vec::new(), ended }
     }
 
-    /// Payload bytes given out.
+    /// The number of payload bytes returned so far.
     pub(super) fn received(&self) -> u64 {
         self.received
     }
 
-    /// Whether the payload, mark included, has been taken.
+    /// Whether the whole payload, including the mark, has been consumed.
     pub(super) fn has_ended(&self) -> bool {
         self.ended
     }
@@ -102,7 +101,7 @@ impl Payload {
         part
     }
 
-    /// Looks at what was withheld together with as much input as decides about it.
+    /// Checks the withheld bytes against as much input as is needed to decide whether they begin the mark.
     fn resolve_withheld(&mut self, mark: &[u8; REPLID_LEN], input: &mut &[u8]) -> Vec<u8> {
         let held = self.withheld.len();
         let (decisive, rest) = input.split_at(input.len().min(REPLID_LEN));
@@ -177,7 +176,7 @@ mod tests {
     }
 
     proptest! {
-        /// A mark that repeats itself, a payload full of its beginnings, cuts anywhere, stream bytes after it.
+        /// Covers a self-repeating mark, a payload full of its prefixes, splits anywhere, and stream bytes after it.
         #[test]
         fn the_mark_is_found_wherever_it_is_cut(
             pieces in prop::collection::vec(0usize..40, 0..12),

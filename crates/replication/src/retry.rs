@@ -1,13 +1,13 @@
 //! How long to wait before a full synchronisation is tried again.
 //!
-//! A snapshot costs the master a walk through all of its data. A replica whose disk is full, or which
-//! cannot read what it gets, would ask for one after the other, and the master's own saves would never
-//! find the one cut free. So the pause grows with every failure in a row, on both sides: the replica
-//! waits before it asks again, and the master before it cuts again after a snapshot that failed.
+//! A snapshot costs the master a walk through all of its data. A replica whose disk is full, or which cannot read what
+//! it gets, would ask for one after the other, and the master's own saves would never get to run, since there is only
+//! one snapshot at a time. So the delay grows with every failure in a row, on both sides: the replica waits before it
+//! asks again, and the master before it starts another snapshot after one that failed.
 //!
-//! A link that was up is made anew at once, so that as little as possible of the master's backlog is
-//! lost. Only a link that is lost again and again, shortly after it came up, has to wait as well: as long as above if it
-//! took a snapshot each time, and a hundredth of that if it only went on where it was, which costs the master nothing.
+//! A link that was up is reconnected at once, so that as little as possible of the master's backlog is lost. Only a
+//! link that is lost again and again, shortly after it came up, has to wait as well: as long as above if it took a
+//! snapshot each time, and a hundredth of that if it only did partial syncs, which cost the master nothing.
 //!
 //! Attempts that get nowhere, since the master is gone or refuses, cost it next to nothing. They come each second, and after
 //! a while without a master less often: a twentieth of that time apart, 5 s at most.
@@ -25,16 +25,16 @@ use super::link::{LinkConfig, LinkOutput, ReplicaLink, State, Step, TICK_MS};
 const FIRST_MS: u64 = 1_000;
 /// The longest pause, in milliseconds.
 const LONGEST_MS: u64 = 60_000;
-/// The longest pause between two attempts that get nowhere, in milliseconds.
+/// The longest delay between two attempts that find the master gone or refusing, in milliseconds.
 const LONGEST_ATTEMPT_MS: u64 = 5_000;
-/// The longest wait for a connection to an address, in milliseconds.
+/// The longest timeout for connecting to an IP address, in milliseconds.
 const LONGEST_CONNECT_MS: u64 = 8_000;
-/// A link that was up for this long, in milliseconds, has proved itself.
+/// A link that was up for this long, in milliseconds, counts as stable.
 const STEADY_MS: u64 = 10_000;
-/// All times are so many times shorter for a link that took no snapshot.
+/// The factor by which all times are shorter for a link that took no snapshot.
 const CHEAPER: u64 = 100;
 
-/// The pause after so many failures in a row, in milliseconds; none without a failure.
+/// The delay after `failures` failures in a row, in milliseconds; 0 without a failure.
 pub fn pause_ms(failures: u32) -> u64 {
     match failures.checked_sub(1) {
         None => 0,
@@ -47,23 +47,24 @@ pub fn pause_ms(failures: u32) -> u64 {
 pub(super) struct Retry {
     /// Full synchronisations that failed since the link was last up.
     failed_syncs: u32,
-    /// Links that took a snapshot and were lost, since one proved itself.
+    /// The number of links that took a snapshot and were lost, since the last stable one.
     short_links: u32,
-    /// Likewise those that took none.
+    /// The number of links that took no snapshot and were lost, since the last stable one.
     short_continuations: u32,
     /// Attempts in a row in which no connection was made in time.
     pub(super) hung_connects: u32,
-    /// Whether the master has been seen to be down since the link was lost: the first attempt found nobody, and none hung.
+    /// Whether the master has been seen to be down since the link was lost: the first attempt found no listener, and no
+    /// attempt hung.
     pub(super) saw_master_down: Option<bool>,
     up_since: u64,
     /// The link came up with a snapshot.
     took_snapshot: bool,
-    /// Since when no attempt has got anywhere.
+    /// The time since which every attempt has found the master gone or refusing.
     astray_since: Option<u64>,
 }
 
 impl Retry {
-    /// The link is up.
+    /// Records that the link is up.
     pub(super) fn link_up(&mut self, now_ms: u64, took_snapshot: bool) {
         self.failed_syncs = 0;
         self.astray_since = None;
@@ -72,7 +73,7 @@ impl Retry {
         self.took_snapshot = took_snapshot;
     }
 
-    /// A link that was up is lost: returns the pause before the next attempt, in milliseconds.
+    /// Records the loss of a link that was up. Returns the delay before the next attempt, in milliseconds.
     pub(super) fn link_lost(&mut self, now_ms: u64) -> u64 {
         if now_ms >= self.up_since + STEADY_MS {
             self.short_links = 0;
@@ -89,13 +90,14 @@ impl Retry {
         pause
     }
 
-    /// The master is gone or refuses: returns the pause, likewise.
+    /// Records that the master is gone or refuses. Returns the delay before the next attempt, in milliseconds.
     pub(super) fn got_nowhere(&mut self, now_ms: u64) -> u64 {
         let since = *self.astray_since.get_or_insert(now_ms);
         ((now_ms - since) / 20).clamp(TICK_MS, LONGEST_ATTEMPT_MS)
     }
 
-    /// A snapshot was granted, and did not become our dataset: returns the pause, likewise.
+    /// Records that a granted snapshot did not become our dataset. Returns the delay before the next attempt, in
+    /// milliseconds.
     pub(super) fn sync_failed(&mut self) -> u64 {
         self.failed_syncs = self.failed_syncs.saturating_add(1);
         pause_ms(self.failed_syncs)
@@ -103,8 +105,8 @@ impl Retry {
 }
 
 impl ReplicaLink {
-    /// For how many ms the master may be silent now. A connection that hangs is soon tried anew, since the system's own
-    /// attempts come ever more seldom. A name may take long to resolve, so for one the limit grows further.
+    /// The current timeout for the master's silence, in ms. A hanging connection attempt is soon restarted, since the
+    /// system's own retries become ever rarer. A host name may take long to resolve, so its limit grows further.
     pub(super) fn silence_limit_ms(&self) -> u64 {
         let limit_ms = pause_ms(self.retry.hung_connects.saturating_add(1));
         self.config.timeout_ms.min(match self.state {

@@ -29,20 +29,20 @@ pub enum Input<'a> {
     Connected,
     /// The connection could not be made, or has ended, for this reason. The driver does not report that after `Close`.
     Closed(&'a str),
-    /// The payload could not be loaded; the driver has emptied what it loaded half.
+    /// The payload could not be loaded; the driver has dropped the partly loaded data.
     LoadFailed,
 }
 
-/// What the bytes from the master mean to the driver.
+/// An event for the driver, parsed from the master's bytes.
 #[derive(Debug, PartialEq, Eq)]
 pub enum MasterEvent<'a> {
     /// The master continues our history; the link is up.
     Continued,
     /// A payload begins.
     StartLoad {
-        /// Its frame.
+        /// How the payload's end is recognised.
         framing: Framing,
-        /// It is a later state of the history that we hold, so that ours may be served meanwhile.
+        /// The payload is a later state of the history that we hold, so our data may be served meanwhile.
         same_history: bool,
     },
     /// A part of the payload.
@@ -56,21 +56,21 @@ pub enum MasterEvent<'a> {
 /// The replication state of a node.
 #[derive(Debug)]
 pub struct Replication {
-    /// The stream that we write or pass on, and those who take it.
+    /// The stream that we write or pass on, and the replicas that receive it.
     pub feed: Feed,
-    /// Bytes of the master's stream that the driver holds beside a snapshot.
+    /// The bytes of the master's stream that the driver buffers while a snapshot arrives.
     pub ahead_bytes: u64,
     pub(super) link: Option<ReplicaLink>,
     pub(super) custody: Custody,
-    /// What a link that was given up still wants done.
+    /// The remaining outputs of a link that was given up.
     parting: VecDeque<LinkOutput>,
     pub(super) stream: StreamReader,
-    /// A GETACK is in the unit under way.
+    /// The current unit contains a GETACK.
     ack_after_unit: bool,
     unit: Unit,
     /// The offset up to which the append-only file is on disk, if there is one.
     fsynced: Option<u64>,
-    /// What acknowledgements on the present connection vouch for.
+    /// The receipt that acknowledgements on the current connection vouch for.
     receipt: Option<Receipt>,
     /// The data may differ from the master's, until they are copied anew.
     pub(super) may_differ: bool,
@@ -82,14 +82,15 @@ pub struct Replication {
     start: Start,
 }
 
-/// What the append-only file has to know of the unit under way.
+/// What the append-only file needs to know about the current unit.
 #[derive(Debug, Default)]
 struct Unit {
-    /// It may change data, or say to which the next one does it: PING and PUBLISH are for replicas alone.
+    /// The unit may change data, or select the database that the next one changes. PING and PUBLISH are only for
+    /// replicas.
     changes: bool,
-    /// The database that it has selected.
+    /// The database that the unit has selected.
     selected: Option<u32>,
-    /// It has selected the database that it was in.
+    /// The unit has selected a database that was already selected.
     selects_again: bool,
 }
 
@@ -111,11 +112,11 @@ impl Unit {
 /// Whether the node has loaded its own files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Start {
-    /// It has.
+    /// The node has finished loading its files.
     Over,
-    /// It loads them, and has the role that its configuration gives it.
+    /// The node is loading its files, and has the role that its configuration gives it.
     Loads,
-    /// It loads them, and was told its role since it was started.
+    /// The node is loading its files, and has been assigned a role since it started.
     Told,
 }
 
@@ -130,7 +131,7 @@ pub struct ReplicaSettings {
     pub announced: bool,
 }
 
-/// What the configuration says of replication.
+/// The replication settings from the configuration.
 #[derive(Clone, Debug, Default)]
 pub struct Directives {
     /// The directives that concern the feeding side.
@@ -178,8 +179,8 @@ impl Replication {
         }
     }
 
-    /// A master was restarted, likewise. To be called before anything is appended to the stream
-    /// (the deletion of keys that expired while it was down).
+    /// A master was restarted, and its RDB file says what it held. To be called before anything is appended to the
+    /// stream (the deletion of keys that expired while it was down).
     pub fn restore_master(&mut self, replid: ReplId, offset: u64, db: u32) {
         if self.feed.is_restored() {
             return;
@@ -191,21 +192,22 @@ impl Replication {
         self.stream = StreamReader::at_db(db);
     }
 
-    /// A person has chosen this master's data. They begin a history of their own, which every replica copies. To be called at the
-    /// start, before or after the files are loaded.
+    /// Declares that an operator has chosen this master's data. They begin a history of their own, which every replica
+    /// copies. To be called at the start, before or after the files are loaded.
     pub fn declare_restore(&mut self) {
         if self.link.is_none() {
             self.feed.set_restored(true);
             self.feed.confirm("its data were restored");
             self.feed.renew_history();
-            // Only with a backlog does the append-only file note the new history. It would else pass for more of the old one.
+            // The append-only file records the new history only if there is a backlog. Otherwise it would pass for a
+            // continuation of the old one.
             self.feed.create_backlog();
             self.feed.insync.declare_restore();
         }
     }
 
-    /// REPLICAOF: follows a master. Our own replicas stay until we know whether they have to go.
-    /// The driver unblocks its blocked clients if we were a master.
+    /// REPLICAOF: follows a master. Our own replicas stay connected until we know whether they must be dropped. The
+    /// driver unblocks its blocked clients if we were a master.
     pub fn follow(&mut self, now_ms: u64, config: LinkConfig) {
         self.may_differ = self.may_differ();
         self.note_link_ends();
@@ -217,8 +219,8 @@ impl Replication {
                     "Before turning into a replica, using my own master parameters to synthesize a cached master: I may be able to synchronize with the new master with just a partial transfer."
                         .into(),
                 );
-                // A master's own stream announces its database after every change of hands. Where we go
-                // back to the history before, its stream goes on where we left it.
+                // A master's stream selects its database after every change of master. If we revert to the previous
+                // history instead, its stream continues where we left it.
                 if !self.feed.lineage.take_back() {
                     self.stream = StreamReader::default();
                 }
@@ -241,26 +243,26 @@ impl Replication {
         self.settle();
     }
 
-    /// The node has loaded its RDB file: connects to the master that the configuration names, if it names one and
-    /// no REPLICAOF came before. There is a history to continue only if the file told of one.
+    /// The node has loaded its RDB file: connects to the master that the configuration names, if it names one and no
+    /// REPLICAOF came before. There is a history to continue only if the file recorded one.
     pub fn follow_from_start(&mut self, now_ms: u64) {
         self.start = Start::Over;
         self.feed.guard.serves_from(now_ms);
         self.with_link(|link| link.begin(now_ms));
     }
 
-    /// The node begins to load its own files. Until [`Replication::follow_from_start`] it connects to nobody, whomever it is
-    /// told to follow.
+    /// Records that the node begins to load its own files. Until [`Replication::follow_from_start`] it connects to no
+    /// master, even if it is told to follow one.
     pub fn load_from_start(&mut self) {
         self.start = Start::Loads;
     }
 
-    /// Whether the node loads its own files.
+    /// Whether the node is loading its own files.
     pub fn is_starting(&self) -> bool {
         self.start != Start::Over
     }
 
-    /// Whether the node was told its role while it loads its own files.
+    /// Whether the node was assigned a role while it is loading its own files.
     pub fn was_told_at_start(&self) -> bool {
         self.start == Start::Told
     }
@@ -285,7 +287,8 @@ impl Replication {
         feed.insync.promoted();
         match continues {
             true => feed.lineage.shift(&mut feed.rng),
-            // Our data are not what that history holds: they differ, or were given up for a payload that never arrived whole.
+            // Our data do not match the old history: they differ, or were dropped for a payload that never arrived in
+            // full.
             false => feed.lineage.renew(&mut feed.rng),
         }
         let (old, limit, new) = (feed.lineage.replid2(), feed.lineage.second_offset(), feed.lineage.replid());
@@ -326,7 +329,7 @@ impl Replication {
         link.is_resumable()
     }
 
-    /// Keeps what depends on the link's state in step with it.
+    /// Updates the state that depends on the link's state.
     fn settle(&mut self) {
         let state = self.link.as_ref().map(ReplicaLink::state);
         let upstream = match state {
@@ -351,7 +354,7 @@ impl Replication {
         self.link.as_ref()
     }
 
-    /// Takes over changed directives of the link.
+    /// Applies changed directives to the link.
     pub fn configure_link(&mut self, config: LinkConfig) {
         self.with_link(|link| link.configure(config));
     }
@@ -414,8 +417,8 @@ impl Replication {
         }
     }
 
-    /// Loading begins. `replaces` says that the old data go now; otherwise (swapdb) they serve until
-    /// the new are complete.
+    /// Loading begins. `replaces` says that the old data are dropped now; otherwise (swapdb) they are served until the
+    /// new are complete.
     pub fn load_starting(&mut self, now_ms: u64, replaces: bool) {
         self.load_is_incomplete = false;
         if replaces {
@@ -433,8 +436,8 @@ impl Replication {
         self.feed.drop_history(now_ms);
     }
 
-    /// The payload is loaded; `db` is what its `repl-stream-db` says. Returns false if the link was
-    /// given up meanwhile, so that what was loaded is nobody's.
+    /// The payload is loaded; `db` is what its `repl-stream-db` says. Returns false if the link was given up meanwhile,
+    /// so that the loaded data belong to no master.
     pub fn load_succeeded(&mut self, now_ms: u64, db: u32) -> bool {
         if self.link.as_ref().is_none_or(|link| !link.is_loading()) {
             return false;
@@ -444,7 +447,7 @@ impl Replication {
         let feed = &mut self.feed;
         match link.load_succeeded(now_ms) {
             Some((replid, offset)) => feed.lineage.adopt(replid, offset),
-            // A master that numbers nothing: what we have from it is a history of its own.
+            // A master without offsets: the data from it start a history of their own.
             None => feed.lineage.adopt(ReplId::random(&mut feed.rng), 0),
         }
         if self.load_is_incomplete {
@@ -476,8 +479,8 @@ impl Replication {
         Some(command)
     }
 
-    /// What was executed since the last unit is now part of our data set: moves the offset over it
-    /// and passes it on. Returns the new offset.
+    /// Marks the commands executed since the last unit as part of our data set: advances the offset over them and
+    /// passes them on. Returns the new offset.
     pub fn finish_unit(&mut self, now_ms: u64) -> u64 {
         let Unit { changes, selected, selects_again } = std::mem::take(&mut self.unit);
         let from = Some(self.stream.db());
@@ -491,12 +494,12 @@ impl Replication {
         offset
     }
 
-    /// The append-only file is on disk up to this offset; `None` if there is no such file.
+    /// Sets the offset up to which the append-only file is on disk; `None` if there is no such file.
     pub fn set_fsynced(&mut self, offset: Option<u64>) {
         self.fsynced = offset;
     }
 
-    /// What the replica vouches for now. The master hears of each change at once.
+    /// Sets the receipt that the replica vouches for now. Each change is sent to the master at once.
     pub fn set_receipt(&mut self, receipt: Option<Receipt>) {
         let receipt = receipt.filter(|_| !self.may_differ());
         if self.receipt != receipt && self.feed.upstream == Upstream::Up {
@@ -505,13 +508,13 @@ impl Replication {
         }
     }
 
-    /// Connects to the master now, if the link pauses.
+    /// Connects to the master now, if the link is waiting to retry.
     pub fn hurry(&mut self, now_ms: u64) {
         self.with_link(|link| link.hurry(now_ms));
     }
 
-    /// The next thing to do on the link to the master. `fsynced` is what [`Replication::set_fsynced`] was told, where nobody
-    /// tells it. What the feed wants comes from `feed.poll_output()`.
+    /// The next action on the link to the master. If `fsynced` is `None`, the value from [`Replication::set_fsynced`]
+    /// is used. The feed's actions come from `feed.poll_output()`.
     pub fn poll_output(&mut self, fsynced: Option<u64>) -> Option<LinkOutput> {
         if let Some(output) = self.parting.pop_front() {
             return Some(output);
@@ -530,7 +533,7 @@ impl Replication {
         }
     }
 
-    /// When `handle_timeout` wants to be called next.
+    /// When `handle_timeout` must be called next.
     pub fn poll_timeout(&self) -> Option<u64> {
         let link = self.link.as_ref().and_then(ReplicaLink::poll_timeout);
         link.into_iter()
@@ -540,7 +543,7 @@ impl Replication {
             .min()
     }
 
-    /// Does what is due. Whatever has arrived is to be handed in first.
+    /// Fires the timers that are due. Input that has arrived must be passed in first.
     pub fn handle_timeout(&mut self, now_ms: u64) {
         self.expire_hold(now_ms);
         self.with_link(|link| link.handle_timeout(now_ms));

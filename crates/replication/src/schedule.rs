@@ -1,10 +1,9 @@
-//! When snapshots for replicas start, and who takes part in which.
+//! When snapshots for replicas start, and which replicas take part in each.
 //!
-//! One snapshot at a time. A replica joins the one under way if that goes to a file and another
-//! replica that can do no more than it waits for the same; otherwise it waits for the next. A
-//! snapshot that goes straight to sockets cannot be joined, which is why it waits a little
-//! (`repl-diskless-sync-delay`) for others to arrive. Filtered snapshots always go to sockets,
-//! lest they replace the data set's own file. These rules are Redis 7.2's.
+//! One snapshot at a time. A replica joins the running one if that goes to a file and it has all the capabilities of
+//! another replica that waits for it; otherwise it waits for the next. A snapshot that goes straight to sockets cannot
+//! be joined, which is why it waits a little (`repl-diskless-sync-delay`) for others to arrive. Filtered snapshots
+//! always go to sockets, so that they do not replace the data set's own file. These rules are Redis 7.2's.
 //!
 //! After a snapshot that could not be written (the disk is full) the next one waits, longer with each
 //! failure in a row (`retry.rs`); the replicas that ask for one meanwhile wait with it.
@@ -16,18 +15,19 @@ use super::lineage::{ReplId, random_hex};
 use super::options::{Capabilities, RdbFilter};
 use super::retry::pause_ms;
 
-/// Shorter than a replica's longest pause, since this one holds up every replica.
+/// The longest delay after a failed snapshot. It is shorter than a replica's longest retry delay, since it holds up
+/// every replica.
 const LONGEST_PAUSE_MS: u64 = 30_000;
 
-/// Where the snapshots stand.
+/// The scheduling state of snapshots for replicas.
 #[derive(Debug, Default)]
 pub(super) struct Snapshot {
     phase: Phase,
-    /// Something else (BGSAVE, an AOF rewrite, a migration) has the one cut that there can be.
+    /// Something else (BGSAVE, an AOF rewrite, a migration) is running the one snapshot that there can be.
     busy: bool,
-    /// Snapshots that failed since one succeeded.
+    /// The number of snapshots that failed since the last success.
     failures: u32,
-    /// None starts before this time.
+    /// No snapshot starts before this time.
     not_before: u64,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct Snapshot {
 enum Phase {
     #[default]
     Idle,
-    /// The driver was asked to cut one.
+    /// The driver was asked to start a snapshot.
     Asked {
         filter: RdbFilter,
         to_sockets: bool,
@@ -52,10 +52,10 @@ struct Running {
     aborted: bool,
 }
 
-/// A snapshot at its cut: who takes it, and how.
+/// A snapshot that has just started: which replicas receive it, and how.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotStart {
-    /// Where it goes.
+    /// The snapshot's destination.
     pub target: SnapshotTarget,
     /// The replicas that take part from the start. With a file, others may join later, and
     /// `SendFile` names them all.
@@ -82,7 +82,7 @@ impl Snapshot {
 }
 
 impl Feed {
-    /// Puts a replica that needs everything on its way.
+    /// Schedules a full sync for a replica.
     pub(super) fn schedule_full_sync(&mut self, now_ms: u64, id: ReplicaId) {
         let text = match &self.snapshot.phase {
             Phase::Running(running) if running.to_sockets => {
@@ -114,8 +114,8 @@ impl Feed {
         self.start_snapshot_if_due(now_ms);
     }
 
-    /// Whether a replica of the snapshot under way can share its place with this one: it holds the
-    /// stream from the cut on, and the snapshot was made for no more than this one can take.
+    /// Whether this replica can join the running snapshot: another replica must hold the stream from the snapshot point
+    /// on, and the snapshot must need no capability that this one lacks.
     fn can_join(&self, id: ReplicaId) -> bool {
         let Phase::Running(running) = &self.snapshot.phase else { return false };
         let Some(options) = self.replicas.get(&id).map(|replica| &replica.options) else { return false };
@@ -145,7 +145,7 @@ impl Feed {
         Some(waiting)
     }
 
-    /// When the next snapshot is to start; `None` if nobody waits or none can start now.
+    /// When the next snapshot is to start; `None` if no replica waits or none can start now.
     pub(super) fn snapshot_due(&self) -> Option<u64> {
         if self.snapshot.busy || !matches!(self.snapshot.phase, Phase::Idle) {
             return None;
@@ -171,9 +171,9 @@ impl Feed {
         self.outputs.push_back(FeedOutput::StartSnapshot { filter, to_sockets });
     }
 
-    /// The driver calls this at the cut, with the engine locked, so that the snapshot holds exactly
-    /// what the stream says up to now. `None` if it was not asked for a snapshot. The effect that
-    /// follows has to be preceded by SELECT ([`Feed::take_select_needed`]).
+    /// The driver calls this at the snapshot point, with the engine locked, so that the snapshot holds exactly what the
+    /// stream says up to now. `None` if it was not asked for a snapshot. The effect that follows has to be preceded by
+    /// SELECT ([`Feed::take_select_needed`]).
     pub fn snapshot_started(&mut self, now_ms: u64) -> Option<SnapshotStart> {
         let Phase::Asked { filter, to_sockets } = self.snapshot.phase else { return None };
         let (replid, position) = (self.lineage.replid(), self.lineage.offset());
@@ -200,7 +200,7 @@ impl Feed {
         Some(SnapshotStart { target, replicas })
     }
 
-    /// No snapshot could be started: whoever waits for one is told so and goes.
+    /// No snapshot could be started: the replicas that wait for one are notified and disconnected.
     pub fn snapshot_failed(&mut self, now_ms: u64) {
         self.snapshot.phase = Phase::Idle;
         self.snapshot.failed(now_ms);
@@ -213,14 +213,15 @@ impl Feed {
         }
     }
 
-    /// The snapshot has ended. To sockets that means that all of it, end mark included, was given to
-    /// every replica that is still there.
+    /// The snapshot has ended. For sockets that means that all of it, end mark included, was given to every replica
+    /// that is still connected.
     pub fn snapshot_finished(&mut self, now_ms: u64, succeeded: bool) {
         let Phase::Running(running) = std::mem::take(&mut self.snapshot.phase) else { return };
         if succeeded {
             self.snapshot.failures = 0;
         } else if !running.to_sockets && !running.aborted {
-            // One to sockets fails by its takers, who know themselves how long to wait.
+            // Back off only for file snapshots: one to sockets fails because of its replicas, which back off by
+            // themselves.
             self.snapshot.failed(now_ms);
         }
         let takers = self.replicas_in(|state| matches!(state, State::WaitEnd(_)));
@@ -247,14 +248,14 @@ impl Feed {
         self.start_snapshot_if_due(now_ms);
     }
 
-    /// The driver says whether something other than replication uses the one cut that there can be.
+    /// Sets whether something other than replication is running the one snapshot that there can be.
     pub fn set_background_busy(&mut self, now_ms: u64, busy: bool) {
         self.snapshot.busy = busy;
         self.start_snapshot_if_due(now_ms);
     }
 
-    /// A snapshot that nobody takes any more is not worth finishing, unless it is in a file that
-    /// also serves as the save that the save points ask for.
+    /// Aborts a snapshot that no replica needs any more, unless it goes to a file that also serves as the save that the
+    /// save points ask for.
     pub(super) fn abort_snapshot_without_takers(&mut self) {
         if !self.replicas_in(|state| matches!(state, State::WaitEnd(_))).is_empty() {
             return;

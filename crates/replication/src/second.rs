@@ -1,4 +1,4 @@
-//! The replica's side of a full synchronisation on two connections; `channels.rs` shows the words.
+//! The replica's side of a full synchronisation on two connections; `channels.rs` shows the messages.
 //!
 //! The link listens to one connection at a time ([`ReplicaLink::listens_to`]). While that is the second, the driver reads the first
 //! ahead, and hands those bytes in when the snapshot is loaded. So the link sees what it sees on one connection: a payload, then
@@ -15,9 +15,9 @@ use super::link::{LinkOutput, ReplicaLink, State, Step, command};
 /// One of the connections to the master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Channel {
-    /// The one that stays.
+    /// The main connection, which stays open.
     First,
-    /// The one for a snapshot.
+    /// The connection for a snapshot.
     Second,
 }
 
@@ -38,14 +38,14 @@ impl Dialect {
     }
 }
 
-/// The reply that is waited for.
+/// The reply that the second connection's handshake waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SecondStep {
     Auth,
     Options,
-    /// Where in which history the snapshot stands.
+    /// The replication id and offset of the snapshot.
     Offset,
-    /// The last two are Valkey's, on the first connection.
+    /// This step and the next are Valkey's, and take place on the first connection.
     Ticket(ReplId, u64),
     Continue(ReplId, u64),
 }
@@ -62,7 +62,7 @@ impl ReplicaLink {
         }
     }
 
-    /// How many bytes of the first connection the driver may hold that the link does not take yet.
+    /// How many bytes of the first connection the driver may buffer before the link consumes them.
     pub fn reads_ahead(&self) -> u64 {
         let waits = self.listens_to() == Channel::Second || (self.is_loading() && self.second.is_some());
         if waits { self.config.ahead_bytes } else { 0 }
@@ -75,7 +75,7 @@ impl ReplicaLink {
     pub(super) fn open_second(&mut self, dialect: Dialect) {
         self.log(Level::Notice, "PSYNC is not possible, initialize RDB channel.".into());
         self.second = Some(dialect);
-        // Until it is known to work.
+        // Count the second connection as failed until it is known to work.
         self.second_failed = true;
         self.put(LinkOutput::ConnectSecond);
         let login = self.config.login();
@@ -101,7 +101,7 @@ impl ReplicaLink {
         }
     }
 
-    /// `None` if the line is not what was waited for.
+    /// Handles a reply of the second connection's handshake. `None` if the line is not the expected one.
     fn take_second_step(&mut self, step: SecondStep, line: &str) -> Option<()> {
         let words: Vec<&str> = line.split([' ', ':']).collect();
         match (step, self.second?, &words[..]) {
@@ -145,7 +145,8 @@ impl ReplicaLink {
     }
 }
 
-/// Reads a place in a history. Offsets are signed numbers in the protocol, which leaves room to count on.
+/// Parses a replication id and offset. Offsets are signed in the protocol, which leaves room for them to grow without
+/// overflow.
 pub(super) fn parse_place(replid: &str, offset: &str) -> Option<(ReplId, u64)> {
     Some((ReplId::parse(replid.as_bytes())?, offset.parse::<i64>().ok()?.try_into().ok()?))
 }

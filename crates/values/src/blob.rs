@@ -15,7 +15,7 @@ use super::rope::{Leaf, Rope};
 
 /// The longest string that is kept in one buffer.
 pub const FLAT_MAX: usize = 64 * 1024;
-/// Bytes of a chunk of a longer string.
+/// The size in bytes of each chunk of a longer string.
 pub const CHUNK: usize = 16 * 1024;
 
 /// A string value that can be changed in place at any length.
@@ -54,17 +54,17 @@ impl Blob {
         }
     }
 
-    /// Whether there is no byte.
+    /// Whether the string is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// What OBJECT ENCODING says of such a string.
+    /// The encoding's name, as OBJECT ENCODING reports it.
     pub fn encoding_name(&self) -> &'static str {
         "raw"
     }
 
-    /// Bytes that the buffers hold, spare capacity included, each shared one in full.
+    /// The memory of the buffers in bytes, including spare capacity. Shared buffers count in full.
     pub fn memory_usage(&self) -> usize {
         match &self.repr {
             Repr::Flat(bytes) => bytes.capacity(),
@@ -104,7 +104,7 @@ impl Blob {
         self.append(&bytes[overlap..]);
     }
 
-    /// Cuts the string off at `len` bytes; does nothing if it is not longer.
+    /// Truncates the string to `len` bytes; does nothing if it is not longer.
     pub fn truncate(&mut self, len: usize) {
         let rope = match &mut self.repr {
             Repr::Flat(bytes) => return bytes.truncate(len),
@@ -127,7 +127,7 @@ impl Blob {
         }
     }
 
-    /// The bytes of a range, copied only if they span chunks. The range is cut to the string.
+    /// The bytes of a range, copied only if they span chunks. The range is clamped to the string.
     pub fn read(&self, range: Range<usize>) -> Cow<'_, [u8]> {
         let mut chunks = self.chunks_in(range.clone());
         let first = chunks.next().unwrap_or_default();
@@ -146,7 +146,7 @@ impl Blob {
         self.chunks_in(0..self.len())
     }
 
-    /// The bytes of a range in order, in pieces. The range is cut to the string.
+    /// The bytes of a range in order, in pieces. The range is clamped to the string.
     pub fn chunks_in(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
         let Range { mut start, end } = range;
         let end = end.min(self.len());
@@ -186,7 +186,7 @@ impl Blob {
         }
     }
 
-    /// Writes over bytes that are there.
+    /// Overwrites existing bytes.
     fn overwrite(&mut self, offset: usize, bytes: &[u8]) {
         let rope = match &mut self.repr {
             Repr::Flat(buffer) => return buffer[offset..offset + bytes.len()].copy_from_slice(bytes),
@@ -235,8 +235,8 @@ fn fill_last(rope: &mut Rope<Chunk>, count: usize, fill: impl FnOnce(&mut Vec<u8
     count - taken
 }
 
-/// Makes room as Redis's strings do, so that a run of appends costs amortised constant time: twice what
-/// is needed. (Its other half, one more MiB from one MiB on, lies beyond what is kept flat.)
+/// Grows the buffer to twice what is needed, as Redis's strings do, so that a run of appends costs amortised constant
+/// time. (Redis's other rule, one more MiB from one MiB on, applies only beyond the sizes that are kept flat.)
 fn grow_like_sds(buffer: &mut Vec<u8>, additional: usize) {
     let needed = buffer.len() + additional;
     if needed > buffer.capacity() {

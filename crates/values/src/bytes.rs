@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use ahash::RandomState;
 
-/// So many tags are compared at once.
+/// The number of tags that are compared at once.
 const TAGS: usize = 64;
 
 /// The hash of a string. Unlike `hash_one` it does not hash the length first: aHash mixes that in anyway.
@@ -23,7 +23,7 @@ pub fn hash_of(hasher: &RandomState, bytes: &[u8]) -> u64 {
 /// Whether two strings are equal.
 #[inline(always)]
 pub fn same(one: &[u8], other: &[u8]) -> bool {
-    /// Both are `N` to 2 `N` bytes long, so their first and last `N` cover them.
+    /// Compares two strings of `N` to 2 `N` bytes by their first and last `N` bytes, which cover them.
     #[inline(always)]
     fn same_ends<const N: usize>(one: &[u8], other: &[u8]) -> bool {
         one.first_chunk::<N>() == other.first_chunk() && one.last_chunk::<N>() == other.last_chunk()
@@ -47,7 +47,7 @@ pub fn same(one: &[u8], other: &[u8]) -> bool {
     }
 }
 
-/// Where `tag` stands in a `range` of `bytes`, counted from the range's start. The range has 64 bytes at most.
+/// The indices of `tag` in a `range` of `bytes`, counted from the range's start. The range has 64 bytes at most.
 #[inline(always)]
 pub fn places_of(tag: u8, bytes: &[u8], range: Range<usize>) -> impl Iterator<Item = usize> + use<> {
     debug_assert!(range.len() <= TAGS && range.end <= bytes.len());
@@ -59,7 +59,7 @@ pub fn places_of(tag: u8, bytes: &[u8], range: Range<usize>) -> impl Iterator<It
     })
 }
 
-/// Where `tag` stands among the first `count` of `tags`. `N` is a multiple of 16 below 64.
+/// The indices of `tag` among the first `count` of `tags`. `N` is a multiple of 16 below 64.
 #[inline(always)]
 pub fn places_among_first<const N: usize>(
     count: usize,
@@ -70,7 +70,7 @@ pub fn places_among_first<const N: usize>(
     places(all_matches(tag, tags) & ((1 << count) - 1))
 }
 
-/// The places of the bits that are set, the lowest first.
+/// The indices of the set bits, the lowest first.
 #[inline(always)]
 fn places(mut found: u64) -> impl Iterator<Item = usize> {
     std::iter::from_fn(move || {
@@ -80,7 +80,7 @@ fn places(mut found: u64) -> impl Iterator<Item = usize> {
     })
 }
 
-/// A bit for each of `tags` that is `tag`, the lowest for the first.
+/// A bit mask of the `tags` that equal `tag`, with the lowest bit for the first.
 fn matches(tag: u8, tags: &[u8]) -> u64 {
     tags.iter().rev().fold(0, |found, other| found << 1 | u64::from(*other == tag))
 }

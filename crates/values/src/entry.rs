@@ -1,8 +1,8 @@
-//! One element as the packed structures hold it: a byte string, or an integer in its place.
+//! One element as the packed structures hold it: a byte string, or an integer that represents one.
 //!
-//! A string that is the canonical decimal form of a 64-bit integer is stored as that integer and
-//! read back as the same string, so clients never see the difference. [`Entry`] is what a read
-//! gives; [`Needle`] is what a search looks for, with its integer reading made once.
+//! A string that is the canonical decimal form of a 64-bit integer is stored as that integer and read back as the same
+//! string, so clients never see the difference. [`Entry`] is what a read returns; [`Needle`] is what a search looks
+//! for, parsed as an integer only once.
 
 use std::borrow::Cow;
 
@@ -49,7 +49,7 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// An element to search for or to store, with its integer reading.
+/// An element to search for or to store, with its integer value if it has one.
 #[derive(Debug, Clone, Copy)]
 pub struct Needle<'a> {
     bytes: &'a [u8],
@@ -57,7 +57,7 @@ pub struct Needle<'a> {
 }
 
 impl<'a> Needle<'a> {
-    /// Reads `bytes` once for all comparisons to come.
+    /// Parses `bytes` once for all later comparisons.
     pub fn new(bytes: &'a [u8]) -> Self {
         Needle { bytes, int: canonical_int(bytes) }
     }
@@ -67,7 +67,7 @@ impl<'a> Needle<'a> {
         self.bytes
     }
 
-    /// The integer whose canonical decimal form the bytes are.
+    /// The integer value, if the bytes are its canonical decimal form.
     pub fn int(&self) -> Option<i64> {
         self.int
     }
@@ -99,7 +99,7 @@ pub fn canonical_int(bytes: &[u8]) -> Option<i64> {
 
 /// Whether no two of `entries` are equal.
 pub fn all_distinct<'a>(entries: impl Iterator<Item = Entry<'a>> + Clone) -> bool {
-    // Their hashes tell in nearly every case, without a copy of any entry.
+    // Compare hashes first: they decide nearly every case, without copying any entry.
     let hasher = ahash::RandomState::with_seeds(1, 2, 3, 4);
     let mut hashes: Vec<u64> =
         entries.clone().map(|entry| entry.with_bytes(|bytes| hasher.hash_one(bytes))).collect();

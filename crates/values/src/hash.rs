@@ -1,7 +1,7 @@
 //! The hash: a listpack of fields and values while small, a persistent hash table beyond.
 //!
-//! The thresholds are Redis's, as OBJECT ENCODING shows them; a hash never goes back to the listpack by losing
-//! fields. A command that adds fields asks [`Hash::prepare_growth`] first, which judges all that it brings.
+//! The thresholds are Redis's, as OBJECT ENCODING shows them; a hash never goes back to the listpack by losing fields.
+//! A command that adds fields calls [`Hash::prepare_growth`] first, which checks all the fields that it adds.
 
 mod expiring;
 #[cfg(test)]
@@ -23,7 +23,7 @@ pub struct HashLimits {
     pub max_listpack_entries: usize,
     /// `hash-max-listpack-value`: the longest field or value in a listpack, in bytes. Default 64.
     pub max_listpack_value: usize,
-    /// Secret of the process, so that nobody can choose fields that collide.
+    /// A per-process secret, so that an attacker cannot choose fields that collide.
     pub hash_seed: u64,
 }
 
@@ -34,7 +34,7 @@ impl HashLimits {
     }
 }
 
-/// A map from fields to values, all of them byte strings. It is one word.
+/// A map from fields to values, all of them byte strings. It is one machine word in size.
 #[derive(Debug, Clone)]
 #[repr(transparent)]
 pub struct Hash {
@@ -43,7 +43,7 @@ pub struct Hash {
 
 /// How the fields are kept.
 enum Repr<Pack, Table> {
-    /// Field, value, field, value, …
+    /// A listpack in which fields and values alternate.
     Packed(Pack),
     Table(Table),
 }
@@ -81,8 +81,8 @@ impl Hash {
         hash
     }
 
-    /// A hash of a loaded listpack, in the form its size asks for. Refuses a field without a value, and one that
-    /// stands twice.
+    /// Builds a hash from a loaded listpack, in the encoding that its size requires. Refuses a field without a value,
+    /// and a duplicate field.
     pub fn from_listpack(pack: ListPack, limits: &HashLimits) -> Result<Self, Corrupt> {
         let corrupt = |what| Corrupt { structure: "listpack of a hash", at: 0, what };
         if !pack.len().is_multiple_of(2) {
@@ -120,17 +120,17 @@ impl Hash {
         }
     }
 
-    /// The listpack, if that is the form: its bytes go into an RDB file as they are.
+    /// The listpack, if the hash has that encoding. Its bytes go into an RDB file unchanged.
     pub fn as_listpack(&self) -> Option<&ListPack> {
         if let Repr::Packed(pack) = self.repr() { Some(pack) } else { None }
     }
 
-    /// How the fields lie in the table, if that is the form.
+    /// Statistics on the table's leaves, if the hash is encoded as a table.
     pub fn table_shape(&self) -> Option<Shape> {
         if let Repr::Table(table) = self.repr() { Some(table.shape()) } else { None }
     }
 
-    /// Bytes that the hash holds; of a large one judged from `samples` leaves (0: all of them).
+    /// The hash's memory in bytes. That of a large one is estimated from `samples` leaves (0: all of them).
     pub fn memory_usage(&self, samples: usize) -> usize {
         let times = self.times().map_or(0, |times| size_of::<Expiring>() + times.memory_usage(samples));
         times
@@ -140,8 +140,8 @@ impl Hash {
             }
     }
 
-    /// Before a command sets `fields_and_values`: a listpack turns into a table at once if they are too many or
-    /// one of them is too long for it.
+    /// Called before a command sets `fields_and_values`: converts a listpack to a table at once if they are too many,
+    /// or one of them is too long for it.
     pub fn prepare_growth(&mut self, fields_and_values: &[&[u8]], limits: &HashLimits) {
         let Repr::Packed(pack) = self.repr() else { return };
         let bytes = fields_and_values.iter().map(|text| text.len()).sum();
@@ -153,7 +153,7 @@ impl Hash {
         }
     }
 
-    /// A listpack turns into a table if a field or value in it is too long for one.
+    /// Converts a listpack to a table if a field or value in it is too long for a listpack.
     pub fn prepare_for_longest(&mut self, limits: &HashLimits) {
         if let Repr::Packed(pack) = self.repr()
             && pack.iter().any(|text| text.byte_len() > limits.max_listpack_value)
@@ -162,7 +162,7 @@ impl Hash {
         }
     }
 
-    /// Sets the value of a field and takes its expiry away; says whether the field is new.
+    /// Sets the value of a field and removes its expiry. Returns whether the field is new.
     #[inline]
     pub fn set(&mut self, field: &[u8], value: &[u8], limits: &HashLimits) -> bool {
         self.persist(field);
@@ -206,7 +206,7 @@ impl Hash {
         }
     }
 
-    /// Starts loading `fields`, for lookups that will follow.
+    /// Prefetches `fields`, for lookups that will follow.
     pub fn prefetch(&self, fields: &[&[u8]]) {
         if let Repr::Table(table) = self.repr() {
             table.prefetch(fields);
@@ -236,7 +236,7 @@ impl Hash {
         }
     }
 
-    /// All fields with their values, in no order that means anything.
+    /// All fields with their values, in no particular order.
     pub fn iter(&self) -> impl Iterator<Item = (Entry<'_>, Entry<'_>)> {
         let (pack, table) = match self.repr() {
             Repr::Packed(pack) => (Some(pairs(pack)), None),
@@ -289,7 +289,7 @@ impl Hash {
         }
     }
 
-    /// The table, made from the listpack.
+    /// Converts the listpack to a table, and returns the table.
     fn become_table(&mut self, limits: &HashLimits) -> &mut HashTrie<Fields> {
         if let Repr::Packed(pack) = self.repr() {
             let mut table = HashTrie::new(limits.hash_seed);

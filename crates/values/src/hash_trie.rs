@@ -34,9 +34,9 @@ use leaf::Leaf;
 
 use crate::bytes::{hash_of, same};
 
-/// Bits of the hash that a branch looks at.
+/// The number of hash bits that each branch level uses.
 const BITS: u32 = 6;
-/// Levels of branches that one 64-bit hash serves; its low 16 bits are left to the tags.
+/// The number of branch levels that one 64-bit hash serves; its low 16 bits are left to the tags.
 const LEVELS_PER_HASH: u32 = 8;
 /// Bits of a position: the part of the hash that orders entries for [`HashTrie::scan`]. It is below 2^53,
 /// so that clients which read a cursor as a floating point number read it exactly.
@@ -44,9 +44,9 @@ const POSITION_BITS: u32 = BITS * LEVELS_PER_HASH;
 
 /// How a key and its value share the bytes of an entry.
 pub trait Layout {
-    /// Bytes of an entry.
+    /// The size in bytes of an entry with this key and value.
     fn entry_len(key: &[u8], value: &[u8]) -> usize;
-    /// Writes an entry to `out`, which is of its length.
+    /// Writes an entry to `out`, which has exactly the entry's length.
     fn write(out: &mut [u8], key: &[u8], value: &[u8]);
     /// Takes an entry apart into key and value.
     fn split(entry: &[u8]) -> (&[u8], &[u8]);
@@ -71,7 +71,7 @@ impl Layout for Members {
     }
 }
 
-/// Entries of a key and a value: the fields of a hash. The key's length stands before it, seven bits a byte.
+/// Entries of a key and a value: the fields of a hash. The key is preceded by its length, seven bits per byte.
 #[derive(Debug, Clone, Copy)]
 pub struct Fields;
 
@@ -124,22 +124,22 @@ impl<L> Clone for HashTrie<L> {
 /// How many entries a table has, in how many leaves, and how many the largest of these has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shape {
-    /// All entries.
+    /// The total number of entries.
     pub entries: usize,
-    /// All leaves.
+    /// The total number of leaves.
     pub leaves: usize,
-    /// Entries of the largest leaf.
+    /// The number of entries in the largest leaf.
     pub largest: usize,
 }
 
-/// What it takes to give an entry a value.
+/// The change that is needed to give an entry a value.
 #[derive(Clone, Copy)]
 enum Change {
-    /// It has that value.
+    /// The entry already has that value.
     Nothing,
     /// The entry at this index of its leaf is overwritten.
     InPlace(usize),
-    /// It is removed and inserted again.
+    /// The entry is removed and inserted again.
     Anew,
 }
 
@@ -177,8 +177,8 @@ struct Hashed<'a> {
 }
 
 impl Hashed<'_> {
-    /// The slot of the key in a branch at `level`. Keys that agree in all the bits of one hash are told
-    /// apart by another of the same key.
+    /// The key's slot in a branch at `level`. Keys that agree in all the bits of one hash are told apart by a further
+    /// hash of the same key.
     #[inline(always)]
     fn slot(&self, level: u32) -> u32 {
         let word = if level < LEVELS_PER_HASH { self.word } else { self.again(level / LEVELS_PER_HASH) };
@@ -195,7 +195,7 @@ impl Hashed<'_> {
     }
 }
 
-/// The bits of a hash that the branch at `level` looks at.
+/// The bits of a hash that the branch at `level` uses.
 #[inline(always)]
 fn slot_of(word: u64, level: u32) -> u32 {
     (word >> (u64::BITS - BITS * (level + 1))) as u32 & 0x3F
@@ -226,7 +226,7 @@ impl<L: Layout> HashTrie<L> {
         self.len() == 0
     }
 
-    /// Whether `key` is there.
+    /// Whether the table contains `key`.
     pub fn contains(&self, key: &[u8]) -> bool {
         self.get(key).is_some()
     }
@@ -245,8 +245,8 @@ impl<L: Layout> HashTrie<L> {
     /// Sets the value of `key`; says whether the key is new.
     pub fn insert(&mut self, key: &[u8], value: &[u8]) -> bool {
         let hashed = self.hasher.hash(key);
-        // Looking first costs little, as the path is then in the cache, and spares a table that shares its
-        // branches with a snapshot the copies where nothing changes.
+        // Look up first: it costs little, as the path is then in the cache, and if nothing changes it avoids copying
+        // branches that a snapshot shares.
         let change = self.root.find::<L>(&hashed).map(|found| Change::to::<L>(value, found));
         match change {
             None => self.root.insert::<L>(&hashed, value, 0),
@@ -289,14 +289,14 @@ impl<L: Layout> HashTrie<L> {
         Iter::new(&self.root)
     }
 
-    /// How the entries lie in the table. Looks at every leaf.
+    /// Statistics on the table's leaves. Visits every leaf.
     pub fn shape(&self) -> Shape {
         let leaves = iter::Leaves::new(&self.root).map(Leaf::len);
         let (leaves, largest) = leaves.fold((0, 0), |(leaves, largest), len| (leaves + 1, len.max(largest)));
         Shape { entries: self.len(), leaves, largest }
     }
 
-    /// Bytes that the table holds, judged from its first `samples` leaves (0: all of them).
+    /// The table's memory in bytes, estimated from its first `samples` leaves (0: all of them).
     pub fn memory_usage(&self, samples: usize) -> usize {
         let samples = if samples == 0 { usize::MAX } else { samples };
         let (mut entries, mut bytes) = (0, 0);

@@ -15,17 +15,18 @@ use rand::Rng;
 use super::Corrupt;
 use super::thin::{Head, Thin};
 
-/// Bytes before the first member.
+/// The size of the header before the first member, in bytes.
 const HEADER: usize = 8;
 
-/// A sorted array of distinct integers. It is one word, whose allocation is always as large as the members need.
+/// A sorted array of distinct integers. It is one machine word, and its allocation is always as large as the members
+/// need.
 #[derive(Clone, PartialEq, Eq)]
 #[repr(transparent)]
 pub struct IntSet {
     bytes: Thin<Header>,
 }
 
-/// Width and count, which give the length.
+/// An intset's header: the width and the count, which give its length.
 #[derive(Debug)]
 pub struct Header;
 
@@ -62,9 +63,9 @@ impl IntSet {
         IntSet { bytes: Thin::new(&Header::of(2, 0)) }
     }
 
-    /// Takes over bytes from a file or a peer after checking the order of all members.
+    /// Builds an intset from the bytes of a file or a peer, after checking the order of all members.
     ///
-    /// An empty intset is refused, as Redis refuses it: a set without members is no key.
+    /// An empty intset is refused, as in Redis: a set without members cannot be a key's value.
     pub fn from_bytes(bytes: impl AsRef<[u8]>) -> Result<Self, Corrupt> {
         let bytes = bytes.as_ref();
         let corrupt = |at, what| Err(Corrupt { structure: "intset", at, what });
@@ -103,17 +104,17 @@ impl IntSet {
         self.len() == 0
     }
 
-    /// What OBJECT ENCODING says of a value in this form.
+    /// The encoding's name, as OBJECT ENCODING reports it.
     pub fn encoding_name(&self) -> &'static str {
         "intset"
     }
 
-    /// Bytes of the allocation.
+    /// The size of the allocation in bytes.
     pub fn memory_usage(&self) -> usize {
         self.bytes.capacity()
     }
 
-    /// Adds a member; says whether it was missing.
+    /// Adds a member. Returns whether it is new.
     pub fn add(&mut self, value: i64) -> bool {
         let index = match self.search(value) {
             Ok(_) => return false,
@@ -206,7 +207,7 @@ impl IntSet {
     }
 }
 
-/// Bytes that a member of this value needs.
+/// The number of bytes needed to store this value.
 fn width_of(value: i64) -> usize {
     if i16::try_from(value).is_ok() {
         2

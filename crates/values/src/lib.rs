@@ -46,11 +46,12 @@ pub struct Corrupt {
     pub structure: &'static str,
     /// Offset of the first byte that is wrong.
     pub at: usize,
-    /// What is wrong there.
+    /// A description of the fault.
     pub what: &'static str,
 }
 
-/// The chunk, to be changed: a copy of it if a frozen value shares it. Unlike `Arc::make_mut` it costs no call otherwise.
+/// Makes a chunk writable, copying it if a frozen value shares it. Unlike `Arc::make_mut`, it costs no function call
+/// otherwise.
 #[inline(always)]
 fn unshared<T: Clone>(chunk: &mut triomphe::Arc<T>) -> &mut T {
     #[cold]

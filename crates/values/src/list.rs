@@ -6,9 +6,9 @@
 //! at half of the limit, so that a list at the limit does not flap.
 //!
 //! A node of a quicklist is a listpack within the same limit, or one element too large to share a node
-//! ([`ListNode::Plain`]), so that no listpack is large and copying one on a write is cheap.
-//! The nodes at the ends have room to grow (`list/ends.rs`). Interior nodes may be compressed (`list/interior.rs`).
-//! So a list shows its elements to a function, and has no iterator.
+//! ([`ListNode::Plain`]), so that no listpack is large and copying one on a write is cheap. The nodes at the ends have
+//! room to grow (`list/ends.rs`). Interior nodes may be compressed (`list/interior.rs`). So a list passes its elements
+//! to a callback, and has no iterator.
 
 mod ends;
 mod interior;
@@ -93,7 +93,7 @@ impl List {
         small.into_iter().chain(quick.into_iter().flatten())
     }
 
-    /// Number of nodes that [`Self::nodes`] gives, found by looking at the branches above them.
+    /// The number of nodes that [`Self::nodes`] yields, counted from the branches above them.
     pub fn node_count(&self) -> usize {
         match self.repr() {
             Repr::Small(_) => 1,
@@ -101,7 +101,7 @@ impl List {
         }
     }
 
-    /// Bytes that the list holds, judged from `samples` nodes (0: all of them).
+    /// The list's memory in bytes, estimated from `samples` nodes (0: all of them).
     pub fn memory_usage(&self, samples: usize) -> usize {
         let rope = match self.repr() {
             Repr::Small(pack) => return pack.memory_usage(),
@@ -109,7 +109,7 @@ impl List {
         };
         let samples = if samples == 0 { usize::MAX } else { samples };
         let (mut elements, mut bytes) = (0, 0);
-        // The ends say little of a list whose interior is compressed.
+        // Sample from the middle: the ends say little about a list whose interior is compressed.
         let from = if rope.leaves().nth(samples.saturating_mul(2)).is_some() { rope.weight() / 2 } else { 0 };
         for (_, node) in rope.leaves_from(from).take(samples) {
             elements += node.weight();
@@ -118,10 +118,11 @@ impl List {
         size_of_val(rope) + (bytes as u128 * rope.weight() as u128 / elements.max(1) as u128) as usize
     }
 
-    /// Turns a small list into a quicklist if `elements` more of `bytes` in all would exceed the limit.
+    /// Converts a small list to a quicklist if `elements` more elements, of `bytes` bytes in total, would exceed the
+    /// limit.
     ///
-    /// Every command that adds elements asks this once for all of them; the adding functions of this
-    /// type do so themselves. LINSERT and LSET ask even when they then add nothing.
+    /// Every command that adds elements calls this once for all of them; the adding functions of this type do so
+    /// themselves. LINSERT and LSET call it even when they then add nothing.
     pub fn prepare_growth(&mut self, bytes: usize, elements: usize, limits: &ListLimits) {
         if let Repr::Small(pack) = self.repr_mut()
             && limits.exceeded_by(pack.as_bytes().len() + bytes, pack.len() + elements)
@@ -172,17 +173,17 @@ impl List {
         }
     }
 
-    /// Takes the first element.
+    /// Removes and returns the first element.
     pub fn pop_front(&mut self, limits: &ListLimits) -> Option<Vec<u8>> {
         self.pop(Towards::Head, limits, |element| element.to_bytes().into_owned())
     }
 
-    /// Takes the last element.
+    /// Removes and returns the last element.
     pub fn pop_back(&mut self, limits: &ListLimits) -> Option<Vec<u8>> {
         self.pop(Towards::Tail, limits, |element| element.to_bytes().into_owned())
     }
 
-    /// Shows `read` the element at one end, if there is one, and removes it.
+    /// Passes the element at one end to `read`, if there is one, and removes it.
     #[inline]
     pub fn pop<R>(
         &mut self,
@@ -201,7 +202,7 @@ impl List {
         Some(result)
     }
 
-    /// Shows `read` the element at `index` from the head, if there is one.
+    /// Passes the element at `index` from the head to `read`, if there is one.
     #[inline]
     pub fn with<R>(&self, index: usize, read: impl FnOnce(Entry<'_>) -> R) -> Option<R> {
         match self.repr() {
@@ -229,7 +230,7 @@ impl List {
     /// Puts an element before the one at `index`; `index == len()` appends.
     ///
     /// # Panics
-    /// If `index > len()`.
+    /// Panics if `index > len()`.
     pub fn insert(&mut self, index: usize, element: &[u8], limits: &ListLimits) {
         assert!(index <= self.len(), "insert({index}) into a list of {}", self.len());
         self.prepare_growth(element.len(), 1, limits);
@@ -282,7 +283,7 @@ impl List {
         removed
     }
 
-    /// Shows `visit` the elements of `range`, which must lie within the list, until it fails.
+    /// Calls `visit` for the elements of `range`, which must lie within the list, until it fails.
     ///
     /// # Errors
     /// The first error of `visit`.
@@ -307,7 +308,7 @@ impl List {
         }
     }
 
-    /// Shows `visit` the elements of `range`, which must lie within the list.
+    /// Calls `visit` for the elements of `range`, which must lie within the list.
     #[inline]
     pub fn for_each(&self, range: Range<usize>, towards: Towards, mut visit: impl FnMut(Entry<'_>)) {
         let Ok(()) = self.try_for_each(range, towards, |element| {
@@ -348,8 +349,8 @@ impl Default for List {
     }
 }
 
-/// Whole nodes that were removed from a list. Freeing many of them takes longer than removing them did, so
-/// whoever removed a large part drops this where that holds nobody up.
+/// Whole nodes that were removed from a list. Freeing many of them takes longer than removing them did, so a caller
+/// that removed a large part drops this where it blocks no client.
 #[derive(Debug, Default)]
 pub struct Removed(Rope<ListNode>);
 
@@ -373,11 +374,11 @@ impl Removed {
 /// A node of a list as it is read: what goes into an RDB file as one string.
 #[derive(Debug, Clone, Copy)]
 pub struct NodeRef<'a> {
-    /// Its bytes as they are kept.
+    /// The node's bytes as they are stored.
     pub bytes: &'a [u8],
-    /// How many they are without compression.
+    /// The node's uncompressed length in bytes.
     pub len: usize,
-    /// Whether they are a listpack; else they are a single element.
+    /// Whether the node is a listpack rather than a single element.
     pub is_packed: bool,
 }
 
@@ -407,9 +408,9 @@ impl<'a> From<&'a ListNode> for NodeRef<'a> {
 /// The direction in which elements are visited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Towards {
-    /// From the last to the first.
+    /// From the last element to the first.
     Head,
-    /// From the first to the last.
+    /// From the first element to the last.
     Tail,
 }
 
@@ -418,7 +419,8 @@ pub enum Towards {
 pub struct Nodes(Rope<ListNode>);
 
 impl Nodes {
-    /// Adds a node at the tail. An empty node is skipped; a node far beyond the limit is cut, so that later writes stay cheap.
+    /// Adds a node at the tail. An empty node is skipped; a node far beyond the limit is split, so that later writes
+    /// stay cheap.
     pub fn push(&mut self, node: ListNode, limits: &ListLimits) {
         for node in node.cut_to_size(limits) {
             self.0.push_back(node);
@@ -426,7 +428,7 @@ impl Nodes {
         }
     }
 
-    /// The list, in the form that its size asks for.
+    /// Finishes loading, and returns the list in the encoding that its size requires.
     pub fn finish(self, limits: &ListLimits) -> List {
         let mut list = List { repr: OneOf::second(ThinBox::new(self.0)) };
         list.become_small(limits, 1);

@@ -27,24 +27,24 @@ use super::Corrupt;
 use super::entry::{Entry, Needle};
 use super::thin::{Head, Thin};
 
-/// Bytes before the first entry.
+/// The size of the header before the first entry, in bytes.
 const HEADER: usize = 6;
-/// Bytes of the header that give the total.
+/// The size of the header's total-length field, in bytes.
 const TOTAL: usize = 4;
 /// The byte after the last entry.
 const END: u8 = 0xFF;
-/// The count that says: too many to be counted here.
+/// The header's count for a listpack with too many entries to count there.
 const COUNT_UNKNOWN: u16 = u16::MAX;
 
-/// A sequence of strings and integers in one run of bytes. It is one word, whose allocation is always as large as the
-/// bytes need.
+/// A sequence of strings and integers in one run of bytes. It is one machine word, and its allocation is always as
+/// large as the bytes need.
 #[derive(Clone, PartialEq, Eq)]
 #[repr(transparent)]
 pub struct ListPack {
     bytes: Thin<Total>,
 }
 
-/// The total at the start of a listpack.
+/// The total-length field at the start of a listpack.
 #[derive(Debug)]
 pub struct Total;
 
@@ -70,7 +70,7 @@ impl ListPack {
         ListPack { bytes: Thin::new(&[HEADER as u8 + 1, 0, 0, 0, 0, 0, END]) }
     }
 
-    /// Takes over bytes from a file or a peer after checking every entry.
+    /// Builds a listpack from the bytes of a file or a peer, after checking every entry.
     pub fn from_bytes(bytes: impl AsRef<[u8]>) -> Result<Self, Corrupt> {
         let bytes = bytes.as_ref();
         encoding::validate(bytes)?;
@@ -105,7 +105,7 @@ impl ListPack {
         &self.bytes
     }
 
-    /// Number of entries. Those of a listpack of 65,535 and more are counted each time.
+    /// The number of entries. In a listpack of 65,535 or more they are counted on each call.
     pub fn len(&self) -> usize {
         match u16::from_le_bytes([self.bytes[TOTAL], self.bytes[TOTAL + 1]]) {
             COUNT_UNKNOWN => self.count(),
@@ -128,12 +128,12 @@ impl ListPack {
         self.bytes.len() == HEADER + 1
     }
 
-    /// What OBJECT ENCODING says of a value in this form.
+    /// The encoding's name, as OBJECT ENCODING reports it.
     pub fn encoding_name(&self) -> &'static str {
         "listpack"
     }
 
-    /// Bytes of the allocation.
+    /// The size of the allocation in bytes.
     pub fn memory_usage(&self) -> usize {
         self.bytes.capacity()
     }
@@ -148,7 +148,7 @@ impl ListPack {
         self.push_back_needle(&Needle::new(element));
     }
 
-    /// Adds an element at the tail whose integer reading is known.
+    /// Adds an element at the tail that was already parsed as an integer or a string.
     pub fn push_back_needle(&mut self, element: &Needle<'_>) {
         self.insert_encoded(self.bytes.len() - 1, &Encoded::of(element));
     }
@@ -166,22 +166,22 @@ impl ListPack {
     /// Puts an element before the one at `index`; `index == len()` appends.
     ///
     /// # Panics
-    /// If `index > len()`.
+    /// Panics if `index > len()`.
     pub fn insert(&mut self, index: usize, element: &[u8]) {
         let at = self.offset_of(index);
         self.insert_encoded(at, &Encoded::of(&Needle::new(element)));
     }
 
-    /// Puts an element in the place of the one at `index`.
+    /// Replaces the element at `index`.
     ///
     /// # Panics
-    /// If `index >= len()`.
+    /// Panics if `index >= len()`.
     pub fn replace(&mut self, index: usize, element: &[u8]) {
         assert!(index < self.len(), "replace({index}) in a listpack of {}", self.len());
         self.replace_at(Position(self.offset_of(index)), element);
     }
 
-    /// Puts an element in the place of the one at `position`.
+    /// Replaces the element at `position`.
     pub fn replace_at(&mut self, position: Position, element: &[u8]) {
         let end = step_forward(&self.bytes, position.0);
         self.splice(position.0, end, &Encoded::of(&Needle::new(element)));
@@ -190,7 +190,7 @@ impl ListPack {
     /// Removes the element at `index`.
     ///
     /// # Panics
-    /// If `index >= len()`.
+    /// Panics if `index >= len()`.
     pub fn remove(&mut self, index: usize) {
         assert!(index < self.len(), "remove({index}) from a listpack of {}", self.len());
         self.remove_at(Position(self.offset_of(index)));
@@ -244,7 +244,7 @@ impl ListPack {
     /// Moves the elements from `index` on into a listpack of their own.
     ///
     /// # Panics
-    /// If `index > len()`.
+    /// Panics if `index > len()`.
     pub fn split_off(&mut self, index: usize) -> ListPack {
         let (from, moved) = (self.offset_of(index), self.len() - index);
         let entries = self.bytes.len() - 1 - from;
@@ -279,7 +279,7 @@ impl ListPack {
         decode(&self.bytes, position.0)
     }
 
-    /// Where the first element equal to `needle` is.
+    /// The position of the first element equal to `needle`.
     pub fn find(&self, needle: &Needle<'_>) -> Option<Position> {
         let (bytes, mut at) = (self.as_bytes(), HEADER);
         while bytes[at] != END {
@@ -292,7 +292,7 @@ impl ListPack {
         None
     }
 
-    /// Where the first of the elements 0, 2, 4, … that equals `needle` is: those that are followed by a value.
+    /// The position of the first key equal to `needle`. Keys are the elements 0, 2, 4, …, each followed by a value.
     pub fn find_key(&self, needle: &Needle<'_>) -> Option<Position> {
         let (bytes, mut at) = (self.as_bytes(), HEADER);
         while bytes[at] != END {
@@ -305,7 +305,7 @@ impl ListPack {
         None
     }
 
-    /// Where the element after the one at `position` is, which must not be the last.
+    /// The position of the element after the one at `position`, which must not be the last.
     pub fn after(&self, position: Position) -> Position {
         let next = step_forward(&self.bytes, position.0);
         debug_assert_ne!(self.bytes[next], END, "nothing follows the last element");
@@ -339,7 +339,7 @@ impl ListPack {
         self.set_count(count);
     }
 
-    /// Puts `entries` entries, whose bytes are given, at `at`.
+    /// Inserts the encoded bytes of `entries` entries at offset `at`.
     fn insert_bytes(&mut self, at: usize, bytes: &[u8], entries: usize) {
         let count = self.len() + entries;
         self.resize(at, 0, bytes.len());
@@ -361,7 +361,7 @@ impl ListPack {
         self.set_count(count);
     }
 
-    /// Makes the `old` bytes at `at` `new` ones, which are still to be written.
+    /// Replaces the `old` bytes at `at` by `new` bytes, which are still to be written.
     #[inline(always)]
     fn resize(&mut self, at: usize, old: usize, new: usize) {
         let total = total_field(self.bytes.len() - old + new);
@@ -407,13 +407,13 @@ pub struct Iter<'a> {
 }
 
 impl Iter<'_> {
-    /// Those from `index` on.
+    /// Restricts the iterator to the elements from `index` on.
     pub fn starting_at(self, index: usize) -> Self {
         let index = index.min(self.left);
         Iter { front: self.offset_of(index), left: self.left - index, ..self }
     }
 
-    /// Those before `end`.
+    /// Restricts the iterator to the elements before `end`.
     pub fn ending_at(self, end: usize) -> Self {
         let end = end.min(self.left);
         Iter { back: self.offset_of(end), left: end, ..self }

@@ -27,14 +27,14 @@ const MIN_SAVED: usize = 4;
 /// The best ratio the format can reach: a three-byte instruction yields at most 264 bytes.
 const MAX_RATIO: usize = MAX_COPY / 3;
 
-/// How much memory a text gets before it is there; from then on as much as there is of it.
+/// The initial allocation for decompressed output. After that it grows by as much as has been produced.
 const FIRST_BYTES: usize = 1 << 20;
 
-/// A compressor with its memory, to be used again and again.
+/// A compressor with its buffers, meant to be reused.
 pub struct Compressor {
-    /// For a hashed prefix, where it was last seen: `base` of then plus the index, zero if never.
+    /// For each hashed prefix, where it was last seen: the `base` at that time plus the index, or zero if never.
     last_seen: Box<[u32; 1 << HASH_BITS]>,
-    /// What is added to an index of the present input to make a table entry.
+    /// The value added to an index of the current input to make a table entry.
     base: u32,
     out: Vec<u8>,
 }
@@ -62,8 +62,8 @@ impl Compressor {
     }
 
     /// Appends the compressed form of `input`, part of a text of `length` bytes whose compressed form begins at `start`
-    /// of `out`. The forms of a text's pieces, one after the other, are a form of the text: a copy never reaches back
-    /// beyond its own piece. Tells whether the whole still saves enough; if not, `out` ends somewhere behind `start`.
+    /// of `out`. The concatenated forms of a text's pieces are a valid form of the text: a copy never reaches back
+    /// beyond its own piece. Returns whether the whole still saves enough; if not, `out` ends somewhere after `start`.
     pub fn compress_onto(&mut self, out: &mut Vec<u8>, input: &[u8], start: usize, length: usize) -> bool {
         let Some(limit) = length.checked_sub(MIN_SAVED).map(|most| start + most) else { return false };
         if self.make_room(input.len()).is_none() {
@@ -75,7 +75,7 @@ impl Compressor {
         let mut misses = 0;
         while at + 4 <= input.len() {
             let Some((from, length)) = self.find(input, at) else {
-                // Where nothing repeats, look at fewer and fewer places.
+                // Where nothing repeats, check fewer and fewer positions.
                 misses += 1;
                 at += 1 + (misses >> 6);
                 continue;
@@ -112,14 +112,14 @@ impl Compressor {
         Some(())
     }
 
-    /// Notes that the prefix at `at` was seen there; tells the entry it replaces.
+    /// Records that the prefix at `at` was seen there. Returns the entry that it replaces.
     fn remember(&mut self, input: &[u8], at: usize) -> u32 {
         let prefix = word(input, at) << 8;
         let slot = &mut self.last_seen[(prefix.wrapping_mul(0x9E37_79B1) >> (32 - HASH_BITS)) as usize];
         std::mem::replace(slot, self.base + at as u32)
     }
 
-    /// The last place within reach that starts with the same three bytes as `at`, and how far they agree.
+    /// The last position within reach that starts with the same three bytes as `at`, and the length of the match.
     fn find(&mut self, input: &[u8], at: usize) -> Option<(usize, usize)> {
         let from = self.remember(input, at).checked_sub(self.base)? as usize;
         if at - from > MAX_DISTANCE || (word(input, from) ^ word(input, at)) << 8 != 0 {
@@ -168,10 +168,10 @@ fn common_prefix(a: &[u8], b: &[u8]) -> usize {
     agree + a[agree..].iter().zip(&b[agree..]).take_while(|(x, y)| x == y).count()
 }
 
-/// The text whose compressed form is `input`, if it is well formed and exactly `length` bytes long.
+/// Decompresses `input`, if it is well formed and yields exactly `length` bytes.
 ///
-/// No more than `length` bytes are taken, only if so much could come out of `input` at all, and those of a long text as
-/// they come out.
+/// At most `length` bytes are allocated, and only if `input` could yield that many at all. A long text is allocated
+/// gradually as it is produced.
 pub fn decompress(input: &[u8], length: usize) -> Option<Vec<u8>> {
     if length / MAX_RATIO > input.len() {
         return None;

@@ -14,9 +14,9 @@
 //! static ALLOCATOR: crate::memory::CountingAllocator = crate::memory::CountingAllocator;
 //! ```
 //!
-//! Invariants of the unsafe code here: [`CountingAllocator`] passes every call through to jemalloc with the
-//! layout it was given; counting neither allocates nor panics. What tells of a refused allocation runs after jemalloc has
-//! answered, so that it may allocate.
+//! Invariants of the unsafe code here: [`CountingAllocator`] passes every call through to jemalloc with the layout it
+//! was given; counting neither allocates nor panics. The callback for a refused allocation runs after jemalloc has
+//! answered, so it may allocate.
 
 #![allow(unsafe_code)]
 
@@ -52,8 +52,8 @@ impl Drop for FlushOnExit {
     }
 }
 
-/// What jemalloc reads at its start: freed pages go back to the system by a thread of its own. Otherwise
-/// whichever thread allocates next would return them, and after a FLUSHALL there may be none for hours.
+/// jemalloc's startup options: a background thread returns freed pages to the system. Otherwise the next thread that
+/// allocates would return them, and after a FLUSHALL there may be none for hours.
 // SAFETY: jemalloc reads this symbol as a pointer to a C string, which it is. Nothing else has its name.
 #[unsafe(export_name = "_rjem_malloc_conf")]
 pub static MALLOC_CONF: &[u8; 23] = b"background_thread:true\0";
@@ -65,7 +65,7 @@ pub struct CountingAllocator;
 unsafe impl GlobalAlloc for CountingAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds `realloc`'s contract, and the arguments are passed on unchanged.
         let p = unsafe { Jemalloc.alloc(layout) };
         if p.is_null() {
             refused(layout.size());
@@ -77,7 +77,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds `realloc`'s contract, and the arguments are passed on unchanged.
         let p = unsafe { Jemalloc.alloc_zeroed(layout) };
         if p.is_null() {
             refused(layout.size());
@@ -90,13 +90,13 @@ unsafe impl GlobalAlloc for CountingAllocator {
     #[inline]
     unsafe fn dealloc(&self, p: *mut u8, layout: Layout) {
         count(-(usable_bytes(layout) as isize));
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds `realloc`'s contract, and the arguments are passed on unchanged.
         unsafe { Jemalloc.dealloc(p, layout) }
     }
 
     #[inline]
     unsafe fn realloc(&self, p: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds `realloc`'s contract, and the arguments are passed on unchanged.
         let moved = unsafe { Jemalloc.realloc(p, layout, new_size) };
         if moved.is_null() {
             refused(new_size);
@@ -109,18 +109,18 @@ unsafe impl GlobalAlloc for CountingAllocator {
     }
 }
 
-/// Who tells the log that there is no more memory, and whether that has happened.
+/// The callback that logs an out-of-memory condition, and whether it has been called.
 static TELL: OnceLock<fn(usize)> = OnceLock::new();
 static REFUSED: AtomicBool = AtomicBool::new(false);
 
-/// Has `tell` called with the size of the first allocation that the system refuses. The program ends right after that,
-/// and would otherwise say why on standard error alone.
+/// Registers `tell` to be called with the size of the first allocation that the system refuses. The program ends right
+/// after that, and would otherwise report the cause only on standard error.
 pub fn on_refusal(tell: fn(usize)) {
-    // The first one stays.
+    // If a callback is already set, keep it.
     let _ = TELL.set(tell);
 }
 
-/// An allocation failed. What tells of it allocates itself, so it is called once.
+/// Reports a failed allocation. The callback itself allocates, so it is called only once.
 #[cold]
 fn refused(size: usize) {
     if let Some(tell) = TELL.get()
@@ -145,8 +145,8 @@ fn count(delta: isize) {
 fn publish() {
     flush();
     if !WILL_FLUSH.replace(true) {
-        // Registering the destructor may allocate; the flag set before keeps that from coming back here. A
-        // thread already past its destructors has nobody left to flush for it, which costs less than one batch.
+        // Registering the destructor may allocate; the flag set before prevents recursion. A thread that is already
+        // past its destructors is never flushed, which loses less than one batch.
         let _ = ON_EXIT.try_with(|_| ());
     }
 }
@@ -182,14 +182,14 @@ pub fn reset_peak() {
 /// The bytes that jemalloc sets aside for `layout`.
 #[inline]
 pub fn usable_bytes(layout: Layout) -> usize {
-    /// Up to this alignment a size class is aligned by itself.
+    /// Up to this alignment, a size class is naturally aligned.
     const NATURAL_ALIGN: usize = 16;
     if layout.align() <= NATURAL_ALIGN {
         size_class(layout.size().max(layout.align()))
     } else {
         let flags = tikv_jemalloc_sys::MALLOCX_ALIGN(layout.align());
-        // SAFETY: nallocx only computes; a layout's size is not zero where it stands for an allocation, and
-        // `max` keeps that for any other.
+        // SAFETY: nallocx only computes; the size of a real allocation's layout is not zero, and `max` ensures that for
+        // any other.
         unsafe { tikv_jemalloc_sys::nallocx(layout.size().max(1), flags) }
     }
 }
@@ -236,15 +236,15 @@ pub const fn class_size(index: u32) -> usize {
 /// jemalloc's own figures, in bytes, for INFO memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AllocatorFigures {
-    /// Handed out to the program.
+    /// Bytes handed out to the program.
     pub allocated: usize,
-    /// In pages of which at least a part is handed out.
+    /// Bytes in pages of which at least a part is handed out.
     pub active: usize,
-    /// In physical memory, jemalloc's own data and unreturned pages included.
+    /// Bytes in physical memory, including jemalloc's own data and unreturned pages.
     pub resident: usize,
-    /// In address space that is kept for reuse without physical memory behind it.
+    /// Bytes of address space that are kept for reuse without physical memory behind them.
     pub retained: usize,
-    /// In jemalloc's own data structures.
+    /// Bytes in jemalloc's own data structures.
     pub metadata: usize,
 }
 
@@ -263,8 +263,8 @@ pub fn allocator_figures() -> Result<AllocatorFigures, tikv_jemalloc_ctl::Error>
     })
 }
 
-/// Whether jemalloc returns freed pages by a thread of its own. [`MALLOC_CONF`] has it do so from the start, but a
-/// process that goes to the background loses its threads, and has to ask for this one again.
+/// Sets whether jemalloc returns freed pages from a background thread. [`MALLOC_CONF`] turns that on from the start,
+/// but a process that daemonizes loses its threads, and has to request this one again.
 ///
 /// # Errors
 /// jemalloc's error if it cannot start threads.
@@ -272,11 +272,11 @@ pub fn set_background_purging(on: bool) -> Result<(), tikv_jemalloc_ctl::Error> 
     background_thread::write(on)
 }
 
-/// Has all unused pages returned to the system now (MEMORY PURGE). That takes up to tenths of a second per gigabyte,
-/// and who asks may hold what others wait for. So a thread does it, one at a time.
+/// Returns all unused pages to the system now (MEMORY PURGE). That takes up to tenths of a second per gigabyte, and the
+/// caller may hold a lock that others wait for. So a separate thread does it, one at a time.
 ///
 /// # Errors
-/// The system's error if there can be no thread.
+/// The system's error if no thread can be started.
 pub fn purge() -> Result<(), std::io::Error> {
     static UNDER_WAY: AtomicBool = AtomicBool::new(false);
     if UNDER_WAY.swap(true, Relaxed) {
@@ -302,19 +302,19 @@ fn purge_now() -> Result<(), std::io::Error> {
     if errno == 0 { Ok(()) } else { Err(std::io::Error::from_raw_os_error(errno)) }
 }
 
-/// How many lookups wait for memory together.
+/// The number of lookups that are prefetched together.
 pub const LOOK_AHEAD: usize = 16;
 
-/// What is kept of each of those lookups between two steps.
+/// The state that each of the jointly prefetched lookups keeps between two steps.
 pub type Ahead<T> = smallvec::SmallVec<[T; LOOK_AHEAD]>;
 
-/// Starts loading all cache lines of `value`, up to a page of them.
+/// Prefetches all cache lines of `value`, up to a page of them.
 #[inline]
 pub fn prefetch_whole<T: ?Sized>(value: &T) {
     prefetch_bytes(std::ptr::from_ref(value).cast(), size_of_val(value));
 }
 
-/// The same for `len` bytes from `start` on, which need not be valid.
+/// Prefetches the cache lines of `len` bytes from `start` on, which need not be valid.
 #[inline(always)]
 pub fn prefetch_bytes(start: *const u8, len: usize) {
     const LINE: usize = 64;
@@ -326,14 +326,14 @@ pub fn prefetch_bytes(start: *const u8, len: usize) {
     }
 }
 
-/// Starts loading bytes that `memcmp` will compare. It reads a whole register, however few they are.
+/// Prefetches bytes that `memcmp` will compare. `memcmp` reads a whole register, however few they are.
 #[inline]
 pub fn prefetch_compared(bytes: &[u8]) {
     const REGISTER: usize = 32;
     prefetch_bytes(bytes.as_ptr(), bytes.len().max(REGISTER));
 }
 
-/// Starts loading the cache line at `p`, which need not be valid.
+/// Prefetches the cache line at `p`, which need not be valid.
 #[inline]
 pub fn prefetch<T>(p: *const T) {
     #[cfg(target_arch = "x86_64")]
@@ -418,7 +418,7 @@ mod tests {
         .unwrap();
         assert_eq!(used() - before, 32_000);
         for p in blocks {
-            // SAFETY: allocated above with the same layout, and released once.
+            // SAFETY: the pointer was allocated above with the same layout, and is released once.
             unsafe { CountingAllocator.dealloc(p as *mut u8, layout) };
         }
         assert_eq!(used(), before);

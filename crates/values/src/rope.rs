@@ -1,4 +1,4 @@
-//! A sequence cut into weighted leaves, under a balanced tree of reference-counted branches.
+//! A sequence split into weighted leaves, under a balanced tree of reference-counted branches.
 //!
 //! Long strings and long lists are ropes: the leaves are 16 KiB of bytes or a listpack, the
 //! weight is what the value counts in (bytes, elements), and every branch knows the weight of each
@@ -10,7 +10,7 @@
 //! - all leaves lie at one depth; a branch has 1 to [`FANOUT`] children; a root branch has at
 //!   least 2;
 //! - a child's recorded weight is the sum of the weights under it;
-//! - no leaf weighs nothing.
+//! - no leaf has a weight of zero.
 //!
 //! Balance is kept as in a B+-tree: a branch that outgrows its limit is split, and one that
 //! loses children is merged with a neighbour when both fit in one. Growth at either end splits off the
@@ -26,14 +26,14 @@ use triomphe::Arc;
 
 use super::unshared;
 
-/// Most children of a branch.
+/// The maximum number of children of a branch.
 const FANOUT: usize = 32;
-/// A branch with fewer children looks for a neighbour to merge with.
+/// A branch with fewer children than this tries to merge with a neighbour.
 const SPARSE: usize = FANOUT / 4;
 
-/// What a rope is made of.
+/// The leaf type of a rope.
 pub trait Leaf: Clone {
-    /// What the leaf adds to the offsets behind it: bytes of a string, elements of a list.
+    /// The leaf's contribution to the offsets after it: bytes of a string, elements of a list.
     fn weight(&self) -> usize;
 }
 
@@ -64,7 +64,7 @@ impl<L> Clone for Child<L> {
 }
 
 impl<L: Leaf> Rope<L> {
-    /// What a leaf costs beside what it owns itself: reference count, the leaf, its place in a branch.
+    /// A leaf's memory overhead besides what it owns: reference count, the leaf itself, and its entry in a branch.
     pub const LEAF_OVERHEAD: usize = size_of::<usize>() + size_of::<Node<L>>() + size_of::<Child<L>>();
 
     /// A rope without leaves.
@@ -77,12 +77,12 @@ impl<L: Leaf> Rope<L> {
         self.root.as_ref().map_or(0, |root| root.weight)
     }
 
-    /// Number of leaves, found by looking at the branches above them.
+    /// The number of leaves, counted from the branches above them.
     pub fn leaf_count(&self) -> usize {
         self.root.as_ref().map_or(0, |root| root.leaf_count(self.height))
     }
 
-    /// The leaf, if there is but one.
+    /// The only leaf, if there is exactly one.
     pub fn only_leaf(&self) -> Option<&L> {
         if self.height == 0 { self.first() } else { None }
     }
@@ -128,10 +128,10 @@ impl<L: Leaf> Rope<L> {
         }
     }
 
-    /// Lets `change` work on the leaf that holds `offset` and settles the weights above it; a
-    /// leaf that weighs nothing afterwards is removed. `None` if `offset` lies behind the end.
+    /// Applies `change` to the leaf that holds `offset`, and updates the weights above it; a leaf whose weight becomes
+    /// zero is removed. `None` if `offset` lies beyond the end.
     ///
-    /// It copies what a frozen copy still shares.
+    /// Nodes that a frozen copy still shares are copied first.
     pub fn update<R>(&mut self, offset: usize, change: impl FnOnce(&mut L, usize) -> R) -> Option<R> {
         let root = self.root.as_mut().filter(|root| offset < root.weight)?;
         let result = root.update(offset, change);
@@ -143,17 +143,17 @@ impl<L: Leaf> Rope<L> {
         Some(result)
     }
 
-    /// The first leaf, for a change by which its weight grows by exactly `gain`, and stays above 0. It is the short way for
-    /// [`Rope::update`]: the weights are settled on the way down.
+    /// The first leaf, for a change by which its weight grows by exactly `gain`, and stays above 0. This is a fast path
+    /// for [`Rope::update`]: the weights are updated on the way down.
     ///
     /// # Panics
-    /// If there is no leaf.
+    /// Panics if there is no leaf.
     #[inline(always)]
     pub fn first_mut(&mut self, gain: isize) -> &mut L {
         self.outermost_mut(<[_]>::first_mut, gain)
     }
 
-    /// The same for the last leaf.
+    /// The last leaf, for a change by which its weight grows by exactly `gain`, and stays above 0.
     #[inline(always)]
     pub fn last_mut(&mut self, gain: isize) -> &mut L {
         self.outermost_mut(<[_]>::last_mut, gain)
@@ -208,7 +208,7 @@ impl<L: Leaf> Rope<L> {
     /// Adds a leaf before the one that begins at `offset`; `offset == weight()` appends.
     ///
     /// # Panics
-    /// If `offset` is not where a leaf begins.
+    /// Panics if `offset` is not where a leaf begins.
     pub fn insert(&mut self, offset: usize, leaf: L) {
         self.insert_child(offset, Child::leaf(leaf));
     }
@@ -226,11 +226,11 @@ impl<L: Leaf> Rope<L> {
         Some(removed.into_leaf())
     }
 
-    /// Takes away the leaves from `offset` on, as a rope of their own. Takes the time of a few writes,
-    /// however many leaves there are; dropping many takes longer, and can be done elsewhere.
+    /// Splits off the leaves from `offset` on, as a rope of their own. Takes the time of a few writes, however many
+    /// leaves there are; dropping many takes longer, and can be done elsewhere.
     ///
     /// # Panics
-    /// If `offset` is neither where a leaf begins nor the end.
+    /// Panics if `offset` is neither where a leaf begins nor the end.
     pub fn split_off(&mut self, offset: usize) -> Rope<L> {
         let Some(root) = self.root.take() else {
             assert_eq!(offset, 0, "offset {offset} is behind the end");
@@ -252,7 +252,7 @@ impl<L: Leaf> Rope<L> {
             Ordering::Greater => (left.attach_back(self.height, right, other.height), self.height),
             Ordering::Equal => (Some(right), self.height),
             Ordering::Less => {
-                // The taller rope is on the right, so it takes in the left one.
+                // The taller rope is on the right, so the left one is attached to it.
                 let left = std::mem::replace(left, right);
                 let root = self.root.as_mut().expect("it was replaced, not taken");
                 (root.attach_front(other.height, left, self.height), other.height)
@@ -322,7 +322,7 @@ impl<L: Leaf> Rope<L> {
         self.height += 1;
     }
 
-    /// A rope of what was a part of a branch of `height`.
+    /// Builds a rope from some children of a branch of `height`.
     fn of_children(children: Vec<Child<L>>, height: usize) -> Self {
         if children.is_empty() {
             return Self::new();
@@ -332,7 +332,7 @@ impl<L: Leaf> Rope<L> {
         rope
     }
 
-    /// Takes away root branches with a single child.
+    /// Removes root branches that have a single child.
     fn lower(&mut self) {
         while let Some(root) = &self.root {
             match &*root.node {
@@ -427,8 +427,8 @@ impl<L: Leaf> Child<L> {
         }
     }
 
-    /// Inserts a leaf into a branch. Where the branch would grow too wide, it keeps the front part and
-    /// gives back the rest as a branch of the same height.
+    /// Inserts a leaf into a branch. If the branch would grow too wide, it keeps the front part and returns the rest as
+    /// a branch of the same height.
     fn insert(&mut self, offset: usize, child: Child<L>) -> Option<Child<L>> {
         let (at_front, at_back) = (offset == 0, offset == self.weight);
         self.weight += child.weight;
@@ -452,7 +452,7 @@ impl<L: Leaf> Child<L> {
         self.split_if_wide(keep)
     }
 
-    /// Where a branch has become too wide, keeps the first `keep` children and gives back the others.
+    /// If a branch has become too wide, keeps the first `keep` children and returns the others.
     fn split_if_wide(&mut self, keep: usize) -> Option<Child<L>> {
         if self.width() <= FANOUT {
             return None;
@@ -462,7 +462,7 @@ impl<L: Leaf> Child<L> {
         Some(rest)
     }
 
-    /// Adds a lower subtree behind all that is in a branch; gives back what no longer fits.
+    /// Adds a lower subtree at the end of a branch. Returns what no longer fits.
     fn attach_back(&mut self, height: usize, child: Child<L>, child_height: usize) -> Option<Child<L>> {
         self.weight += child.weight;
         let children = self.children_mut();
@@ -477,7 +477,7 @@ impl<L: Leaf> Child<L> {
         self.split_if_wide(keep)
     }
 
-    /// Adds a lower subtree before all that is in a branch; gives back what no longer fits.
+    /// Adds a lower subtree at the start of a branch. Returns what no longer fits.
     fn attach_front(&mut self, height: usize, child: Child<L>, child_height: usize) -> Option<Child<L>> {
         self.weight += child.weight;
         let children = self.children_mut();
@@ -549,7 +549,8 @@ fn settle<L: Leaf>(children: &mut Vec<Child<L>>, index: usize) {
     children[left].children_mut().append(right.children_mut());
 }
 
-/// [`child_at`] among children of `weight` in all, at once for the last one: queues and streams work there.
+/// [`child_at`] for children with a total weight of `weight`, with a shortcut for the last one, where queues and
+/// streams work.
 #[inline]
 fn child_near_end<L>(children: &[Child<L>], weight: usize, offset: usize) -> (usize, usize) {
     let last = children.len() - 1;

@@ -29,8 +29,8 @@ impl Schedule {
         self.0.score(name).map(|at_ms| at_ms as i64)
     }
 
-    /// Gives a name a time, which is brought between 1 and [`LATEST_MS`]: files take 0 for no time. The secret `hash_seed` keys
-    /// the table of a large schedule.
+    /// Sets a name's time, clamped between 1 and [`LATEST_MS`] because files use 0 for no time. The secret `hash_seed`
+    /// keys the table of a large schedule.
     pub fn set(&mut self, name: &[u8], at_ms: i64, hash_seed: u64) {
         self.0.insert(name, at_ms.clamp(1, LATEST_MS) as f64, &SortedSetLimits::with_seed(hash_seed));
     }
@@ -50,7 +50,7 @@ impl Schedule {
         self.0.count_before(&Bound::of_score(now_ms as f64, false))
     }
 
-    /// Bytes that it holds; of a large one judged from `samples` leaves (0: all of them).
+    /// The schedule's memory in bytes. That of a large one is estimated from `samples` leaves (0: all of them).
     pub fn memory_usage(&self, samples: usize) -> usize {
         self.0.memory_usage(samples)
     }

@@ -24,7 +24,7 @@ pub struct SetLimits {
     pub max_listpack_entries: usize,
     /// `set-max-listpack-value`: the longest member of a listpack, in bytes. Default 64.
     pub max_listpack_value: usize,
-    /// Secret of the process, so that nobody can choose members that collide.
+    /// A per-process secret, so that an attacker cannot choose members that collide.
     pub hash_seed: u64,
 }
 
@@ -44,7 +44,7 @@ impl SetLimits {
     }
 }
 
-/// A collection of distinct byte strings. It is one word.
+/// A collection of distinct byte strings. It is one machine word in size.
 #[derive(Debug, Clone)]
 #[repr(transparent)]
 pub struct Set {
@@ -79,7 +79,7 @@ impl Set {
         }
     }
 
-    /// A set of a loaded intset, in the form its size asks for.
+    /// Builds a set from a loaded intset, in the encoding that its size requires.
     pub fn from_intset(ints: IntSet, limits: &SetLimits) -> Self {
         let mut set = Set { repr: OneOf::third(ints) };
         if set.len() > limits.intset_entries() {
@@ -88,7 +88,7 @@ impl Set {
         set
     }
 
-    /// A set of a loaded listpack, in the form its size asks for. Refuses one that names a member twice.
+    /// Builds a set from a loaded listpack, in the encoding that its size requires. Refuses a duplicate member.
     pub fn from_listpack(pack: ListPack, limits: &SetLimits) -> Result<Self, Corrupt> {
         if !all_distinct(pack.iter()) {
             return Err(Corrupt {
@@ -127,22 +127,22 @@ impl Set {
         }
     }
 
-    /// The intset, if that is the form: its bytes go into an RDB file as they are.
+    /// The intset, if the set has that encoding. Its bytes go into an RDB file unchanged.
     pub fn as_intset(&self) -> Option<&IntSet> {
         if let Ints(ints) = self.repr.get() { Some(ints) } else { None }
     }
 
-    /// The listpack, if that is the form: its bytes go into an RDB file as they are.
+    /// The listpack, if the set has that encoding. Its bytes go into an RDB file unchanged.
     pub fn as_listpack(&self) -> Option<&ListPack> {
         if let Packed(pack) = self.repr.get() { Some(pack) } else { None }
     }
 
-    /// How the members lie in the table, if that is the form.
+    /// Statistics on the table's leaves, if the set is encoded as a table.
     pub fn table_shape(&self) -> Option<Shape> {
         if let Table(table) = self.repr.get() { Some(table.shape()) } else { None }
     }
 
-    /// Bytes that the set holds; of a large one judged from `samples` leaves (0: all of them).
+    /// The set's memory in bytes. That of a large one is estimated from `samples` leaves (0: all of them).
     pub fn memory_usage(&self, samples: usize) -> usize {
         match self.repr.get() {
             Ints(ints) => ints.memory_usage(),
@@ -151,8 +151,8 @@ impl Set {
         }
     }
 
-    /// Before a command adds `adding` members: a small form whose limit that number alone exceeds turns into a
-    /// table at once.
+    /// Called before a command adds `adding` members: converts a small encoding to a table at once if that number alone
+    /// exceeds its limit.
     pub fn prepare_growth(&mut self, adding: usize, limits: &SetLimits) {
         let limit = match self.repr.get() {
             Ints(_) => limits.max_intset_entries,
@@ -164,7 +164,7 @@ impl Set {
         }
     }
 
-    /// Adds a member; says whether it was missing.
+    /// Adds a member. Returns whether it is new.
     #[inline]
     pub fn add(&mut self, member: &[u8], limits: &SetLimits) -> bool {
         match self.repr.get_mut() {
@@ -198,14 +198,14 @@ impl Set {
         }
     }
 
-    /// Starts loading `members`, for lookups that will follow.
+    /// Prefetches `members`, for lookups that will follow.
     pub fn prefetch(&self, members: &[&[u8]]) {
         if let Table(table) = self.repr.get() {
             table.prefetch(members);
         }
     }
 
-    /// All members, in no order that means anything.
+    /// All members, in no particular order.
     pub fn iter(&self) -> impl Iterator<Item = Entry<'_>> {
         let (ints, pack, table) = match self.repr.get() {
             Ints(ints) => (Some(ints.iter().map(Entry::Int)), None, None),
@@ -254,8 +254,8 @@ impl Set {
         }
     }
 
-    /// Turns the set into an intset if all members are integers and few enough, as SINTERSTORE and its kin leave
-    /// their result; says whether it is one now.
+    /// Converts the set to an intset if all members are integers and few enough, as SINTERSTORE and similar commands do
+    /// with their result. Returns whether it is an intset now.
     pub fn become_intset(&mut self, limits: &SetLimits) -> bool {
         if self.as_intset().is_some() {
             return true;
@@ -314,7 +314,7 @@ impl Set {
         }
     }
 
-    /// The table, made from the small form.
+    /// Converts the small encoding to a table, and returns the table.
     fn become_table(&mut self, limits: &SetLimits) -> &mut HashTrie<Members> {
         let mut table = table(limits);
         for member in self.iter() {

@@ -1,4 +1,4 @@
-//! Counts steps of work in tests, which show by them that a job's cost grows no faster than the job.
+//! Counts steps of work, so that tests can show that a job's cost grows no faster than the job.
 //!
 //! Time would be no measure on a busy machine. So code calls [`step`] where it visits one of many things, and collections of the
 //! standard library get [`Counted`] keys, whose comparisons are steps. Outside of tests neither costs anything.
@@ -16,14 +16,14 @@ pub fn step() {
     steps(1);
 }
 
-/// Counts several steps, as where so many items are moved.
+/// Counts several steps, for example when that many items are moved.
 #[inline(always)]
 pub fn steps(_count: usize) {
     #[cfg(any(test, feature = "testing"))]
     STEPS.set(STEPS.get() + _count as u64);
 }
 
-/// The steps that `work` takes on this thread.
+/// The number of steps that `work` takes on this thread.
 #[cfg(any(test, feature = "testing"))]
 pub fn steps_of(work: impl FnOnce()) -> u64 {
     let before = STEPS.get();
@@ -39,7 +39,7 @@ pub fn assert_proportional(size: usize, job: impl Fn(usize) -> u64) {
     assert!(small > 0 && large <= 15 * small, "{small} steps for {size}, and {large} for ten times as many");
 }
 
-/// A key whose comparisons are steps.
+/// A key whose comparisons count as steps.
 #[derive(Clone, Copy, Debug)]
 pub struct Counted<T>(pub T);
 

@@ -1,8 +1,8 @@
 //! Values of one word: packed bytes that know their own length, boxes, and the choice between them.
 //!
 //! There are millions of small values, so a value must not cost more than its contents. A `Vec` has a length and a
-//! capacity beside its pointer, and needs a place for all three. What is here is a pointer alone, and it need
-//! not be aligned, so that it lies in the object right behind the key:
+//! capacity beside its pointer, and needs room for all three. The types here are a pointer alone, which need not be
+//! aligned, so that it lies in the object right after the key:
 //!
 //! ```text
 //! object: | header | key | word |          a hash of ten fields: 32 bytes here,
@@ -34,14 +34,14 @@ use super::intset::{self, IntSet};
 use super::listpack::{self, ListPack};
 use crate::memory::size_class;
 
-/// The bits of a word that are no address.
+/// The mask of a word's tag bits, which are not part of the address.
 const TAG_BITS: usize = 3;
 
-/// How a packed structure tells its own length.
+/// The header from which a packed structure's length is read.
 pub trait Head {
-    /// Tells the structure from others in a [`OneOf`]: 0 to 3.
+    /// Distinguishes the structure from others in a [`OneOf`]: 0 to 3.
     const TAG: usize;
-    /// Bytes of the head. No structure is shorter.
+    /// The size of the head in bytes. No structure is shorter.
     const BYTES: usize;
     /// The length of the whole structure, in bytes.
     fn len(head: &[u8]) -> usize;
@@ -56,7 +56,7 @@ pub struct Thin<H: Head> {
 
 // SAFETY: the allocation belongs to this value alone, and a shared one is only read.
 unsafe impl<H: Head> Send for Thin<H> {}
-// SAFETY: as above.
+// SAFETY: a `OneOf` owns an `A`, a `B` or a `C`.
 unsafe impl<H: Head> Sync for Thin<H> {}
 
 /// The address in a word, without the tag.
@@ -69,7 +69,7 @@ impl<H: Head> Thin<H> {
     /// A copy of a whole structure.
     ///
     /// # Panics
-    /// If the head of `bytes` gives another length than they have.
+    /// Panics if the head of `bytes` gives a length other than theirs.
     pub fn new(bytes: &[u8]) -> Self {
         assert_eq!(H::len(&bytes[..H::BYTES]), bytes.len(), "the head tells the length");
         let layout = Self::layout(bytes.len());
@@ -86,18 +86,18 @@ impl<H: Head> Thin<H> {
         Layout::from_size_align(size_class(len), 8).expect("no structure is half the address space long")
     }
 
-    /// The bytes behind the head, to be changed in place.
+    /// The bytes after the head, to be changed in place.
     pub fn body_mut(&mut self) -> &mut [u8] {
         let len = self.len();
         // SAFETY: these bytes are initialised and belong to this value alone, and none of them gives the length.
         unsafe { std::slice::from_raw_parts_mut(address(self.word).add(H::BYTES), len - H::BYTES) }
     }
 
-    /// Puts `new` bytes, all of them zero or what was there, in the place of the `old` ones at `at`, and changes the
+    /// Replaces the `old` bytes at `at` by `new` bytes, each of which is zero or keeps its old value, and changes the
     /// head to `head`.
     ///
     /// # Panics
-    /// If the bytes are not there or belong to the head, or if `head` does not give the new length.
+    /// Panics if the bytes are out of range or belong to the head, or if `head` does not give the new length.
     #[inline(always)]
     pub fn splice(&mut self, at: usize, old: usize, new: usize, head: &[u8]) {
         let len = self.len();
@@ -109,8 +109,8 @@ impl<H: Head> Thin<H> {
             self.reallocate(len, new_len);
         }
         let start = address(self.word);
-        // SAFETY: the allocation has room for the longer of both lengths. The tail moves within it; what lies between
-        // the old bytes and the tail's new place is written where it may never have been.
+        // SAFETY: the allocation has room for the longer of both lengths. The tail moves within it; the gap between the
+        // old bytes and the tail's new position is zeroed, since it may be uninitialised.
         unsafe {
             ptr::copy(start.add(tail), start.add(at + new), len - tail);
             if new > old {
@@ -123,7 +123,7 @@ impl<H: Head> Thin<H> {
         }
     }
 
-    /// Makes the allocation, now of the class of `len`, one of the class of `new_len`.
+    /// Resizes the allocation from the size class of `len` to that of `new_len`.
     #[inline]
     fn reallocate(&mut self, len: usize, new_len: usize) {
         if len.max(new_len) > size_class(len.min(new_len)) {
@@ -140,7 +140,7 @@ impl<H: Head> Thin<H> {
         self.word = start.map_addr(|address| address | H::TAG);
     }
 
-    /// Bytes of the allocation.
+    /// The size of the allocation in bytes.
     pub fn capacity(&self) -> usize {
         size_class(self.len())
     }
@@ -169,7 +169,7 @@ impl<H: Head> Clone for Thin<H> {
 impl<H: Head> Drop for Thin<H> {
     fn drop(&mut self) {
         let layout = Self::layout(self.len());
-        // SAFETY: the allocation is of this layout, and nobody uses it after `drop`.
+        // SAFETY: the allocation has this layout, and is not used after `drop`.
         unsafe { dealloc(address(self.word), layout) }
     }
 }
@@ -189,9 +189,9 @@ pub struct ThinBox<T, const TAG: usize> {
     value: PhantomData<Box<T>>,
 }
 
-// SAFETY: it owns a `T`, as a `Box` does.
+// SAFETY: a `ThinBox` owns a `T`, as a `Box` does.
 unsafe impl<T: Send, const TAG: usize> Send for ThinBox<T, TAG> {}
-// SAFETY: as above.
+// SAFETY: a `OneOf` owns an `A`, a `B` or a `C`.
 unsafe impl<T: Sync, const TAG: usize> Sync for ThinBox<T, TAG> {}
 
 impl<T, const TAG: usize> ThinBox<T, TAG> {
@@ -216,7 +216,7 @@ impl<T, const TAG: usize> Deref for ThinBox<T, TAG> {
 impl<T, const TAG: usize> DerefMut for ThinBox<T, TAG> {
     #[inline]
     fn deref_mut(&mut self) -> &mut T {
-        // SAFETY: as in `deref`; the exclusive borrow covers what is owned.
+        // SAFETY: as in `deref`, the address is that of a `T` which this value owns; the exclusive borrow covers it.
         unsafe { &mut *address(self.word).cast() }
     }
 }
@@ -229,7 +229,7 @@ impl<T: Clone, const TAG: usize> Clone for ThinBox<T, TAG> {
 
 impl<T, const TAG: usize> Drop for ThinBox<T, TAG> {
     fn drop(&mut self) {
-        // SAFETY: the address came from a `Box`, and nobody uses it after `drop`.
+        // SAFETY: the address came from a `Box`, and is not used after `drop`.
         drop(unsafe { Box::<T>::from_raw(address(self.word).cast()) });
     }
 }
@@ -240,35 +240,35 @@ impl<T, const TAG: usize> Drop for ThinBox<T, TAG> {
 /// The type has the size of a word and the alignment of a byte, and is nothing but a word of this module with the tag
 /// `TAG` in its two lowest bits.
 pub unsafe trait Word {
-    /// The tag.
+    /// The tag in the word's two lowest bits.
     const TAG: usize;
 }
 
-// SAFETY: `Thin` is such a word, and `new` and `reallocate` set the tag.
+// SAFETY: `Thin` is nothing but a tagged word, and `new` and `reallocate` set the tag.
 unsafe impl<H: Head> Word for Thin<H> {
     const TAG: usize = H::TAG;
 }
 
-// SAFETY: `ThinBox` is such a word, and `new` sets the tag.
+// SAFETY: `ThinBox` is nothing but a tagged word, and `new` sets the tag.
 unsafe impl<T, const TAG: usize> Word for ThinBox<T, TAG> {
     const TAG: usize = TAG;
 }
 
-// SAFETY: a listpack is transparent to such a word.
+// SAFETY: a listpack is a transparent wrapper around a tagged word.
 unsafe impl Word for ListPack {
     const TAG: usize = listpack::Total::TAG;
 }
 
-// SAFETY: an intset is transparent to such a word.
+// SAFETY: an intset is a transparent wrapper around a tagged word.
 unsafe impl Word for IntSet {
     const TAG: usize = intset::Header::TAG;
 }
 
-/// No value, in the place of the third type where there are only two.
+/// An uninhabited type, used as the third type where there are only two.
 #[derive(Clone, Debug)]
 pub enum Never {}
 
-// SAFETY: there is no value, so nothing is promised of any.
+// SAFETY: `Never` has no values, so the contract holds trivially.
 unsafe impl Word for Never {
     const TAG: usize = TAG_BITS;
 }
@@ -276,38 +276,38 @@ unsafe impl Word for Never {
 /// What a [`OneOf`] holds.
 #[derive(Debug)]
 pub enum Which<A, B, C> {
-    /// The first type.
+    /// Wraps a value of the first type.
     First(A),
-    /// The second type.
+    /// Wraps a value of the second type.
     Second(B),
-    /// The third type.
+    /// Wraps a value of the third type.
     Third(C),
 }
 
-/// One of two or three words.
+/// A value of one of two or three word-sized types, distinguished by its tag.
 #[repr(C, packed)]
 pub struct OneOf<A: Word, B: Word, C: Word = Never> {
     word: NonNull<u8>,
     types: PhantomData<(A, B, C)>,
 }
 
-// SAFETY: it owns an `A`, a `B` or a `C`.
+// SAFETY: a `OneOf` owns an `A`, a `B` or a `C`.
 unsafe impl<A: Word + Send, B: Word + Send, C: Word + Send> Send for OneOf<A, B, C> {}
-// SAFETY: as above.
+// SAFETY: a `OneOf` owns an `A`, a `B` or a `C`.
 unsafe impl<A: Word + Sync, B: Word + Sync, C: Word + Sync> Sync for OneOf<A, B, C> {}
 
 impl<A: Word, B: Word, C: Word> OneOf<A, B, C> {
-    /// The first type.
+    /// Wraps a value of the first type.
     pub fn first(value: A) -> Self {
         Self::of(value)
     }
 
-    /// The second type.
+    /// Wraps a value of the second type.
     pub fn second(value: B) -> Self {
         Self::of(value)
     }
 
-    /// The third type.
+    /// Wraps a value of the third type.
     pub fn third(value: C) -> Self {
         Self::of(value)
     }
@@ -328,11 +328,11 @@ impl<A: Word, B: Word, C: Word> OneOf<A, B, C> {
         word.as_ptr().addr() & TAG_BITS
     }
 
-    /// What it holds.
+    /// A reference to the contained value.
     #[inline]
     pub fn get(&self) -> Which<&A, &B, &C> {
         let this = ptr::from_ref(self);
-        // SAFETY: the tag tells the type whose word this is, and references to it may lie anywhere.
+        // SAFETY: the tag identifies the word's type, and references to that type need no alignment.
         unsafe {
             match self.tag() {
                 tag if tag == A::TAG => Which::First(&*this.cast()),
@@ -342,11 +342,12 @@ impl<A: Word, B: Word, C: Word> OneOf<A, B, C> {
         }
     }
 
-    /// What it holds, to be changed.
+    /// A mutable reference to the contained value.
     #[inline]
     pub fn get_mut(&mut self) -> Which<&mut A, &mut B, &mut C> {
         let this = ptr::from_mut(self);
-        // SAFETY: as in `get`; whatever is written through the reference is a word of the same type.
+        // SAFETY: as in `get`, the tag identifies the word's type; whatever is written through the reference is a word
+        // of the same type.
         unsafe {
             match (*this).tag() {
                 tag if tag == A::TAG => Which::First(&mut *this.cast()),
@@ -369,7 +370,7 @@ impl<A: Word + Clone, B: Word + Clone, C: Word + Clone> Clone for OneOf<A, B, C>
 
 impl<A: Word, B: Word, C: Word> Drop for OneOf<A, B, C> {
     fn drop(&mut self) {
-        // SAFETY: each reference is to a value that this one owns, and nobody uses it after `drop`.
+        // SAFETY: each reference is to a value that this one owns, and that is not used after `drop`.
         unsafe {
             match self.get_mut() {
                 Which::First(value) => ptr::drop_in_place(value),

@@ -17,13 +17,13 @@ macro_rules! bits {
             pub const NONE: $name = $name(0);
             $($(#[doc = $doc])+ pub const $bit: $name = $name(1 << $index);)+
 
-            /// Both sets together.
+            /// The union of both sets.
             #[inline]
             pub const fn with(self, other: $name) -> $name {
                 $name(self.0 | other.0)
             }
 
-            /// What is in both sets.
+            /// The intersection of both sets.
             #[inline]
             pub const fn and(self, other: $name) -> $name {
                 $name(self.0 & other.0)

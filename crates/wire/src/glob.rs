@@ -10,13 +10,13 @@
 //! last `*` takes one byte more. That finds a match if there is one, in at most pattern times text
 //! steps and without recursion. As in Redis, a match that takes more than a thousand `*` is none.
 
-/// The most runs of `*` that a match may go through, but for one at the end.
+/// The maximum number of runs of `*` in a match, not counting one at the end.
 const MAX_STARS: usize = 1000;
 
 /// Whether `pattern` matches all of `text`; with `nocase`, ASCII letters match in either case.
 pub fn glob_match(pattern: &[u8], text: &[u8], nocase: bool) -> bool {
     let (mut pattern, mut text) = (pattern, text);
-    // What follows the last `*`, and the text that is left where the run of that `*` ends.
+    // The pattern after the last `*`, and the text that is left where the run of that `*` ends.
     let mut last_star: Option<(&[u8], &[u8])> = None;
     let mut stars = 0;
     loop {
@@ -50,7 +50,7 @@ pub fn glob_match(pattern: &[u8], text: &[u8], nocase: bool) -> bool {
     }
 }
 
-/// Matches `byte` against the first element of `pattern`, which is no `*`; returns what follows it.
+/// Matches `byte` against the first element of `pattern`, which is not `*`; returns the rest of the pattern.
 fn match_one(pattern: &[u8], byte: u8, nocase: bool) -> Option<&[u8]> {
     let (literal, rest) = match pattern {
         [] => return None,
@@ -171,7 +171,7 @@ mod tests {
         assert!(!glob_match(pattern.as_bytes(), &text, false));
     }
 
-    /// The definition, by recursion over every run that a `*` may match.
+    /// A reference matcher, which recurses over every run that a `*` may match.
     fn reference(pattern: &[u8], text: &[u8]) -> bool {
         match pattern {
             [] => text.is_empty(),

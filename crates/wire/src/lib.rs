@@ -1,6 +1,6 @@
-//! What more than one program of the suite speaks: RESP in both directions, descriptions of commands, the
-//! directive syntax of configuration files and how such a file is rewritten, access control lists, hash
-//! slots, glob patterns, the format of log lines, and how a program is a service of its machine.
+//! The protocols and formats that more than one program of the suite uses: RESP in both directions, descriptions of
+//! commands, the directive syntax of configuration files and how such a file is rewritten, access control lists, hash
+//! slots, glob patterns, the format of log lines, and how a program runs as a service.
 //!
 //! Nothing here does network I/O. The parsers take bytes and return values or typed
 //! errors; they never panic on input and never allocate by a length that a peer

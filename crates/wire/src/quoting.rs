@@ -13,12 +13,12 @@ use std::fmt::Write;
 #[error("unbalanced quotes")]
 pub struct UnbalancedQuotes;
 
-/// Where a word stands in the bytes that hold it.
+/// The position of a word in the bytes that hold it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// First byte.
+    /// The offset of the word's first byte.
     pub start: usize,
-    /// Number of bytes.
+    /// The word's length in bytes.
     pub len: usize,
 }
 
@@ -30,8 +30,8 @@ impl Span {
     }
 }
 
-/// Splits `line` into words: their unquoted bytes are appended to `bytes`, their places in it to
-/// `spans`. Both can be reused, so that a server splits without allocating.
+/// Splits `line` into words: their unquoted bytes are appended to `bytes`, their positions in it to `spans`. Both can
+/// be reused, so that a server splits without allocating.
 pub fn split_into(line: &[u8], bytes: &mut Vec<u8>, spans: &mut Vec<Span>) -> Result<(), UnbalancedQuotes> {
     let mut rest = line;
     loop {
@@ -46,7 +46,7 @@ pub fn split_into(line: &[u8], bytes: &mut Vec<u8>, spans: &mut Vec<Span>) -> Re
     }
 }
 
-/// Splits `line` into words of their own.
+/// Splits `line` into separately allocated words.
 pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, UnbalancedQuotes> {
     let (mut bytes, mut spans) = (Vec::new(), Vec::new());
     split_into(line, &mut bytes, &mut spans)?;
@@ -120,7 +120,7 @@ fn take_single_quoted<'a>(mut rest: &'a [u8], out: &mut Vec<u8>) -> Result<&'a [
     }
 }
 
-/// The word as it can stand in a directive: bare where nothing in it needs quotes.
+/// The word as it can be written in a directive: bare if nothing in it needs quotes.
 pub fn quote(word: &[u8]) -> String {
     let bare = |b: &u8| b.is_ascii_graphic() && !matches!(b, b'\\' | b'"' | b'\'');
     if !word.is_empty() && word.iter().all(bare) {
@@ -151,7 +151,7 @@ pub fn quote_always(word: &[u8]) -> String {
     out
 }
 
-/// What C's `isspace` takes for a blank; unlike `is_ascii_whitespace`, it has the vertical tab.
+/// Whether C's `isspace` takes the byte for a blank; unlike `is_ascii_whitespace`, it includes the vertical tab.
 fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t'..=b'\r')
 }

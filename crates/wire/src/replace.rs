@@ -1,5 +1,4 @@
-//! Puts new text in the place of a file that must never be found half written: the
-//! configuration that a program rewrites.
+//! Replaces the text of a file that must never be found half written: the configuration that a program rewrites.
 //!
 //! Usually that is a temporary file beside it, flushed, renamed over it, and the folder
 //! flushed, so that there is the old text or the new one whatever happens. Where the file may not be
@@ -16,19 +15,19 @@ use std::path::{Path, PathBuf};
 
 use tempfile::NamedTempFile;
 
-/// How a text came to its place.
+/// The way in which a file's text was replaced.
 #[derive(Debug)]
 pub enum Replaced {
-    /// As a whole.
+    /// Atomically, by renaming a new file over the old.
     Renamed,
-    /// In place, since this kept the file from being renamed over.
+    /// In place, since this error kept the file from being renamed over.
     InPlace(io::Error),
 }
 
-/// What an interrupted writing in place left behind.
+/// The result of finishing an in-place write that was interrupted.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Recovered {
-    /// Where the text went that stood in the file, which may be a mixture of old and new.
+    /// The path of a copy of the text that was found in the file, which may be a mixture of old and new.
     pub found_text: PathBuf,
 }
 
@@ -36,8 +35,8 @@ pub struct Recovered {
 /// file stay.
 ///
 /// # Errors
-/// Whatever keeps the file or the one beside it from being written or flushed. The old text is
-/// then in place, or else [`recover`] will put the new one there.
+/// The file or the temporary one beside it cannot be written or flushed. The old text is then in place, or else
+/// [`recover`] will put the new one there.
 pub fn replace(path: &Path, text: &[u8]) -> io::Result<Replaced> {
     refuse_devices(path)?;
     let temporary = write_beside(path, text)?;
@@ -55,10 +54,10 @@ pub fn replace(path: &Path, text: &[u8]) -> io::Result<Replaced> {
     }
 }
 
-/// Finishes a writing in place that was interrupted. To be called before the file is read.
+/// Finishes an in-place write that was interrupted. To be called before the file is read.
 ///
 /// # Errors
-/// Whatever keeps the files from being read or written.
+/// The files cannot be read or written.
 pub fn recover(path: &Path) -> io::Result<Option<Recovered>> {
     let copy = copy_of(path);
     let text = match fs::read(&copy) {
@@ -77,10 +76,10 @@ pub fn recover(path: &Path) -> io::Result<Option<Recovered>> {
     Ok(Some(Recovered { found_text }))
 }
 
-/// Refuses what is there and is no regular file: a rename would put one in the place of `/dev/null`, for everybody.
+/// Refuses a path that exists and is not a regular file: a rename would replace `/dev/null` by one, for everybody.
 ///
 /// # Errors
-/// What is wrong with the path.
+/// The reason why the path is refused.
 pub fn refuse_devices(path: &Path) -> io::Result<()> {
     match fs::metadata(path) {
         Ok(found) if !found.is_file() => {
@@ -98,7 +97,7 @@ fn write_beside(path: &Path, text: &[u8]) -> io::Result<NamedTempFile> {
     let file = temporary.as_file();
     if let Ok(old) = fs::metadata(path) {
         if file.metadata().is_ok_and(|new| (new.uid(), new.gid()) != (old.uid(), old.gid())) {
-            // Only root can give a file away; for others it becomes theirs, as with every editor.
+            // Only root can change a file's owner; for other users the file becomes theirs, as with every editor.
             let _ = fchown(file, Some(old.uid()), Some(old.gid()));
         }
         file.set_permissions(old.permissions())?;
@@ -107,8 +106,8 @@ fn write_beside(path: &Path, text: &[u8]) -> io::Result<NamedTempFile> {
     Ok(temporary)
 }
 
-/// Writes over what is there: in one call, and without leaving a tail of the old text to be read as
-/// part of the new one.
+/// Overwrites a file in place: in one call, and without leaving a tail of the old text to be read as part of the new
+/// one.
 fn overwrite(path: &Path, text: &[u8]) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
     let old_len = file.metadata()?.len() as usize;
@@ -119,7 +118,8 @@ fn overwrite(path: &Path, text: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// A mount point, another file system behind the name, or a folder whose files only their owners move.
+/// Whether a rename failed for a mount point, another file system behind the name, or a folder whose files only their
+/// owners move.
 fn may_be_written_in_place(error: &io::Error) -> bool {
     use ErrorKind::{CrossesDevices, PermissionDenied, ResourceBusy};
     matches!(error.kind(), ResourceBusy | CrossesDevices | PermissionDenied)
@@ -133,7 +133,7 @@ fn folder(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// The text on its way into the file at `path`.
+/// The path of the copy of the new text that is kept while `path` is written in place.
 fn copy_of(path: &Path) -> PathBuf {
     sibling(path, "unfinished")
 }

@@ -27,7 +27,7 @@ impl SlotSet {
         SlotSet([u64::MAX; WORDS])
     }
 
-    /// The set that a message carries.
+    /// Decodes a slot set from a bus message.
     pub fn from_bytes(bytes: &[u8; SLOT_BYTES]) -> SlotSet {
         let mut set = SlotSet::default();
         for (word, bytes) in set.0.iter_mut().zip(bytes.as_chunks::<8>().0) {
@@ -36,7 +36,7 @@ impl SlotSet {
         set
     }
 
-    /// Appends the form that a message carries.
+    /// Appends the set in the form of a bus message.
     pub fn write_to(&self, out: &mut Vec<u8>) {
         for word in &self.0 {
             out.extend_from_slice(&word.to_le_bytes());
@@ -62,12 +62,12 @@ impl SlotSet {
         removed
     }
 
-    /// How many slots there are.
+    /// The number of slots in the set.
     pub fn len(&self) -> usize {
         self.0.iter().map(|word| word.count_ones() as usize).sum()
     }
 
-    /// Whether there is none.
+    /// Whether the set has no slots.
     pub fn is_empty(&self) -> bool {
         self.0 == [0; WORDS]
     }

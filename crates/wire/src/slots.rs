@@ -25,8 +25,8 @@ const CRC16_TABLE: [u16; 256] = {
     table
 };
 
-/// Table `n` has the checksum of each byte with `n` zeros behind it, so that eight bytes are taken in one step ("slicing by 8":
-/// Kounavis and Berry, 2005).
+/// Table `n` has the checksum of each byte followed by `n` zeros, so that eight bytes are taken in one step ("slicing
+/// by 8": Kounavis and Berry, 2005).
 static CRC16_SLICES: [[u16; 256]; 8] = {
     let mut tables = [CRC16_TABLE; 8];
     let mut at = 256;
@@ -44,7 +44,8 @@ pub fn key_slot(key: &[u8]) -> u16 {
     crc16(if has_brace(key) { hash_tag(key).unwrap_or(key) } else { key }) % SLOT_COUNT
 }
 
-/// Whether a key has a `{`. Keys are short, so a look at eight bytes at a time is over before a call of `memchr` has begun.
+/// Whether a key has a `{`. Keys are short, so checking eight bytes at a time is over before a call of `memchr` has
+/// begun.
 #[inline]
 fn has_brace(key: &[u8]) -> bool {
     const ONES: u64 = u64::MAX / 0xFF;
@@ -58,7 +59,7 @@ fn has_brace(key: &[u8]) -> bool {
     }
 }
 
-/// What stands between the first `{` and the first `}` after it, unless that is nothing.
+/// A key's hash tag: the bytes between the first `{` and the first `}` after it, unless there are none.
 #[inline]
 pub fn hash_tag(key: &[u8]) -> Option<&[u8]> {
     let open = memchr::memchr(b'{', key)?;
@@ -72,7 +73,7 @@ pub fn hash_tag(key: &[u8]) -> Option<&[u8]> {
 pub fn crc16(bytes: &[u8]) -> u16 {
     let step =
         |word: u64| (0..8).fold(0, |sum, at| sum ^ CRC16_SLICES[at][usize::from((word >> (8 * at)) as u8)]);
-    // Zeros in front change nothing, so the odd bytes go first, as one word.
+    // Leading zeros do not change the checksum, so the odd bytes go first, as one word.
     let (odd, words) = bytes.as_rchunks::<8>();
     let first = match bytes.first_chunk() {
         _ if odd.is_empty() => 0,
@@ -88,7 +89,7 @@ mod tests {
 
     use super::*;
 
-    /// The definition, a bit at a time, to hold the table against.
+    /// A reference CRC, a bit at a time, to check the table against.
     fn crc16_by_bits(bytes: &[u8]) -> u16 {
         bytes.iter().fold(0, |crc, &byte| {
             (0..8).fold(crc ^ u16::from(byte) << 8, |crc, _| {

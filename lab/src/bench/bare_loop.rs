@@ -1,8 +1,8 @@
 //! What an exchange costs without a server: a loop that reads, counts requests, and writes constants.
 //!
-//! `redoubt-lab bench speed --floor` measures it beside the servers. It looks at no key and keeps no data, so what it spends is
-//! the kernel's part of each request (and of nearly every server's, since all read and write the same packets): no
-//! server of this kind can cost less. It takes the options of a server and heeds `--port`.
+//! `redoubt-lab bench speed --floor` measures it beside the servers. It reads no key and keeps no data, so what it
+//! spends is the kernel's part of each request (and of nearly every server's, since all read and write the same
+//! packets): no server of this kind can cost less. It accepts a server's options and honours `--port`.
 //!
 //! Requests are counted by their `*` and its number, which neither the keys nor the values of the workload contain, and a packet is taken to hold
 //! whole requests of one kind, as it does on loopback for a client that waits for its answers.
@@ -14,12 +14,12 @@ use std::sync::LazyLock;
 
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 
-/// The hidden verb of the command line.
+/// The hidden subcommand that runs this loop.
 pub const VERB: &str = "run-bare-loop";
 
 const READ_SIZE: usize = 64 * 1024;
 const EVENTS: usize = 1024;
-/// The listener's place among the events; connections are numbered from 0.
+/// The listener's event token; connections are numbered from 0.
 const LISTENER: u64 = u64::MAX;
 
 /// Serves until the process is ended. `args` are the options of a server.
@@ -61,7 +61,7 @@ pub fn run(args: &[String]) -> io::Result<()> {
                     stream.write_all(&output)?;
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                // The other end is gone.
+                // The client has disconnected.
                 _ => *slot = None,
             }
         }

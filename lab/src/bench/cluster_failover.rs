@@ -13,16 +13,16 @@ use crate::failover::Fault;
 use crate::scratch::Scratch;
 use crate::traffic::Profile;
 
-/// What to measure.
+/// The options of `bench failover --mode cluster`.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// The programs, each with its rounds for a fault.
+    /// The programs, each with its number of rounds per fault.
     pub contestants: Vec<(Contestant, usize)>,
     /// The faults. With SIGKILL among them, two masters are killed at once as well, in a quarter as many rounds.
     pub faults: Vec<Fault>,
     /// `cluster-node-timeout`.
     pub node_timeout_ms: u64,
-    /// The load.
+    /// The load profile.
     pub profile: Profile,
     /// Keep the servers' directories.
     pub keep: bool,

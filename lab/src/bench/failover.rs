@@ -1,4 +1,4 @@
-//! `bench failover`: rounds of the same fault, ours and Redis's, and their middle and worst.
+//! `bench failover`: rounds of the same fault on Redoubt and on Redis, with their median and worst.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ use crate::scratch::Scratch;
 use crate::subscription::Subscription;
 use crate::traffic::Pace;
 
-/// What to measure.
+/// The options of `bench failover`.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// The suites of programs, with the names that the report gives them.
     pub suites: Vec<(String, Binaries)>,
-    /// The faults, each for all rounds.
+    /// The faults; each gets the full number of rounds.
     pub faults: Vec<Fault>,
     /// Rounds for each suite and fault.
     pub rounds: usize,
@@ -27,7 +27,7 @@ pub struct Options {
     pub down_after_ms: u64,
     /// `down-on-refused`, where the Sentinel has it.
     pub down_on_refused_ms: Option<u64>,
-    /// The writers.
+    /// The number of writers and their pace.
     pub pace: Pace,
     /// Keep the servers' directories.
     pub keep: bool,
@@ -36,9 +36,9 @@ pub struct Options {
 /// All rounds of one suite.
 #[derive(Debug, Serialize)]
 pub struct SuiteResults {
-    /// Its name in the report.
+    /// The suite's name in the report.
     pub suite: String,
-    /// Its rounds in the order in which they ran.
+    /// The suite's rounds, in the order in which they ran.
     pub rounds: Vec<Figures>,
 }
 
@@ -76,7 +76,7 @@ pub async fn run(options: &Options) -> Result<Vec<SuiteResults>> {
     Ok(results)
 }
 
-/// The table of middles and worsts, all in milliseconds but the counts.
+/// The table of medians and worst rounds. All but the counts are in milliseconds.
 pub fn table(results: &[SuiteResults]) -> Table {
     let mut table = Table::new(&[
         "suite",

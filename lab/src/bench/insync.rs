@@ -13,22 +13,22 @@ use crate::deployment::{Deployment, Shape};
 use crate::error::{LabError, Result};
 use crate::scratch::Scratch;
 
-/// What to measure.
+/// The options of `bench insync`.
 #[derive(Debug)]
 pub struct Options {
-    /// Both deployments. In one of them, all replicas are in the set.
+    /// The shape of both deployments. In one of them, all replicas are in the in-sync set.
     pub shape: Shape,
     /// Connections, each with one request under way.
     pub clients: usize,
-    /// How often each deployment is loaded.
+    /// The number of rounds; each loads both deployments.
     pub rounds: usize,
-    /// For how long.
+    /// How long a deployment is loaded in each round.
     pub duration: Duration,
-    /// Whether the servers' directories stay.
+    /// Whether to keep the servers' directories.
     pub keep: bool,
 }
 
-/// One deployment in one round.
+/// The measurement of one deployment in one round.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct Sample {
     target_sync_replicas: usize,

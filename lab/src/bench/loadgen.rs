@@ -19,41 +19,41 @@ use crate::error::{LabError, Result};
 
 /// Digits of a key's number, as in redis-benchmark.
 const DIGITS: usize = 12;
-/// A server that says nothing for this long is taken for hung.
+/// A server that is silent for this long is considered hung.
 const SILENCE_LIMIT_MS: u16 = 10_000;
 const READ_SIZE: usize = 64 * 1024;
 
-/// What the requests are.
+/// The template of a workload's requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Request<'a> {
-    /// Words with blanks between them. `$` is the value. At the end of a word, `#` is a number of twelve digits, and `%` is such a
-    /// number scrambled, so that numbers which ascend come in no order.
+    /// The arguments, separated by spaces. `$` is the value. At the end of an argument, `#` is a twelve-digit number,
+    /// and `%` is such a number scrambled, so that ascending numbers come in no order.
     pub line: &'a str,
-    /// Bytes of the value.
+    /// The value's size in bytes.
     pub value_size: usize,
 }
 
-/// How many requests, and how.
+/// The requests to send, and how to send them.
 #[derive(Debug, Clone, Copy)]
 pub struct Workload {
     /// The request.
     pub request: Request<'static>,
     /// The keys are numbered from 0 to this, exclusive.
     pub keyspace: u64,
-    /// Connections.
+    /// The number of connections.
     pub connections: usize,
     /// Requests in one write; the next batch goes out when all of them are answered.
     pub pipeline: usize,
-    /// No further batch goes out if that would make more requests than these.
+    /// The maximum number of requests. A batch that would exceed it is not sent.
     pub most: u64,
 }
 
-/// What the client saw.
+/// The client's measurements of one run.
 #[derive(Debug, Clone)]
 pub struct Observed {
     /// Requests answered.
     pub requests: u64,
-    /// The time this took.
+    /// The duration of the run.
     pub elapsed: Duration,
     /// The time of each batch from its sending to its last reply, in nanoseconds, ascending.
     pub batch_ns: Vec<u64>,
@@ -195,7 +195,7 @@ impl Generator {
         }
     }
 
-    /// Handles what has arrived; `false` once nothing is awaited any more.
+    /// Handles the replies that have arrived. Returns `false` once none is outstanding.
     fn serve_ready(&mut self, mut go_on: impl FnMut() -> bool) -> Result<bool> {
         let ready = self
             .epoll
@@ -230,13 +230,13 @@ impl Generator {
 #[derive(Debug)]
 pub(super) struct Batch {
     bytes: Vec<u8>,
-    /// Where each number's digits begin, and whether it is scrambled.
+    /// The offset of each number's digits, and whether that number is scrambled.
     digits: Vec<(usize, bool)>,
     requests: usize,
 }
 
 impl Batch {
-    /// `count` requests.
+    /// Encodes a batch of `count` requests.
     pub(super) fn new(request: Request<'_>, count: usize) -> Batch {
         let mut batch = Batch { bytes: Vec::new(), digits: Vec::new(), requests: count };
         let value = vec![b'x'; request.value_size];
@@ -266,12 +266,12 @@ impl Batch {
         &self.bytes
     }
 
-    /// How many there are.
+    /// The number of requests in the batch.
     pub(super) fn requests(&self) -> usize {
         self.requests
     }
 
-    /// Writes the next number into each place for one.
+    /// Fills each number placeholder with the next number.
     pub(super) fn set_keys(&mut self, mut next: impl FnMut() -> u64) {
         for (start, scrambled) in &self.digits {
             let mut number = if *scrambled { SmallRng::seed_from_u64(next()).random() } else { next() };
@@ -327,7 +327,7 @@ impl ReplyScanner {
         }
     }
 
-    /// A value has ended: 1 if a reply ends with it.
+    /// Records the end of a value. Returns 1 if it completes a reply.
     fn end_value(&mut self) -> u64 {
         self.elements = self.elements.saturating_sub(1);
         u64::from(self.elements == 0)

@@ -16,7 +16,7 @@ const PUBLISHED: &str = include_str!("../../../configs/lab/published.yaml");
 const RANDOM: &str = include_str!("../../../configs/lab/random.yaml");
 /// The numbers of data nodes, which take turns from round to round.
 const SIZES: [usize; 3] = [2, 3, 5];
-/// After a death, writes shall go on within down-after and this time.
+/// After a node dies, writes must resume within down-after plus this time.
 const GRACE_MS: u64 = 300;
 
 /// What is done to the deployments.
@@ -33,16 +33,16 @@ pub enum Experiment {
     ReplicaDies,
 }
 
-/// What to measure.
+/// The options of `bench loss`.
 #[derive(Debug)]
 pub struct Options {
-    /// Each once.
+    /// The experiments to run, without duplicates.
     pub experiments: Vec<Experiment>,
-    /// The values of `target-sync-replicas`, each once.
+    /// The values of `target-sync-replicas`, without duplicates.
     pub targets: Vec<usize>,
-    /// Rounds of each experiment, in place of its own number.
+    /// Overrides each experiment's default number of rounds.
     pub rounds: Option<usize>,
-    /// How long the cut of the published experiment lasts.
+    /// How long the partition of the published experiment lasts.
     pub cut_ms: u64,
 }
 
@@ -53,7 +53,7 @@ struct Row {
     version: String,
     target_sync_replicas: usize,
     rounds: Vec<Figures>,
-    /// Why other rounds were not measured.
+    /// The errors of the rounds that could not be measured.
     lab_failures: Vec<String>,
 }
 
@@ -149,7 +149,7 @@ fn series(
             let usual_ms = std::mem::replace(&mut scenario.faults[0].for_ms, options.cut_ms);
             scenario.duration_ms = scenario.duration_ms - usual_ms + options.cut_ms;
         } else {
-            // By the seed, so that the seed alone repeats a round.
+            // The seed picks the size, so that the seed alone reproduces a round.
             let nodes = SIZES[(*seed % SIZES.len() as u64) as usize];
             (scenario.sentinel.replicas, scenario.sentinel.sentinels) = (nodes - 1, nodes.max(3));
         }

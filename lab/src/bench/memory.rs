@@ -13,11 +13,11 @@ use crate::server::{Server, ServerSpec};
 /// A kind of data. Keys have 15 bytes, values and elements 16, the members of the large sorted set 20.
 struct Data {
     name: &'static str,
-    /// The request that adds one element; `@` is the element's place in its collection.
+    /// The request that adds one element; `@` is the element's position in its collection.
     line: &'static str,
-    /// Elements in each of what is counted.
+    /// The number of elements in each counted item.
     elements: u64,
-    /// The command that counts.
+    /// The command that counts the items.
     counted_by: &'static [&'static str],
 }
 
@@ -40,22 +40,22 @@ const DATA: [Data; 7] = [
     },
 ];
 
-/// What a server's keys cost.
+/// The memory cost of a server's keys.
 #[derive(Debug, Clone, Serialize)]
 pub struct Cost {
-    /// The server.
+    /// The server's name.
     pub server: String,
     /// The kind of data.
     pub data: &'static str,
-    /// How many keys it holds; of the one sorted set, members.
+    /// The number of keys, or of members for the single sorted set.
     pub keys: u64,
-    /// Growth of `used_memory` for each, in bytes.
+    /// Growth of `used_memory` per key, in bytes.
     pub used_per_key: f64,
-    /// Growth of the resident memory for each, in bytes.
+    /// Growth of the resident memory per key, in bytes.
     pub resident_per_key: f64,
 }
 
-/// Fills a new server of each program with so many elements of each kind of data, with a line on stderr for each.
+/// For each program and kind of data, fills a new server with `elements` elements and prints a line on stderr.
 pub async fn run(contestants: &[Contestant], elements: u64, keep: bool) -> Result<Vec<Cost>> {
     let scratch = Scratch::new(keep)?;
     let mut costs = Vec::new();
@@ -89,7 +89,7 @@ pub async fn run(contestants: &[Contestant], elements: u64, keep: bool) -> Resul
     Ok(costs)
 }
 
-/// Waits until the server has stopped moving its table about: no change of `used_memory` for a while.
+/// Waits until the server has finished rehashing: `used_memory` does not change for a while.
 async fn settle(server: &Server, counted_by: &[&str], keys: u64) -> Result<()> {
     const QUIET_PROBES: usize = 50;
     let mut last = 0;
@@ -115,7 +115,7 @@ async fn memory(server: &Server) -> Result<(u64, u64)> {
     Ok((used, procfs::resident_bytes(server.pid()?)?))
 }
 
-/// Bytes for each key; the last columns compare the first server's with the best of the others.
+/// The table of bytes per key. The last columns compare the first server with the best of the others.
 pub fn table(costs: &[Cost]) -> Table {
     let mut table = Table::new(&[
         "data",

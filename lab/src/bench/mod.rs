@@ -31,9 +31,9 @@ use crate::error::{LabError, Result};
 /// A Redis-compatible server under the name that the report gives it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Contestant {
-    /// Its name in the report.
+    /// The server's name in the report.
     pub name: String,
-    /// Its program; takes Redis's command-line options.
+    /// The server's program; takes Redis's command-line options.
     pub program: PathBuf,
 }
 
@@ -52,7 +52,7 @@ impl std::str::FromStr for Contestant {
     }
 }
 
-/// The middle value; of an even number of values, the mean of the two in the middle.
+/// The median; for an even number of values, the mean of the middle two.
 pub fn median(values: impl IntoIterator<Item = f64>) -> Option<f64> {
     let mut sorted: Vec<f64> = values.into_iter().collect();
     sorted.sort_by(f64::total_cmp);

@@ -21,43 +21,43 @@ use crate::error::{LabError, Result};
 use crate::scratch::Scratch;
 use crate::server::ServerSpec;
 
-/// Turns after which the busiest thread is taken for the serving one.
+/// The number of turns (batches of commands) after which the busiest thread is taken to be the serving one.
 const TURNS_TO_FIND: usize = 2_000;
 const VALUE_SIZE: usize = 16;
-/// A server that says nothing for this long is taken for hung.
+/// A server that is silent for this long is considered hung.
 const SILENCE_LIMIT: Duration = Duration::from_secs(30);
-/// What the design promises of a turn, in nanoseconds.
+/// The design's limit for one turn of the server, in nanoseconds.
 const LIMIT_NS: u64 = 1_000_000;
 
-/// What to measure.
+/// The options of `bench pauses`.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// The servers.
     pub contestants: Vec<Contestant>,
     /// The table grows to this many keys.
     pub keys: u64,
-    /// Commands of one turn.
+    /// The number of commands in one turn.
     pub batch: usize,
     /// Keep the servers' directories.
     pub keep: bool,
 }
 
-/// The turns of one phase.
+/// The statistics of the turns of one phase.
 #[derive(Debug, Clone, Serialize)]
 pub struct Phase {
-    /// The server.
+    /// The server's name.
     pub server: String,
-    /// What the commands were.
+    /// The phase's name, which says what commands were sent.
     pub phase: &'static str,
-    /// How many turns.
+    /// The number of turns measured.
     pub turns: usize,
-    /// Processor time of the middle turn, in microseconds.
+    /// The median processor time of a turn, in microseconds.
     pub median_us: f64,
-    /// The time that one turn in ten thousand exceeds.
+    /// The 99.99th percentile of a turn's processor time, in microseconds.
     pub p9999_us: f64,
-    /// The longest turn.
+    /// The processor time of the longest turn, in microseconds.
     pub worst_us: f64,
-    /// Turns of more than a millisecond.
+    /// The number of turns that took more than a millisecond.
     pub over_1ms: usize,
     /// The number of keys at the longest turn.
     pub worst_at_keys: u64,
@@ -163,7 +163,7 @@ impl Client {
 struct ThreadClock(File);
 
 impl ThreadClock {
-    /// Nanoseconds since the thread's start.
+    /// The thread's processor time since its start, in nanoseconds.
     fn read(&self) -> Result<u64> {
         let mut text = [0; 64];
         let length =

@@ -3,11 +3,11 @@
 use super::Contestant;
 use crate::binaries::find_in_path;
 
-/// How to get the peers that are not there.
+/// A hint on how to install the missing peers.
 pub const HINT: &str = "`tests/peers` installs Valkey 9.1 and Redis 8.8 under target/peers; \
                         `apt-get install redis-server` brings Debian's Redis";
 
-/// Debian's Redis, and the Valkey and Redis that `tests/peers` installs, as far as they are there.
+/// The installed peers: Debian's Redis, and the Valkey and Redis that `tests/peers` installs.
 pub fn installed() -> Vec<Contestant> {
     let debian =
         find_in_path("redis-server").map(|program| Contestant { name: "redis-debian".into(), program });

@@ -5,13 +5,13 @@
 /// A kind of request. Its lines are those of a [`Request`](super::loadgen::Request).
 #[derive(Debug, PartialEq, Eq)]
 pub struct Kind {
-    /// Its name on the command line and in the report.
+    /// The request's name on the command line and in the report.
     pub name: &'static str,
-    /// What is measured.
+    /// The request to measure.
     pub line: &'static str,
-    /// What is sent before, once for each number of the keyspace.
+    /// The request that fills the server beforehand, sent once for each number of the keyspace.
     pub fill: Option<&'static str>,
-    /// The key that the request makes longer or shorter. It is made anew for each measurement, and that ends after as many
+    /// The key that the request grows or shrinks. It is recreated for each measurement, which ends after as many
     /// requests as the keyspace has numbers.
     pub resizes: Option<&'static str>,
 }
@@ -26,7 +26,7 @@ const fn steady(name: &'static str, line: &'static str, fill: &'static str) -> K
     Kind { name, line, fill: Some(fill), resizes: None }
 }
 
-/// All kinds.
+/// All kinds of request.
 pub static KINDS: [Kind; 14] = [
     steady("SET", SET, SET),
     steady("GET", "GET key:#", SET),

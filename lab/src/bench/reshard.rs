@@ -27,40 +27,40 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The load runs this long before the move, and after it while the source frees its keys.
 const MARGIN: Duration = Duration::from_millis(300);
 
-/// What to measure.
+/// The options of `bench reshard`.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// The programs; the first is compared with the others.
     pub contestants: Vec<Contestant>,
     /// How many slots move, at most 8,192.
     pub slots: u16,
-    /// How many keys they hold.
+    /// The number of keys in those slots.
     pub keys: usize,
-    /// Bytes of a value.
+    /// A value's size in bytes.
     pub value_size: usize,
     /// Replicas of each master.
     pub replicas: usize,
     /// Rounds of an atomic migration. A move key by key takes so long that it is measured once.
     pub rounds: usize,
-    /// The load.
+    /// The load profile.
     pub profile: Profile,
     /// Keep the servers' directories.
     pub keep: bool,
 }
 
-/// One move.
+/// The measurement of one slot migration.
 #[derive(Debug, Serialize)]
 pub struct Move {
     server: String,
     way: Way,
     seconds: f64,
-    /// The write pause as the source reports it, where it does.
+    /// The write pause as the source reports it, if it does.
     own_pause_ms: Option<f64>,
-    /// What the load noticed, if there was one.
+    /// The clients' view of the migration, if it ran under load.
     noticed: Option<Noticed>,
 }
 
-/// What clients noticed of a move.
+/// The effects of a migration on clients.
 #[derive(Debug, Serialize)]
 struct Noticed {
     /// Requests that were redirected.

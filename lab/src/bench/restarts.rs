@@ -17,17 +17,17 @@ use crate::compare::schedule::{Action, Fault, Target};
 use crate::error::{LabError, Result};
 use crate::traffic::Kind;
 
-/// A master serves for longer than down-after before its restart, so that nobody takes it for one that flaps.
+/// A master serves for longer than down-after before its restart, so that it is not considered flapping.
 const SERVICE_MS: u64 = 1_200;
 
 const ROLLING: &str = include_str!("../../../configs/lab/rolling-restart.yaml");
 
-/// What to measure.
+/// The options of `bench restarts`.
 #[derive(Debug)]
 pub struct Options {
-    /// Each once.
+    /// The kinds of client, without duplicates.
     pub clients: Vec<Kind>,
-    /// Restarts for each.
+    /// The number of restarts for each kind of client.
     pub restarts: u64,
     /// `target-sync-replicas` under Sentinels.
     pub target: usize,
@@ -40,11 +40,12 @@ struct Row {
     name: String,
     restarts: usize,
     acknowledged: usize,
-    /// `None` if the keys could not be read.
+    /// The number of lost writes; `None` if the keys could not be read.
     lost: Option<usize>,
     /// Requests that met a connection that was closed or could not be made yet.
     while_reconnecting: usize,
-    /// Writes of which the client cannot know whether they took effect. They count in one of the other two as well.
+    /// Writes of which the client cannot know whether they took effect. Each also counts in `while_reconnecting` or
+    /// `errors`.
     writes_in_doubt: usize,
     /// Error replies and timeouts.
     errors: BTreeMap<String, usize>,
@@ -136,7 +137,7 @@ fn scenario(options: &Options, kind: Kind, idle: bool) -> Result<Scenario> {
 
 impl Row {
     fn new(order: &Order, Measured { round, errors, pauses_ms }: Measured) -> Row {
-        // The history has an error reply by its code, and anything else in the words of the client library.
+        // The history records an error reply by its code, and any other error by the client library's message.
         let is_error =
             |text: &str| text.bytes().all(|byte| byte.is_ascii_uppercase()) || text.contains("timed out");
         let (errors, reconnects): (BTreeMap<_, _>, _) =

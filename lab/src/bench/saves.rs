@@ -1,9 +1,9 @@
 //! `bench saves`: what clients notice while a server saves its dataset, and what memory that takes.
 //!
-//! One client overwrites keys, one after the other, first without a save and then for as long as one is under way: a snapshot
-//! (BGSAVE), a rewrite of the append-only file, a full synchronisation. The values keep their size, so that memory grows by what
-//! the save itself takes: buffers, or the pages that a forked process makes the server copy. The memory is looked at in rounds
-//! of their own, since looking slows the server down.
+//! One client overwrites keys, one after the other, first without a save and then for as long as one is under way: a
+//! snapshot (BGSAVE), a rewrite of the append-only file, a full synchronisation. The values keep their size, so that
+//! memory grows by what the save itself takes: buffers, or the pages that a forked process makes the server copy.
+//! Memory is sampled in separate rounds, since sampling slows the server down.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -26,10 +26,10 @@ use crate::wait;
 
 const SMALL: Request<'_> = Request { line: "SET key:# $", value_size: 1024 };
 const LARGE: Request<'_> = Request { line: "SET large:# $", value_size: 256 * 1024 };
-/// A save takes no longer.
+/// The timeout for one save.
 const SAVE_LIMIT: Duration = Duration::from_secs(120);
 
-/// What a server holds: keys of 1 KiB, and of 256 KiB.
+/// The datasets: keys of 1 KiB, and of 256 KiB.
 const DATASETS: [(&str, u64, u64); 2] =
     [("100,000 of 1 KiB", 100_000, 0), ("50,000 of 1 KiB, 100 of 256 KiB", 50_000, 100)];
 
@@ -41,7 +41,7 @@ pub enum Kind {
     Snapshot,
     /// BGREWRITEAOF, with the append-only file in use before and after.
     Rewrite,
-    /// A replica that asks for everything.
+    /// A full synchronisation of a replica.
     FullSync,
 }
 
@@ -65,7 +65,7 @@ impl Kind {
     }
 }
 
-/// What to measure.
+/// The options of `bench saves`.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// The servers.
@@ -76,31 +76,31 @@ pub struct Options {
     pub keep: bool,
 }
 
-/// What the client noticed.
+/// The throughput and latency that the client saw.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Noticed {
     /// Requests a second.
     pub per_second: f64,
-    /// The time that one request in a hundred exceeds, in milliseconds.
+    /// The 99th percentile of latency, in milliseconds.
     pub p99_ms: f64,
-    /// The longest time, in milliseconds.
+    /// The worst latency, in milliseconds.
     pub worst_ms: f64,
 }
 
-/// One server, dataset and kind of save.
+/// The measurement of one server, dataset and kind of save.
 #[derive(Debug, Clone, Serialize)]
 pub struct Cost {
-    /// The server.
+    /// The server's name.
     pub server: String,
-    /// What it holds.
+    /// The dataset's name.
     pub dataset: &'static str,
-    /// How it saves.
+    /// The kind of save.
     pub kind: Kind,
-    /// How long a save takes in the middle, in milliseconds.
+    /// The median duration of a save, in milliseconds.
     pub save_ms: f64,
-    /// Without a save.
+    /// The client's figures without a save.
     pub idle: Noticed,
-    /// While it saves.
+    /// The client's figures during a save.
     pub saving: Noticed,
     /// The most memory that a save took beyond what was in use before, in MiB.
     pub extra_mib: f64,
@@ -125,7 +125,7 @@ pub async fn run(options: &Options) -> Result<Vec<Cost>> {
                     loadgen::fill(addr, LARGE, large)
                 })
                 .await?;
-                // What filling has left to do must not count.
+                // Background work left over from filling must not be measured.
                 is_idle(&server).await?;
                 costs.push(measure(&server, &contestant.name, dataset, small, kind, options.rounds).await?);
                 server.kill()?;
@@ -155,7 +155,7 @@ async fn measure(
     rounds: usize,
 ) -> Result<Cost> {
     let (addr, pid) = (server.addr(), server.pid()?);
-    // The first save may do once what later ones do not.
+    // A warm-up: the first save may do one-time work.
     during(addr, keys, move || save(addr, kind)).await?;
     let (mut idle, mut saving, mut times) = (Vec::new(), Vec::new(), Vec::new());
     let (mut idle_s, mut saving_s) = (0.0, 0.0);
@@ -164,7 +164,7 @@ async fn measure(
         saving.extend(latencies);
         saving_s += time.as_secs_f64();
         times.push(time.as_secs_f64() * 1_000.0);
-        // As long without a save, so that the worst of either has had the same chance.
+        // Measure for equally long without a save, so that the worst latencies are comparable.
         let (latencies, time) = during(addr, keys, move || {
             thread::sleep(time);
             Ok(())
@@ -173,7 +173,7 @@ async fn measure(
         idle.extend(latencies);
         idle_s += time.as_secs_f64();
     }
-    // What the allocator has kept from the saves so far would hide what the next one takes.
+    // Memory that the allocator has kept from earlier saves would hide what the next one takes.
     server.ask::<()>(&["MEMORY", "PURGE"]).await?;
     let before = tree_bytes(pid)?;
     let mut most = before;
@@ -239,7 +239,7 @@ async fn during(
     .await
 }
 
-/// Has the server save, and returns when it has.
+/// Makes the server save, and returns when the save is done.
 fn save(addr: SocketAddr, kind: Kind) -> Result<()> {
     let (command, field) = match kind {
         Kind::FullSync => return PlayedReplica::connect(addr)?.synchronise(),
@@ -311,7 +311,7 @@ impl PlayedReplica {
             read.map_err(self.lost())?;
             return Ok(());
         };
-        // The mark may be cut in two by the end of a chunk.
+        // The end marker may be split between two chunks.
         let mut kept = 0;
         loop {
             let read = self.stream.read(&mut chunk[kept..]).map_err(self.lost())?;
@@ -328,7 +328,7 @@ impl PlayedReplica {
     }
 }
 
-/// The most memory that a server and its children take while somebody looks.
+/// The peak memory of a server and its children while it is sampled.
 struct Peak {
     stop: Arc<AtomicBool>,
     thread: thread::JoinHandle<Result<u64>>,
@@ -366,7 +366,7 @@ fn tree_bytes(pid: u32) -> Result<u64> {
     Ok(own + children.sum::<u64>())
 }
 
-/// The memory of a process, of shared pages its share.
+/// The memory of a process, with shared pages counted proportionally.
 fn share_bytes(pid: u32) -> Option<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("Pss:"))?;

@@ -28,7 +28,7 @@ pub const PLAIN_OPTIONS: [&str; 6] = ["--save", "", "--appendonly", "no", "--dae
 /// The name of the program that spends only what the kernel takes; it is no peer.
 pub const FLOOR: &str = "bare-loop";
 
-/// What to measure.
+/// The options of `bench speed`.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// The servers; ratios are to the best of those after the first, [`FLOOR`] left out.
@@ -43,13 +43,13 @@ pub struct Options {
     pub rounds: usize,
     /// How long one measurement takes.
     pub duration: Duration,
-    /// How many different keys.
+    /// The number of distinct keys.
     pub keyspace: u64,
-    /// Bytes of a value.
+    /// A value's size in bytes.
     pub value_size: usize,
-    /// Connections.
+    /// The number of connections.
     pub connections: usize,
-    /// The pipelines to measure.
+    /// The pipeline depths to measure.
     pub pipelines: Vec<usize>,
     /// Keep the servers' directories.
     pub keep: bool,
@@ -58,7 +58,7 @@ pub struct Options {
 /// One measurement.
 #[derive(Debug, Clone, Serialize)]
 pub struct Sample {
-    /// The server.
+    /// The server's name.
     pub server: String,
     /// The kind of request.
     pub request: &'static str,
@@ -68,9 +68,9 @@ pub struct Sample {
     pub cpu_us: f64,
     /// Requests a second.
     pub per_second: f64,
-    /// The middle latency of a batch, in microseconds.
+    /// The median latency of a batch, in microseconds.
     pub p50_us: f64,
-    /// The latency that one batch in a hundred exceeds, in microseconds.
+    /// The 99th percentile of a batch's latency, in microseconds.
     pub p99_us: f64,
 }
 
@@ -111,7 +111,7 @@ pub async fn run(options: &Options) -> Result<Vec<Sample>> {
                     pipeline: *pipeline,
                     most: kind.resizes.map_or(u64::MAX, |_| options.keyspace),
                 };
-                // Whoever follows a change of the workload has a disadvantage, so the servers take turns at that.
+                // The first server after a change of workload is at a disadvantage, so the order rotates.
                 for server in servers.iter().cycle().skip(round - 1).take(servers.len()) {
                     if let Some(key) = kind.resizes {
                         server.ask::<()>(&["DEL", key]).await?;
@@ -145,7 +145,7 @@ impl Options {
     }
 }
 
-/// Makes a node a cluster by itself.
+/// Assigns all slots to a node, which makes it a one-node cluster.
 async fn take_all_slots(server: &Server) -> Result<()> {
     server.ask::<()>(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]).await?;
     crate::wait::until(&format!("{} serves all slots", server.name()), Duration::from_secs(20), async || {
@@ -181,7 +181,7 @@ async fn measure(
     })
 }
 
-/// Runs blocking work on a thread of its own, so that Ctrl-C is still heard.
+/// Runs blocking work on its own thread, so that Ctrl-C still works.
 pub(super) async fn aside<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     let (done, result) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || done.send(work()));

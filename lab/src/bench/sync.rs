@@ -18,7 +18,7 @@ use crate::server::{Server, ServerSpec};
 const SMALL: Request<'_> = Request { line: "SET key:# $", value_size: 16 };
 const SYNC_LIMIT: Duration = Duration::from_secs(600);
 
-/// What to measure.
+/// The options of `bench sync`.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// The servers.
@@ -34,13 +34,13 @@ pub struct Options {
 /// The full synchronisations of one server.
 #[derive(Debug, Clone, Serialize)]
 pub struct Syncs {
-    /// The server.
+    /// The server's name.
     pub server: String,
     /// The time of each round, in milliseconds.
     pub times_ms: Vec<f64>,
 }
 
-/// Measures, with a line on stderr for each round.
+/// Runs all rounds, with a line on stderr for each.
 pub async fn run(options: &Options) -> Result<Vec<Syncs>> {
     let scratch = Scratch::new(options.keep)?;
     let settings = ["--save", "", "--repl-diskless-sync-delay", "0"];

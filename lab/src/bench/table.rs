@@ -60,7 +60,7 @@ impl std::fmt::Display for Table {
     }
 }
 
-/// A figure that may be absent.
+/// Formats a number that may be absent.
 pub fn figure(value: Option<f64>, digits: usize) -> String {
     value.map_or("-".into(), |value| format!("{value:.digits$}"))
 }

@@ -8,12 +8,12 @@ use crate::error::Result;
 use crate::scratch::Scratch;
 use crate::vip::{Cost, Fault, Mover, Shape, Site};
 
-/// What to measure.
+/// The options of `bench vip`.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// The deployments, with the names that the report gives them.
     pub suites: Vec<(String, Shape)>,
-    /// The faults, each for all rounds; those that need an agent are left out where there is none.
+    /// The faults; each gets the full number of rounds. Those that need an agent are skipped where there is none.
     pub faults: Vec<Fault>,
     /// Rounds for each suite and fault.
     pub rounds: usize,
@@ -24,13 +24,13 @@ pub struct Options {
 /// All rounds of one suite.
 #[derive(Debug, Serialize)]
 pub struct SuiteResults {
-    /// Its name in the report.
+    /// The suite's name in the report.
     pub suite: String,
-    /// Its rounds in the order in which they ran.
+    /// The suite's rounds, in the order in which they ran.
     pub rounds: Vec<Cost>,
 }
 
-/// Runs all rounds, with a line on stderr for each. To be called inside of namespaces of the process's own.
+/// Runs all rounds, with a line on stderr for each. The process must be in namespaces of its own.
 pub async fn run(options: &Options) -> Result<Vec<SuiteResults>> {
     let mut results = Vec::new();
     for (suite, shape) in &options.suites {
@@ -55,7 +55,7 @@ pub async fn run(options: &Options) -> Result<Vec<SuiteResults>> {
     Ok(results)
 }
 
-/// The table of middles and worsts, in milliseconds.
+/// The table of medians and worst rounds, in milliseconds.
 pub fn table(options: &Options, results: &[SuiteResults]) -> Table {
     let mut table = Table::new(&[
         "suite",

@@ -1,8 +1,8 @@
 //! `bench watch`: what it costs one Sentinel to watch many masters, and whether it still sees in time that one
 //! of them hangs.
 //!
-//! The nodes are played by this process. The quorum is two and there is no second Sentinel, so that nothing is failed
-//! over and every round finds the same.
+//! This process mocks the nodes. The quorum is two and there is no second Sentinel, so that nothing is failed over and
+//! every round finds the same state.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -25,10 +25,10 @@ use crate::wait;
 
 /// How long a Sentinel may take to know all nodes and be connected to them.
 const KNOWN_LIMIT: Duration = Duration::from_secs(60);
-/// What follows the connecting (subscriptions, first INFOs, writing the file) is over after this.
+/// The time allowed for the work that follows connecting: subscriptions, first INFOs, writing the file.
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// What to measure.
+/// The options of `bench watch`.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// The Sentinels with the names that the report gives them.
@@ -45,12 +45,12 @@ pub struct Options {
     pub keep: bool,
 }
 
-/// What watching so many masters showed.
+/// The results of one Sentinel watching a given number of masters.
 #[derive(Debug, Clone, Serialize)]
 pub struct Watching {
     /// The Sentinel's name in the report.
     pub sentinel: String,
-    /// How many masters it watched.
+    /// The number of masters watched.
     pub masters: usize,
     /// Processor time while nothing happened, in percent of one core.
     pub cpu_percent: f64,
@@ -72,7 +72,8 @@ pub async fn run(options: &Options) -> Result<Vec<Watching>> {
     Ok(results)
 }
 
-/// Each master takes two connections to each of its nodes, and each of those has an end here and one there.
+/// Raises the open-file limit: the Sentinel has two connections to each node, and each takes a descriptor in both
+/// processes.
 fn allow_many_connections() -> Result<()> {
     let errno = |what| LabError::errno(format!("cannot {what} the limit of open files"));
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).map_err(errno("read"))?;
@@ -111,7 +112,7 @@ async fn watch(options: &Options, name: &str, program: &std::path::Path, masters
             .choose(&mut rand::rng())
             .copied()
             .ok_or_else(|| LabError::Other("there are no masters".into()))?;
-        // At any point between two probes.
+        // The hang falls anywhere between two probes.
         tokio::time::sleep(Duration::from_millis(rand::random_range(0..1_000))).await;
         let hung_at = Instant::now();
         pair.set_hung(true);
@@ -147,7 +148,7 @@ async fn subscribe(sentinel: &Server) -> Result<PubSub> {
     Ok(events)
 }
 
-/// Waits for that event about that master; others that come before it are an error, as nothing else was done.
+/// Waits for the event `channel` about `master`. Any other event before it is an error, since nothing else was done.
 async fn heard(events: &mut PubSub, channel: &str, master: usize, limit: Duration) -> Result<Instant> {
     let wanted = format!("master m{master} ");
     let mut stream = events.on_message();
@@ -164,7 +165,7 @@ async fn heard(events: &mut PubSub, channel: &str, master: usize, limit: Duratio
     Ok(at)
 }
 
-/// The table.
+/// Formats the results as a table.
 pub fn table(results: &[Watching]) -> Table {
     let mut table = Table::new(&["sentinel", "masters", "% of a core", "detection", "best", "worst"]);
     for watching in results {

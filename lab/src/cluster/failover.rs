@@ -14,29 +14,29 @@ use crate::failover::Fault;
 use crate::history::{Anomaly, Request, check};
 use crate::traffic::{Profile, Traffic};
 
-/// What happens in a round.
+/// The plan of a failover round.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// What happens to the masters.
+    /// The fault to inject into the masters.
     pub fault: Fault,
-    /// The shards whose masters it happens to, at once.
+    /// The shards whose masters fail, all at once.
     pub shards: Vec<usize>,
-    /// The load.
+    /// The load profile.
     pub profile: Profile,
     /// How long the load runs before the fault.
     pub before: Duration,
-    /// How long it runs on the new masters before the old ones return.
+    /// How long the load runs on the new masters before the old ones return.
     pub after: Duration,
 }
 
-/// What one round measured.
+/// The measurements of one round.
 #[derive(Debug, Clone, Serialize)]
 pub struct Figures {
     /// From the last write acknowledged by an old master to the first by its successor; the longest of the shards.
     pub outage_ms: f64,
-    /// The part of it that is set: `cluster-node-timeout`.
+    /// The configured part of the outage: `cluster-node-timeout`.
     pub detection_ms: u64,
-    /// The rest of it.
+    /// The rest of the outage.
     pub beyond_ms: f64,
     /// Writes acknowledged in the whole round.
     pub acknowledged: usize,
@@ -46,7 +46,7 @@ pub struct Figures {
     pub history: Option<PathBuf>,
 }
 
-/// Runs one round on a cluster whose shards have their first slots. `say` is told each step.
+/// Runs one round on a cluster whose shards still have their initial slots. `say` is called for each step.
 pub async fn round(
     cluster: &mut Cluster,
     plan: &Plan,

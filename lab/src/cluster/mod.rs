@@ -25,7 +25,7 @@ pub const SLOTS: u16 = SLOT_COUNT;
 /// How long a cluster may take to agree on a change; several times what Redis needs.
 pub const LIMIT: Duration = Duration::from_secs(40);
 
-/// How a cluster shall look.
+/// The layout and settings of a cluster to start.
 #[derive(Debug, Clone)]
 pub struct Shape {
     /// The programs of each shard: its master, then its replicas.
@@ -37,12 +37,12 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// So many masters with so many replicas each, all of one program.
+    /// A cluster of `masters` masters with `replicas` replicas each, all running one program.
     pub fn of(program: &Path, masters: usize, replicas: usize) -> Shape {
         Shape::mixed(vec![vec![program.to_path_buf(); 1 + replicas]; masters])
     }
 
-    /// These shards, with a node timeout of one second.
+    /// A cluster of these shards, with a node timeout of one second.
     pub fn mixed(shards: Vec<Vec<PathBuf>>) -> Shape {
         Shape { shards, node_timeout_ms: 1_000, lines: Vec::new() }
     }
@@ -53,7 +53,7 @@ impl Shape {
         self
     }
 
-    /// Each node's shard and its place there, in the order of [`Cluster::nodes`].
+    /// Each node's shard and its index within that shard, in the order of [`Cluster::nodes`].
     fn seats(&self) -> Vec<(usize, usize)> {
         let shards = self.shards.iter().enumerate();
         let mut seats: Vec<_> =
@@ -63,7 +63,7 @@ impl Shape {
     }
 }
 
-/// The slots with which one of so many shards starts.
+/// The initial slots of `shard` in a cluster of `shards` shards.
 pub fn slots_of(shard: usize, shards: usize) -> RangeInclusive<u16> {
     let first = |shard: usize| (shard * usize::from(SLOTS)).div_ceil(shards) as u16;
     first(shard)..=first(shard + 1) - 1
@@ -78,7 +78,7 @@ pub fn key_in(slot: u16) -> String {
 /// The running nodes.
 #[derive(Debug)]
 pub struct Cluster {
-    /// The masters of the start in the order of their slots, then each shard's first replica, and so on.
+    /// The initial masters in slot order, then each shard's first replica, and so on.
     pub nodes: Vec<Server>,
     shape: Shape,
     started: usize,
@@ -92,7 +92,7 @@ impl Cluster {
         Cluster::start_adapted(shape, scratch, |_, node| node).await
     }
 
-    /// The same, with the last word on each node, by its index.
+    /// Like `start`, but the caller can adjust each node's spec, by index.
     pub async fn start_adapted(
         shape: &Shape,
         scratch: Scratch,
@@ -116,7 +116,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts the nodes and leaves them empty and alone.
+    /// Starts the nodes, but assigns no slots and does not join them.
     pub async fn unjoined(shape: &Shape, scratch: Scratch) -> Result<Cluster> {
         Cluster::launch(shape, scratch, |_, node| node).await
     }
@@ -134,7 +134,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts one more node, empty and alone; returns its index.
+    /// Starts one more node, empty and not joined. Returns its index.
     pub async fn add(&mut self, program: &Path) -> Result<usize> {
         let spec = self.next_spec(program);
         self.nodes.push(spec.start(&self.scratch).await?);
@@ -183,14 +183,14 @@ impl Cluster {
         .await
     }
 
-    /// Makes a node the replica of a master, as soon as it has heard of that master.
+    /// Makes a node the replica of a master, as soon as the node knows that master.
     pub async fn replicate(&self, replica: usize, master: usize) -> Result<()> {
         let (replica, id) = (&self.nodes[replica], self.id(master).await?);
         let what = format!("{} accepts {} as its master", replica.name(), self.nodes[master].name());
         wait::calmly_until(&what, LIMIT, async || replica.ask(&["CLUSTER", "REPLICATE", &id]).await).await
     }
 
-    /// What it was started as.
+    /// The shape with which the cluster was started.
     pub fn shape(&self) -> &Shape {
         &self.shape
     }
@@ -244,7 +244,7 @@ impl Cluster {
         self.settled_within(LIMIT).await
     }
 
-    /// The same with another limit.
+    /// Like `settled`, with the given timeout.
     pub async fn settled_within(&self, limit: Duration) -> Result<Topology> {
         wait::calmly_until("the cluster has settled", limit, async || {
             let mut agreed: Option<Topology> = None;

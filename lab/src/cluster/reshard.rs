@@ -45,7 +45,7 @@ impl Cluster {
             self.id(to).await?
         );
         let () = source.ask(&request.split(' ').collect::<Vec<_>>()).await?;
-        // The outer error lets the waiting go on, the inner one is final.
+        // The outer error means keep waiting; the inner one is final.
         wait::until("the migration has ended", LIMIT, async || {
             let jobs: Vec<HashMap<String, redis::Value>> =
                 match source.ask(&["CLUSTER", "GETSLOTMIGRATIONS"]).await {
@@ -66,7 +66,7 @@ impl Cluster {
     }
 
     async fn run_redis_cli(&self, from: usize, to: usize, count: usize) -> Result<()> {
-        // It prints a dot for each key; a pipe would wake the lab for each.
+        // redis-cli prints a dot for each key, so log to a file: a pipe would wake the lab for every dot.
         let path = self.scratch.path().join("redis-cli.log");
         let log = std::fs::File::create(&path).map_err(LabError::file("create", &path))?;
         let mut child = tokio::process::Command::new("redis-cli")

@@ -11,27 +11,27 @@ use crate::server::Server;
 pub struct Member {
     /// The node's id.
     pub id: String,
-    /// Where clients reach it; `None` while it has no IP address.
+    /// The node's client address; `None` while it has no IP address.
     pub addr: Option<SocketAddr>,
-    /// Its flags, without `myself`.
+    /// The node's flags, without `myself`.
     pub flags: Vec<String>,
-    /// The id of its master.
+    /// The id of the node's master.
     pub master: Option<String>,
-    /// Its configuration epoch.
+    /// The node's configuration epoch.
     pub epoch: u64,
-    /// Whether the bus link to it is up.
+    /// Whether the bus link to the node is up.
     pub connected: bool,
-    /// The slots that it owns.
+    /// The slots that the node owns.
     pub slots: Vec<RangeInclusive<u16>>,
 }
 
 impl Member {
-    /// Whether it has this flag.
+    /// Whether the node has this flag.
     pub fn is(&self, flag: &str) -> bool {
         self.flags.iter().any(|own| own == flag)
     }
 
-    /// How many slots it owns.
+    /// The number of slots that the node owns.
     pub fn slot_count(&self) -> usize {
         self.slots.iter().map(ExactSizeIterator::len).sum()
     }
@@ -52,7 +52,7 @@ impl Member {
             master: (master != "-").then(|| master.into()),
             epoch: epoch.parse().ok()?,
             connected: link == "connected",
-            // Slots that are being migrated stand a second time, in brackets.
+            // Slots that are being migrated are listed a second time, in brackets.
             slots: slots.iter().filter(|word| !word.starts_with('[')).map(range).collect::<Option<_>>()?,
         })
     }
@@ -63,7 +63,7 @@ impl Member {
 pub struct Topology(pub Vec<Member>);
 
 impl Topology {
-    /// Asks a node.
+    /// Fetches a node's CLUSTER NODES.
     pub async fn of(node: &Server) -> Result<Topology> {
         Topology::parse(&node.ask::<String>(&["CLUSTER", "NODES"]).await?)
     }
@@ -89,7 +89,8 @@ impl Topology {
         self.0.iter().find(|member| member.slots.iter().any(|range| range.contains(&slot)))
     }
 
-    /// Whether both name the same members with the same masters and slots, and the same epochs for the slots.
+    /// Whether both topologies have the same members with the same masters and slots, and the same epochs for the
+    /// slots.
     pub fn agrees_with(&self, other: &Topology) -> bool {
         let same = |(a, b): (&Member, &Member)| {
             (&a.id, &a.master, &a.slots) == (&b.id, &b.master, &b.slots)

@@ -1,4 +1,4 @@
-//! What a deployment takes while no client uses it. All figures are the kernel's, so they mean the same for every system.
+//! The resources that an idle deployment uses. All figures are the kernel's, so they mean the same for every system.
 
 use std::collections::HashMap;
 use std::process::Command;
@@ -10,7 +10,7 @@ use crate::bench::procfs::{cpu_time_ns, resident_bytes};
 use crate::error::Result;
 use crate::tool::output_of;
 
-/// By its own address and its peer's, how many segments with data a socket has sent.
+/// The number of data segments that each socket has sent, by its local and peer address.
 type Sockets = HashMap<(String, String), u64>;
 
 pub(super) async fn measure(stage: &Stage, time: Duration) -> Result<Cost> {

@@ -13,7 +13,7 @@ use crate::traffic::Traffic;
 const DAY_MS: f64 = 86_400_000.0;
 /// A log's times are whole milliseconds, and a planned failover has its vote just before its pause.
 const SLACK_MS: f64 = 50.0;
-/// Parts of the nodes' lines that tell of a change, in lower case. A Sentinel's events begin with + or -.
+/// Substrings of the nodes' log lines that report a change, in lower case. A Sentinel's events begin with + or -.
 const TELLING: [&str; 18] = [
     "as failing",
     "fail message",
@@ -37,12 +37,12 @@ const TELLING: [&str; 18] = [
 /// Events that only accompany others.
 const NOISE: [&str; 4] = ["+slave", "+failover-state", "+new-epoch", "+config-update"];
 
-/// What it takes to read the logs of a round.
+/// The context needed to read the logs of a round.
 #[derive(Default)]
 pub(super) struct Logs {
     /// Addresses and ids, with the names that replace them.
     names: Vec<(String, String)>,
-    /// A server, a place in its log, and by how much its clock is ahead from there on.
+    /// Clock jumps: a server, an offset in its log, and how far its clock is ahead from there on.
     jumps: Vec<(String, usize, i64)>,
     notes: Vec<Event>,
 }
@@ -136,7 +136,7 @@ fn is_telling(text: &str) -> bool {
     TELLING.iter().any(|part| text.contains(part))
 }
 
-/// Splits an outage that a failover ended. `shard` has the names of the key range's nodes.
+/// Splits an outage that a failover ended into its phases. `shard` has the names of the key range's nodes.
 pub(super) fn phases(outage: Outage, events: &[Event], shard: &[&str]) -> Option<Phases> {
     let Outage { from_ms, to_ms, .. } = outage;
     let during = Vec::from_iter(
@@ -147,7 +147,7 @@ pub(super) fn phases(outage: Outage, events: &[Event], shard: &[&str]) -> Option
         .iter()
         .rposition(|event| says(event, &["Failover election won"]) && shard.contains(&event.source.as_str()));
     let (elected, promoted) = match won {
-        // The winner is the master at once, but serves only when it finds the cluster whole.
+        // The winner becomes master at once, but serves only once it finds the cluster healthy.
         Some(won) => {
             let serves = |event: &&Event| {
                 event.source == during[won].source && says(event, &["Cluster state changed: ok"])

@@ -1,7 +1,7 @@
-//! Doing the faults of a schedule to a stage, and mending them.
+//! Injecting the faults of a schedule into a stage, and healing them.
 //!
-//! Faults may overlap. A fault leaves out the servers that are down or hang already, and the hosts that suffer from
-//! its own kind, so each fault mends exactly what it broke.
+//! Faults may overlap. A fault skips the servers that are already down or hung, and the hosts that already have a fault
+//! of its kind, so each fault heals exactly what it broke.
 
 use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
@@ -46,11 +46,11 @@ pub(super) struct Injector<'a> {
 #[derive(Default)]
 pub(super) struct Done {
     pub regions: Vec<FaultRegion>,
-    /// Findings: a server crashed or did not start again, or the deployment did not get whole between two passes.
+    /// Findings: a server crashed or did not restart, or the deployment did not recover between two passes.
     pub troubles: Vec<String>,
-    /// The longest delay of a fault or its mending, without the waits for servers.
+    /// The longest delay in injecting or healing a fault, not counting waits for servers.
     pub late_us: u64,
-    /// When the load went on after each time in which it was idle.
+    /// The times at which the load resumed after each idle period.
     pub resumed_us: Vec<u64>,
 }
 
@@ -65,7 +65,7 @@ impl Done {
     }
 }
 
-/// A fault that is not mended yet.
+/// A fault that has not been healed yet.
 struct Active {
     fault: Fault,
     hosts: Vec<usize>,
@@ -92,7 +92,7 @@ impl<'a> Injector<'a> {
         }
     }
 
-    /// Returns when the scenario's time is over and all is mended.
+    /// Runs the faults. Returns when the scenario's time is over and all are healed.
     pub async fn run(mut self) -> Result<Done> {
         let scenario = &self.order.scenario;
         let mut random = schedule::generator(self.order.seed);
@@ -126,7 +126,7 @@ impl<'a> Injector<'a> {
         Ok(self.done)
     }
 
-    /// Without this, a later fault would start a crashed server again, and the round would look clean.
+    /// Records crashed servers. Otherwise a later fault would restart them, and the round would look clean.
     fn note_crashes(&mut self) {
         for (_, server) in self.stage.servers_mut() {
             if let Some(status) = server.reap() {
@@ -169,7 +169,7 @@ impl<'a> Injector<'a> {
             .collect()
     }
 
-    /// The hosts that a fault's targets mean now.
+    /// Resolves a fault's targets to hosts, by the current roles.
     async fn aim(&mut self, fault: &Fault, seed: u64) -> Vec<usize> {
         let cut_off = self.groups(Action::Partition).concat();
         let due_us = self.traffic.now_us() + ASK_LIMIT.as_micros() as u64;
@@ -281,7 +281,7 @@ impl<'a> Injector<'a> {
         Ok(())
     }
 
-    /// Makes the network what the active faults and a `new` one ask for. Returns whether `action` is a cut at all.
+    /// Rewires the network for the active faults and a `new` one. Returns whether `action` is a network cut at all.
     fn rewire(&self, action: Action, new: &[usize]) -> Result<bool> {
         let groups = |kind| {
             let mut groups = self.groups(kind);
@@ -353,7 +353,7 @@ impl<'a> Injector<'a> {
         Ok(())
     }
 
-    /// Sees to it that a node hands over before its end, or that it does not.
+    /// Configures whether a node hands over before it shuts down.
     async fn prepare_stop(&mut self, host: usize, hand_over: bool) {
         if self.groups(Action::Partition).concat().contains(&host) {
             return;
@@ -387,7 +387,7 @@ impl<'a> Injector<'a> {
                 Ok(status) => self.done.troubles.push(format!("{name} stopped with {}", describe(status))),
                 Err(error) => {
                     let text = format!("{name} is killed: {error}");
-                    // Another fault, such as a full disk, may be a good reason to stay.
+                    // Another fault, such as a full disk, may be a good reason for the server not to exit.
                     self.done.troubles.extend(self.active.is_empty().then(|| text.clone()));
                     self.logs.note(self.traffic, text);
                 }
@@ -423,7 +423,7 @@ impl<'a> Injector<'a> {
         self.stage.servers_mut().for_each(|(host, server)| server.moved_to(addresses[host].into()));
         self.traffic.set_guides(&self.stage.guides());
         self.logs.learn_addresses(self.stage);
-        // New addresses undo the cuts in one direction.
+        // New addresses undo one-way cuts, so apply those again.
         self.rewire(Action::CutOutgoing, &[]).map(drop)
     }
 
@@ -468,7 +468,7 @@ async fn reconnect(node: SocketAddr) {
             link.write_all(b"PING\r\n").await?;
             link.read_u8().await
         };
-        // What counts is how the clients of the load fare meanwhile.
+        // The outcome is ignored: only the effect on the load's clients is measured.
         let _ = tokio::time::timeout(10 * STORM_PERIOD, visit).await;
     }
 }

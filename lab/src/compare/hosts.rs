@@ -27,7 +27,7 @@ const DISK_BYTES: u64 = 1 << 30;
 const FILLER_BYTES: u64 = 1 << 20;
 
 pub(super) struct Hosts {
-    /// How many have servers. A network has one more, for the clients that are cut off.
+    /// The number of hosts with servers. A network has one more, for the clients that are cut off.
     pub count: usize,
     pub net: Option<Net>,
     pub have_disks: bool,
@@ -36,7 +36,7 @@ pub(super) struct Hosts {
 }
 
 impl Hosts {
-    /// To be called in the round's folder.
+    /// Sets up the hosts. Must be called in the round's folder.
     pub fn new(order: &Order) -> Result<Hosts> {
         let scenario = &order.scenario;
         let (_, nodes, sentinels) = scenario.size(order.mode);
@@ -77,7 +77,7 @@ impl Hosts {
         self.net.as_ref().map(|net| net.host(self.count))
     }
 
-    /// Where a program of a host runs. On the loopback it takes a free port instead.
+    /// The placement of a program on a host, at `port`. On the loopback it takes a free port instead.
     pub fn place(&self, host: usize, port: u16) -> Place {
         // Events are read from the logs, which do not name their time zone.
         let mut prefix = vec![
@@ -112,7 +112,7 @@ impl Hosts {
     }
 }
 
-/// Sets a host's wall clock so far ahead of the machine's.
+/// Sets a host's wall clock `ahead_ms` ahead of the machine's.
 pub(super) fn set_clock(host: usize, ahead_ms: i64) -> Result<()> {
     let path = clock_of(host);
     // The servers have the file mapped, so it must never be empty.
@@ -135,7 +135,7 @@ pub(super) fn empty_volume(node: &Server) -> Result<()> {
     Ok(())
 }
 
-/// Leaves no room on a node's disk.
+/// Fills a node's disk.
 pub(super) fn fill_disk(node: usize) -> Result<()> {
     let disk = disk_of(node);
     let usage = statvfs(&disk).map_err(LabError::errno(format!("cannot measure {}", disk.display())))?;
@@ -150,13 +150,14 @@ pub(super) fn fill_disk(node: usize) -> Result<()> {
     }
 }
 
-/// Gives the room back.
+/// Frees the space on a node's disk again.
 pub(super) fn free_disk(node: usize) -> Result<()> {
     resize(&disk_of(node), DISK_BYTES)
 }
 
 fn resize(disk: &Path, bytes: u64) -> Result<()> {
-    // The options that the kernel lists have the owner's id outside of the namespace, which means nothing inside.
+    // Ignore the mount options that the kernel lists: they hold the owner's id outside the namespace, which is invalid
+    // inside.
     mount(&format!("--options-mode ignore -o remount,size={bytes}"), disk)
 }
 

@@ -29,10 +29,10 @@ pub use system::System;
 
 use crate::error::{LabError, Result};
 
-/// The scenario of a run that names none.
+/// The default scenario.
 const DEFAULT: &str = include_str!("../../../configs/lab/kill.yaml");
 
-/// Scenarios that were read and found in order.
+/// Scenarios that were read and validated.
 #[derive(Debug)]
 pub struct Scenarios(Vec<(Scenario, ScenarioText)>);
 
@@ -98,7 +98,8 @@ impl Scenarios {
         }
     }
 
-    /// Runs so many rounds of each on all systems, writes the reports, and prints the summary. `command` repeats the run.
+    /// Runs `rounds` rounds of each scenario on all systems, writes the reports, and prints the summary. `command`
+    /// repeats the run.
     pub async fn compare(&self, runner: &Runner, rounds: usize, command: &str) -> Result<()> {
         let started_unix_s = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let mut orders = Vec::new();
@@ -118,7 +119,7 @@ impl Scenarios {
         all_measured
     }
 
-    /// Whether any of them adds directives.
+    /// Whether any scenario adds directives.
     pub fn have_directives(&self) -> bool {
         self.0.iter().any(|(_, text)| !text.directives.is_empty())
     }

@@ -1,6 +1,7 @@
 //! What a comparison measured, as plain data: the runner fills it, the report reads it.
 //!
-//! Times of a round are milliseconds since the start of its load. Nothing here is a median: rounds stand one by one.
+//! Times of a round are milliseconds since the start of its load. Nothing here is a median: rounds are listed one by
+//! one.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,13 +12,13 @@ pub use crate::history::{Op, Outcome};
 pub struct Comparison {
     /// The version of the lab.
     pub lab_version: String,
-    /// When it began, in seconds since 1970.
+    /// The start of the comparison, in Unix seconds.
     pub started_unix_s: u64,
-    /// The command line that repeats it.
+    /// The command line that repeats the comparison.
     pub command: String,
-    /// Where it ran.
+    /// The machine that the comparison ran on.
     pub machine: Machine,
-    /// What was done.
+    /// The scenario that was run.
     pub scenario: ScenarioText,
     /// The seed of the first round; each further round takes the next number.
     pub seed: u64,
@@ -25,7 +26,7 @@ pub struct Comparison {
     pub netns: bool,
     /// How many rounds ran side by side.
     pub jobs: usize,
-    /// Redoubt first, and of each system Sentinel mode first. A scenario may have one mode only.
+    /// The series: Redoubt first, and for each system Sentinel mode first. A scenario may have only one mode.
     pub series: Vec<Series>,
 }
 
@@ -36,27 +37,27 @@ pub struct Machine {
     pub cpu: String,
     /// The cores that the lab may use.
     pub cores: usize,
-    /// Its memory.
+    /// The machine's memory.
     pub memory_bytes: u64,
-    /// As `Linux 6.1.0`.
+    /// The kernel, such as `Linux 6.1.0`.
     pub kernel: String,
 }
 
-/// A scenario for readers.
+/// A scenario as the report describes it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ScenarioText {
-    /// Its file's name without the ending, as `kill`.
+    /// The scenario's file name without the extension, such as `kill`.
     pub name: String,
-    /// What happens, in one sentence; may be empty.
+    /// The scenario's description in one sentence; may be empty.
     pub description: String,
-    /// The load in words.
+    /// A description of the load.
     pub load: String,
     /// `down-after-milliseconds` and `cluster-node-timeout`.
     pub down_after_ms: u64,
-    /// The directives that it adds, a line for each kind of server that gets some.
+    /// The directives that the scenario adds, one line for each kind of server that gets some.
     #[serde(default)]
     pub directives: Vec<String>,
-    /// Its file.
+    /// The text of the scenario's file.
     pub yaml: String,
 }
 
@@ -71,7 +72,7 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// As in files and on the command line.
+    /// The mode's name in files and on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Mode::Sentinel => "sentinel",
@@ -85,53 +86,53 @@ impl Mode {
 pub struct Series {
     /// `redoubt`, or a name given with `--also`.
     pub system: String,
-    /// Its version, as `7.0.15`.
+    /// The system's version, such as `7.0.15`.
     pub version: String,
     /// The mode.
     pub mode: Mode,
-    /// The deployment in words, as `1 master, 2 replicas, 3 Sentinels`.
+    /// A description of the deployment, such as `1 master, 2 replicas, 3 Sentinels`.
     pub deployment: String,
     /// The rounds that were measured; may be none.
     pub rounds: Vec<Round>,
-    /// Why other rounds were not. These are failures of the lab and say nothing about the system.
+    /// The errors of the rounds that were not measured. These are failures of the lab and say nothing about the system.
     pub lab_failures: Vec<String>,
 }
 
 /// A fresh deployment, taken through the scenario once.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Round {
-    /// From 1.
+    /// The round's number, from 1.
     pub number: usize,
-    /// The seed of its load and its random faults.
+    /// The seed of the round's load and random faults.
     pub seed: u64,
-    /// Its logs, configurations and history, relative to the report.
+    /// The folder with the round's logs, configurations and history, relative to the report.
     pub folder: String,
     /// How long the load ran.
     pub duration_ms: f64,
-    /// In the order of their starts; may be none.
+    /// The faults, ordered by start time; may be empty.
     pub faults: Vec<FaultRegion>,
-    /// What the checker found.
+    /// The checker's findings.
     pub findings: Counts,
     /// How many key ranges there are: 1 in Sentinel mode, the shards in a cluster.
     pub ranges: usize,
-    /// Each time of 100 ms or more in which a key range acknowledged no write.
+    /// Each period of 100 ms or more in which a key range acknowledged no write.
     pub outages: Vec<Outage>,
     /// The longest wait of a key range for an acknowledgement, however short: "the outage" of the round.
     pub outage: Outage,
     /// The parts of that outage, if a failover ended it.
     pub phases: Option<Phases>,
-    /// What each kind of client saw.
+    /// The figures for each kind of client.
     pub clients: Vec<ClientFigures>,
-    /// What was still wrong when the lab gave up waiting after the last fault. A finding about the system.
+    /// The problem that remained when the lab gave up waiting after the last fault. A finding about the system.
     pub not_recovered: Option<String>,
-    /// The keys could not be read in the end, so losses and stale reads are unknown, and stand as 0 in `findings`.
+    /// The keys could not be read in the end, so losses and stale reads are unknown, and show as 0 in `findings`.
     pub unchecked: bool,
-    /// The longest delay with which the lab itself sent a request or came to a fault.
+    /// The lab's own longest delay in sending a request or injecting a fault.
     #[serde(default)]
     pub lab_late_ms: f64,
-    /// Measured before the load, unless the scenario leaves it out.
+    /// The idle cost, measured before the load unless the scenario leaves it out.
     pub cost: Option<Cost>,
-    /// In the order of their times.
+    /// The events, in time order.
     pub events: Vec<Event>,
     /// Every request, in the order in which they were due.
     pub requests: Vec<Point>,
@@ -148,7 +149,7 @@ impl Round {
         self.count_events(&["sync: Finished with success"])
     }
 
-    /// How often a node found its cluster down, or a Sentinel a quorum for its master being down.
+    /// How often a node reported its cluster down, or a Sentinel had a quorum that its master was down.
     pub fn down_reports(&self) -> usize {
         self.count_events(&["Cluster state changed: fail", "+odown"])
     }
@@ -163,7 +164,7 @@ impl Round {
     }
 }
 
-/// What a reader must know if the lab ran late in some of these rounds.
+/// A warning for the reader if the lab ran late in some of these rounds.
 pub(crate) fn late_warning<'a>(rounds: impl Iterator<Item = &'a Round>) -> Option<String> {
     let late = Vec::from_iter(rounds.filter(|round| round.lab_ran_late()));
     let worst = late.iter().max_by(|a, b| a.lab_late_ms.total_cmp(&b.lab_late_ms))?;
@@ -176,23 +177,23 @@ pub(crate) fn late_warning<'a>(rounds: impl Iterator<Item = &'a Round>) -> Optio
     ))
 }
 
-/// A fault, from when it was done until it was mended.
+/// A fault, from its injection until it was healed.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct FaultRegion {
-    /// As `kill master`.
+    /// The fault's name, such as `kill master`.
     pub name: String,
-    /// The servers that it hit, as `node-1`.
+    /// The servers that the fault hit, such as `node-1`.
     pub victims: Vec<String>,
-    /// Its start.
+    /// The time at which the fault was injected.
     pub from_ms: f64,
-    /// Its end.
+    /// The time at which the fault was healed.
     pub to_ms: f64,
 }
 
 /// The checker's findings in numbers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Counts {
-    /// All requests.
+    /// The total number of requests.
     pub requests: usize,
     /// Acknowledged writes.
     pub acknowledged: usize,
@@ -218,89 +219,89 @@ pub struct Counts {
     pub two_masters_ms: f64,
 }
 
-/// A time in which a key range acknowledged no write.
+/// A period in which a key range acknowledged no write.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Outage {
     /// The key range.
     pub range: usize,
-    /// The last acknowledgement before.
+    /// The time of the last acknowledgement before the outage.
     pub from_ms: f64,
-    /// The first one after, or the end of the load.
+    /// The time of the first acknowledgement after the outage, or the end of the load.
     pub to_ms: f64,
-    /// It lasted until the load ended.
+    /// Whether the outage lasted until the load ended.
     pub is_open: bool,
 }
 
 impl Outage {
-    /// How long it is.
+    /// The length of the outage.
     pub fn length_ms(&self) -> f64 {
         self.to_ms - self.from_ms
     }
 }
 
-/// The parts of an outage, in their order. They add up to it.
+/// The consecutive phases of an outage. They add up to its length.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Phases {
-    /// Until enough servers agreed that the master was down.
+    /// The time until enough servers agreed that the master was down.
     pub detection_ms: f64,
-    /// Until a Sentinel or a replica had won the vote.
+    /// The further time until a Sentinel or a replica had won the vote.
     pub election_ms: f64,
-    /// Until the new master was there and announced.
+    /// The further time until the new master was promoted and announced.
     pub promotion_ms: f64,
-    /// Until it acknowledged a client's write.
+    /// The further time until the new master acknowledged a client's write.
     pub discovery_ms: f64,
 }
 
-/// What the clients of one kind saw.
+/// The figures of the clients of one kind.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ClientFigures {
     /// `sentinel`, `cluster`, `virtual-address` or `plain`; with `, cut off` for those behind a partition.
     pub kind: String,
-    /// Their requests.
+    /// The number of requests that these clients sent.
     pub requests: usize,
-    /// Those that failed or stayed unanswered.
+    /// The number of requests that failed or were not answered.
     pub errors: usize,
-    /// Their longest wait for an acknowledgement in one key range.
+    /// These clients' longest wait for an acknowledgement in one key range.
     pub outage_ms: f64,
 }
 
-/// What a whole deployment takes without load.
+/// The resources that a whole deployment uses without load.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Cost {
-    /// Nodes, Sentinels and agents.
+    /// The number of processes: nodes, Sentinels and agents.
     pub processes: usize,
-    /// Their resident memory.
+    /// The resident memory of all processes.
     pub memory_bytes: u64,
-    /// TCP connections between them.
+    /// The number of TCP connections between the processes.
     pub connections: usize,
-    /// TCP segments with data on those connections.
+    /// TCP segments with data per second, on the connections between the processes.
     pub messages_per_s: f64,
     /// Processor time; 100 is one core.
     pub cpu_percent: f64,
 }
 
-/// A line of a server's log that tells of a change.
+/// A line of a server's log that reports a change.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Event {
-    /// When.
+    /// The time of the event.
     pub at_ms: f64,
-    /// Who, as `sentinel-2`.
+    /// The server that logged the event, such as `sentinel-2`.
     pub source: String,
-    /// What, with names in the place of addresses and ids.
+    /// The event's text, with addresses and ids replaced by names.
     pub text: String,
 }
 
 /// One request.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Point {
-    /// When it was due.
+    /// The time at which the request was due.
     pub due_ms: f64,
-    /// From then until its end.
+    /// The time from when the request was due until it ended.
     pub latency_ms: f64,
-    /// What it asked for.
+    /// The request's operation.
     pub op: Op,
-    /// What became of it.
+    /// The request's outcome.
     pub outcome: Outcome,
-    /// Its key range.
+    /// The request's key range.
     pub range: usize,
 }

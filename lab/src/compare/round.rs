@@ -23,12 +23,12 @@ use crate::history::{
 };
 use crate::scratch::Scratch;
 
-/// The hidden verb of the command line.
+/// The hidden subcommand that runs a round.
 pub const VERB: &str = "run-round";
 pub(super) const ORDER_FILE: &str = "order.json";
 pub(super) const MEASURED_FILE: &str = "measured.json";
 
-/// All that decides a round.
+/// All parameters of a round.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Order {
     pub scenario: Scenario,
@@ -36,7 +36,7 @@ pub(crate) struct Order {
     pub mode: Mode,
     pub seed: u64,
     pub netns: bool,
-    /// Its folder, within that of the run.
+    /// The round's folder, within the run's folder.
     pub folder: String,
 }
 
@@ -54,7 +54,7 @@ impl Order {
         self.netns || self.scenario.needs_hosts()
     }
 
-    /// By client, its group.
+    /// The group of each client.
     fn groups(&self) -> Vec<Clients> {
         self.scenario.clients(self.mode).iter().flat_map(|clients| vec![*clients; clients.count]).collect()
     }
@@ -90,7 +90,7 @@ async fn measure(order: &Order, folder: &Path) -> Result<Measured> {
     let whole = stage.whole(limit.saturating_sub(healed.elapsed()).max(Duration::from_secs(1))).await;
     if whole.is_err() && order.mode == Mode::Cluster {
         for node in stage.nodes() {
-            // If this fails, so does the reading, and that is reported.
+            // If this fails, reading the keys back fails too, and that is reported.
             let _ = node.ask::<()>(&["CONFIG", "SET", "cluster-allow-reads-when-down", "yes"]).await;
         }
     }
@@ -108,7 +108,7 @@ async fn measure(order: &Order, folder: &Path) -> Result<Measured> {
     Ok(reckon(round, &history, &resumed_us, &groups, &stage))
 }
 
-/// Fills in what follows from the history.
+/// Fills in the figures that are computed from the history.
 fn reckon(
     mut round: Round,
     history: &History,

@@ -19,7 +19,7 @@ use crate::process::{Process, describe};
 use crate::server::Place;
 use crate::view::View;
 
-/// Where runs go if no folder is named.
+/// The default parent folder of runs.
 const RUNS: &str = "lab-runs";
 const LOG_FILE: &str = "lab.log";
 /// Debian leaves these out of a user's search path, and `tc` is there.
@@ -28,10 +28,10 @@ const SYSTEM_TOOLS: &str = "/usr/sbin:/sbin";
 const TICK: Duration = Duration::from_millis(250);
 const SHOWN_ROUNDS: usize = 8;
 
-/// What all rounds of a run share.
+/// The settings that all rounds of a run share.
 #[derive(Debug)]
 pub struct Runner {
-    /// Redoubt, then the others.
+    /// The systems to compare, Redoubt first.
     pub systems: Vec<System>,
     /// The seed of each series's first round.
     pub seed: u64,
@@ -43,7 +43,7 @@ pub struct Runner {
     pub out: Option<PathBuf>,
 }
 
-/// What became of the rounds of one series.
+/// The outcomes of the rounds of one series.
 #[derive(Debug, Default)]
 pub(crate) struct Outcomes {
     /// Each round with its number and its folder.
@@ -51,11 +51,11 @@ pub(crate) struct Outcomes {
     pub lab_failures: Vec<String>,
 }
 
-/// What a run has brought so far.
+/// The results of a run so far.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     pub folder: PathBuf,
-    /// By series.
+    /// The outcomes of each series.
     pub outcomes: Vec<Outcomes>,
 }
 
@@ -68,7 +68,7 @@ struct Running<'a> {
 }
 
 impl Runner {
-    /// So many rounds, each with the next seed, in numbered folders under `folder`.
+    /// Plans a series of rounds with consecutive seeds, in numbered folders under `folder`.
     pub(crate) fn series(
         &self,
         scenario: &Scenario,
@@ -94,7 +94,7 @@ impl Runner {
         Ok((progress.folder, progress.outcomes))
     }
 
-    /// The same, for a caller that wants the finished rounds even if the run is cut short.
+    /// Like `run`, for a caller that wants the finished rounds even if the run is cut short.
     pub(crate) async fn run_into(
         &self,
         verb: &str,
@@ -175,7 +175,7 @@ impl Runner {
 }
 
 impl Running<'_> {
-    /// Says its new steps `aloud`, or returns the last one as a line of the state.
+    /// Prints the round's new steps if `aloud`; otherwise returns its last step as a status line.
     fn show(&mut self, log: &str, view: &View, aloud: bool) -> Option<String> {
         let lines = log
             .lines()
@@ -198,7 +198,7 @@ impl Running<'_> {
 }
 
 impl Outcomes {
-    /// Returns the round in a line.
+    /// Records a round's outcome, and returns a one-line summary.
     fn add(&mut self, name: &str, measured: Result<Measured, String>) -> String {
         match measured {
             Ok(measured) => {
@@ -245,7 +245,7 @@ fn in_a_line(round: &Round) -> String {
     )
 }
 
-/// Looks for what the rounds need before the first begins. Returns the place of those that need namespaces.
+/// Checks the rounds' prerequisites before the first begins. Returns the placement for rounds that need namespaces.
 fn prepare(orders: &[&Order]) -> Result<Place> {
     let has = |action| orders.iter().any(|order| order.scenario.has(action));
     let hosts = orders.iter().any(|order| order.has_hosts());

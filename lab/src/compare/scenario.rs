@@ -241,7 +241,7 @@ impl Scenario {
         (self, text)
     }
 
-    /// The directives that it adds in its modes, in words.
+    /// A description of the directives that the scenario adds in its modes.
     pub fn directives(&self) -> Vec<String> {
         let [sentinel, cluster] = [Mode::Sentinel, Mode::Cluster].map(|mode| self.modes.contains(&mode));
         [
@@ -295,7 +295,7 @@ impl Scenario {
             || self.random.iter().any(|random| random.actions.contains(&action))
     }
 
-    /// Whether it cannot run on the loopback.
+    /// Whether the scenario needs separate hosts, and so cannot run on the loopback.
     pub fn needs_hosts(&self) -> bool {
         self.host_names
             || self.memory_disks

@@ -30,7 +30,7 @@ pub(crate) enum Action {
 }
 
 impl Action {
-    /// Those that need hosts of their own.
+    /// The actions that need separate hosts.
     pub const ON_HOSTS: [Action; 6] = [
         Action::PowerCut,
         Action::Partition,
@@ -40,7 +40,7 @@ impl Action {
         Action::DiskFull,
     ];
 
-    /// Whether it can hit a host that has no node.
+    /// Whether the action can hit a host that has no node.
     pub fn hits_whole_host(self) -> bool {
         !matches!(
             self,
@@ -55,7 +55,8 @@ impl Action {
     }
 }
 
-/// Whose host a fault hits, by the roles of that moment. In a cluster, master and replica are the first shard's.
+/// The server whose host a fault hits, by the roles at that moment. In a cluster, master and replica are the first
+/// shard's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Target {
@@ -131,7 +132,7 @@ impl Fault {
         self.times.unwrap_or(1)
     }
 
-    /// As `partition master and replica`.
+    /// The fault's name, such as `partition master and replica`.
     pub fn name(&self) -> String {
         let targets = Vec::from_iter(self.target.iter().map(spelled));
         format!("{} {}", spelled(self.action), targets.join(" and "))

@@ -15,7 +15,7 @@ pub(super) fn read<T: DeserializeOwned>(yaml: &str) -> Result<T, String> {
     if plain == written {
         return from_yaml(yaml);
     }
-    // A line of the new text would mislead. The error still names the key.
+    // A line number in the respelled text would mislead, so it is dropped. The error still names the key.
     let text = serde_yaml::to_string(&plain).map_err(|error| error.to_string())?;
     from_yaml(&text).map_err(|error| error.rsplit_once(" at line ").map_or(&*error, |(what, _)| what).into())
 }

@@ -28,7 +28,7 @@ const VIRTUAL: SocketAddr = SocketAddr::new(VIP, NODE_PORT);
 
 pub(super) struct Stage {
     servers: Servers,
-    /// By host, while they run.
+    /// The running agents, by host.
     pub agents: HashMap<usize, Process>,
     /// The agent's program, if there is a virtual address.
     hook: Option<PathBuf>,
@@ -43,7 +43,7 @@ enum Servers {
 }
 
 impl Stage {
-    /// Starts everything and waits until it is whole.
+    /// Starts everything and waits until the deployment is healthy.
     pub async fn start(order: &Order, folder: &Path) -> Result<Stage> {
         let (scenario, hosts) = (&order.scenario, Hosts::new(order)?);
         let (binaries, scratch) = (order.system.binaries(folder)?, Scratch::at(folder));
@@ -125,7 +125,7 @@ impl Stage {
         self.nodes().iter().enumerate().chain(self.sentinels().iter().enumerate())
     }
 
-    /// The same, to be changed.
+    /// Like `servers`, but mutable.
     pub fn servers_mut(&mut self) -> impl Iterator<Item = (usize, &mut Server)> {
         let (nodes, sentinels) = match &mut self.servers {
             Servers::Sentinel(deployment) => (&mut deployment.nodes, &mut deployment.sentinels[..]),
@@ -139,8 +139,8 @@ impl Stage {
         (shard..self.nodes().len()).step_by(self.masters.len())
     }
 
-    /// The hosts that a rolling restart takes together, turn by turn. The nodes of a cluster share as few machines as keep
-    /// each shard's nodes apart.
+    /// The groups of hosts that a rolling restart restarts together, one group at a time. A cluster's nodes share as
+    /// few machines as keep each shard's nodes apart.
     pub fn machines(&self) -> Vec<Vec<usize>> {
         let shards = self.masters.len();
         let count = shards.max(self.nodes().len() / shards).max(self.sentinels().len());
@@ -232,7 +232,7 @@ impl Stage {
         .await
     }
 
-    /// Moves the mastership away from a node, as an operator does for a program that cannot do it at SIGTERM.
+    /// Fails over away from a master, as an operator does for a program that cannot hand over at SIGTERM.
     pub async fn fail_over(&self, master: usize) -> Result<()> {
         let old = &self.nodes()[master];
         if let Some(sentinel) = self.sentinels().iter().find(|sentinel| sentinel.is_up()) {

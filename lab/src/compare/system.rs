@@ -16,12 +16,12 @@ const NODES: [&str; 3] = ["redis-server", "valkey-server", "redoubt-node"];
 /// A node and a Sentinel under one name.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct System {
-    /// Its name in the report.
+    /// The system's name in the report.
     pub name: String,
-    /// What its node says to `--version`.
+    /// The version that the system's node prints for `--version`.
     pub version: String,
     node: PathBuf,
-    /// `None` if the node is a Sentinel when it is called by that name.
+    /// The Sentinel's program; `None` if the node's program acts as one when it is called `redis-sentinel`.
     sentinel: Option<PathBuf>,
 }
 
@@ -48,7 +48,7 @@ impl System {
         is_ours(&self.node)
     }
 
-    /// Its programs. A Sentinel that is missing becomes a link in `folder`.
+    /// The system's programs. A missing Sentinel is created in `folder` as a link to the node.
     pub(super) fn binaries(&self, folder: &Path) -> Result<Binaries> {
         let sentinel = self.sentinel.clone().unwrap_or_else(|| folder.join("redis-sentinel"));
         if self.sentinel.is_none() {

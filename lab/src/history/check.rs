@@ -22,7 +22,7 @@ pub enum Anomaly {
     Lost,
     /// A write was applied more than once.
     Doubled,
-    /// The node that acknowledged a write later did not show it, yet it is there in the end.
+    /// A write was acknowledged, later missing on the node that acknowledged it, and yet present in the end.
     CameBack,
     /// A key holds, or a read returned, a write that was refused or never sent.
     Unexpected,
@@ -51,10 +51,10 @@ impl Anomaly {
     }
 }
 
-/// What the checker found.
+/// The checker's findings.
 #[derive(Debug, Clone, Default)]
 pub struct Findings {
-    /// All requests.
+    /// The total number of requests.
     pub requests: usize,
     /// Acknowledged writes.
     pub acknowledged: usize,
@@ -62,13 +62,13 @@ pub struct Findings {
     pub failed: usize,
     /// Requests without an answer.
     pub unknown: usize,
-    /// Each case in words.
+    /// A description of each case, by anomaly.
     pub anomalies: BTreeMap<Anomaly, Vec<String>>,
     /// The keys with any anomaly.
     pub not_linearizable: HashSet<u32>,
-    /// When a key range acknowledged no write.
+    /// The periods in which a key range acknowledged no write.
     pub outages: Vec<Period>,
-    /// When two nodes acknowledged writes to the same key range.
+    /// The periods in which two nodes acknowledged writes to the same key range.
     pub two_masters: Vec<Period>,
 }
 
@@ -160,7 +160,7 @@ impl Findings {
         let kept = ranked.iter().map(|(_, request)| request).filter(|request| request.is_acknowledged());
         let mut kept = Vec::from_iter(kept.map(|write| (write.done_us, write.sent_us)));
         kept.sort_unstable();
-        // From here on each has the latest sending of all that were acknowledged up to it.
+        // Make each entry hold the latest send time of all writes acknowledged up to it.
         (1..kept.len()).for_each(|at| kept[at].1 = kept[at].1.max(kept[at - 1].1));
         for (write, read) in writes_and_reads {
             self.blame(Anomaly::ReadOfLost, read);

@@ -22,7 +22,7 @@ enum Line {
 }
 
 impl History {
-    /// Writes it to a new file in a directory that is kept, and returns the file. Does nothing with other directories.
+    /// Writes the history to a new file and returns its path, if the scratch directory is kept. Otherwise does nothing.
     pub fn keep_in(&self, scratch: &Scratch) -> Result<Option<PathBuf>> {
         let mut paths = (1..u32::MAX).map(|number| scratch.path().join(format!("history-{number}.jsonl")));
         let path = paths.find(|path| !path.exists()).filter(|_| scratch.is_kept());

@@ -16,7 +16,7 @@ pub use check::{Anomaly, Findings, check};
 pub use periods::{Gap, Period, covered_ms, gap_before, gaps, longest_pause_ms};
 use serde::{Deserialize, Serialize};
 
-/// A whole run.
+/// The history of a whole run.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct History {
     /// The requests, in any order.
@@ -29,35 +29,35 @@ pub struct History {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Request {
-    /// The client that sent it.
+    /// The client that sent the request.
     pub client: usize,
-    /// What it asked for.
+    /// The request's operation.
     pub op: Op,
-    /// The number of its key.
+    /// The number of the request's key.
     pub key: u32,
     /// The key range; in a cluster, the shard.
     pub range: usize,
-    /// The number that it appended or read; 0 for a read of an empty key.
+    /// The number that the request appended or read; 0 for a read of an empty key.
     pub value: u64,
-    /// When the load's rate called for it.
+    /// The time at which the load's rate made the request due.
     pub due_us: u64,
-    /// When the client began with it.
+    /// The time at which the client began to send the request.
     pub sent_us: u64,
     /// When the answer came, or the client gave up.
     pub done_us: u64,
-    /// What became of it.
+    /// The request's outcome.
     pub outcome: Outcome,
     /// The node that was asked last.
     pub node: SocketAddr,
     /// Whether another node had answered MOVED or ASK.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub redirected: bool,
-    /// Why it did not succeed.
+    /// The error, if the request did not succeed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 
-/// What a request asks for.
+/// A request's operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Op {
@@ -67,25 +67,26 @@ pub enum Op {
     Read,
 }
 
-/// What became of a request.
+/// The outcome of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
-    /// It was executed and answered.
+    /// The request was executed and answered.
     Ok,
-    /// It was not executed: the node refused it, or there was no connection.
+    /// The request was not executed: the node refused it, or there was no connection.
     Failed,
-    /// It was sent and not answered, or answered with UNCOMMITTED. It may take effect at any later time, or never.
+    /// The request was sent and not answered, or answered with UNCOMMITTED. It may take effect at any later time, or
+    /// never.
     Unknown,
 }
 
 impl Request {
-    /// Whether it is a write that succeeded.
+    /// Whether the request is a write that succeeded.
     pub fn is_acknowledged(&self) -> bool {
         self.op == Op::Write && self.outcome == Outcome::Ok
     }
 
-    /// From when it was due, so that a stalled client hides nothing.
+    /// The latency, counted from when the request was due, so that a stalled client hides nothing.
     pub fn latency_ms(&self) -> f64 {
         ms(self.done_us - self.due_us)
     }

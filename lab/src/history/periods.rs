@@ -8,7 +8,7 @@ use super::{Op, Request, ms};
 const OUTAGE_US: u64 = 100_000;
 /// A node that is silent for longer may have lost its role and won it back.
 const SILENCE_US: u64 = 500_000;
-/// Where writes are rare, a silence is so many times the usual time between two.
+/// Where writes are rare, a silence is this many times the usual interval between writes.
 const SILENT_GAPS: u64 = 4;
 
 /// A stretch of time of one key range.
@@ -16,20 +16,20 @@ const SILENT_GAPS: u64 = 4;
 pub struct Period {
     /// The key range.
     pub range: usize,
-    /// Its start.
+    /// The start of the period.
     pub from_us: u64,
-    /// Its end.
+    /// The end of the period.
     pub to_us: u64,
 }
 
 impl Period {
-    /// How long it is.
+    /// The length of the period.
     pub fn length_ms(&self) -> f64 {
         ms(self.to_us - self.from_us)
     }
 }
 
-/// For how long any of the periods lasts, in ms.
+/// The total time covered by at least one of the periods, in ms.
 pub fn covered_ms(periods: &[Period]) -> f64 {
     let mut spans = Vec::from_iter(periods.iter().map(|period| (period.from_us, period.to_us)));
     spans.sort_unstable();
@@ -49,16 +49,16 @@ pub(super) fn outages(range: usize, writes: &[&Request]) -> Vec<Period> {
 /// The time between two acknowledgements of one key range.
 #[derive(Debug, Clone, Copy)]
 pub struct Gap {
-    /// From the first to the second.
+    /// The period from the first acknowledgement to the second.
     pub period: Period,
-    /// The part of it in which a write was wanted.
+    /// The part of the gap in which a write was wanted.
     pub wanted_us: u64,
-    /// The load ended before the second came.
+    /// Whether the load ended before the second acknowledgement came.
     pub is_open: bool,
 }
 
 impl Gap {
-    /// Whether it is too long to count as latency.
+    /// Whether the gap is too long to count as latency.
     pub fn is_outage(&self) -> bool {
         self.wanted_us >= OUTAGE_US
     }

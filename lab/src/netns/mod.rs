@@ -41,13 +41,13 @@ pub const INTERFACE: &str = "eth0";
 /// Runs the body of the test of this name (as `cargo test -- --exact` takes it) in namespaces of its own.
 ///
 /// # Panics
-/// If the test fails there, or if no namespaces are to be had; `tests/run` leaves such tests out by their names, which
+/// If the test fails there, or if namespaces are not available; `tests/run` leaves such tests out by their names, which
 /// begin with `with_netns`.
 pub fn isolated(test: &str, body: impl FnOnce()) {
     isolated_by(&["--map-root-user", "--net"], test, body);
 }
 
-/// The same for what root of a user namespace may not do, such as to boot a systemd. To be called as root.
+/// Like `isolated`, for what root of a user namespace may not do, such as booting a systemd. Must be called as root.
 ///
 /// # Panics
 /// If the test fails there, or if it may not make namespaces.
@@ -55,14 +55,14 @@ pub fn isolated_as_root(test: &str, body: impl FnOnce()) {
     isolated_by(&["--net"], test, body);
 }
 
-/// Whether this process is in namespaces of its own already; where it is not, runs it once more there, with the same
-/// arguments, and gives what became of that.
+/// Returns `None` if this process is already in its own namespaces. Otherwise runs it again in new ones, with the same
+/// arguments, and returns that exit status.
 ///
 /// # Errors
-/// If no namespaces are to be had.
+/// If namespaces are not available.
 pub fn isolated_program() -> Result<Option<ExitStatus>> {
     if std::env::var_os(INSIDE).is_some() {
-        // It ends in order, as the outer one does.
+        // SIGTERM lets the inner process shut down cleanly, as the outer one does.
         set_pdeathsig(Signal::SIGTERM)
             .map_err(LabError::errno("cannot ask for a signal at the parent's death"))?;
         return Ok(None);
@@ -76,16 +76,16 @@ pub fn isolated_program() -> Result<Option<ExitStatus>> {
         .arg(program)
         .args(std::env::args_os().skip(1))
         .env(INSIDE, "1")
-        // What was to be built has been built.
+        // The outer process has already built the programs.
         .env_remove("CARGO")
         .status();
     status.map(Some).map_err(LabError::io("cannot run unshare (util-linux)"))
 }
 
-/// The words, as for `env`, that give a program a network and mounts of its own.
+/// The command prefix, as for `env`, that gives a program its own network and mounts.
 ///
 /// # Errors
-/// If no namespaces are to be had.
+/// If namespaces are not available.
 pub fn isolating_prefix() -> Result<Vec<String>> {
     let namespaces = ["--map-root-user", "--net", "--mount"];
     allowed(&namespaces)?;
@@ -139,13 +139,13 @@ pub struct Net {
 struct Namespace(File);
 
 impl Namespace {
-    /// The one that the calling thread is in.
+    /// The calling thread's network namespace.
     fn of_this_thread() -> Result<Namespace> {
         let path = Path::new("/proc/thread-self/ns/net");
         File::open(path).map(Namespace).map_err(LabError::file("open", path))
     }
 
-    /// A new one: that of a thread of its own, kept when that has ended.
+    /// Creates a namespace in a temporary thread, and keeps it after that thread has ended.
     fn new() -> Result<Namespace> {
         std::thread::spawn(|| {
             unshare(CloneFlags::CLONE_NEWNET).map_err(LabError::errno("cannot make a network namespace"))?;
@@ -159,14 +159,14 @@ impl Namespace {
         format!("/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd())
     }
 
-    /// A command that runs a program there, under the pid that it is started with.
+    /// A command that runs a program in this namespace, under the pid that it is started with.
     fn command(&self, program: impl AsRef<Path>) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", self.path())).arg("--").arg(program.as_ref());
         command
     }
 
-    /// Runs iproute2's `ip` there and returns what it printed.
+    /// Runs iproute2's `ip` in this namespace and returns its output.
     fn ip(&self, args: &[&str]) -> Result<String> {
         output_of(self.command("ip").args(args), "")
     }
@@ -181,15 +181,15 @@ impl Namespace {
 /// One host: a network namespace with `lo` and `eth0`.
 #[derive(Debug)]
 pub struct Host {
-    /// `h0`, `h1`, …
+    /// The host's name: `h0`, `h1`, …
     pub name: String,
-    /// 10.0.0.1 for the first, and so on, with prefix 24.
+    /// The IPv4 address: 10.0.0.1 for the first host, and so on, with prefix 24.
     pub address: Ipv4Addr,
-    /// fd00::1 for the first, and so on, with prefix 64.
+    /// The IPv6 address: fd00::1 for the first host, and so on, with prefix 64.
     pub address6: Ipv6Addr,
-    /// The link-layer address of its `eth0`.
+    /// The link-layer address of the host's `eth0`.
     pub mac: Mac,
-    /// The other end of its cable, at the switch.
+    /// The switch's end of the host's veth pair.
     port: String,
     namespace: Namespace,
 }
@@ -204,7 +204,7 @@ impl Net {
         let hosts = (0..hosts).map(|number| Host::new(number, &switch)).collect::<Result<Vec<_>>>()?;
         let net = Net { hosts, switch };
         net.heal()?;
-        // The kernel takes up to a second until a new cable carries something.
+        // A new veth pair takes up to a second before it carries traffic.
         let deadline = Instant::now() + Duration::from_secs(10);
         for host in &net.hosts {
             while !host.ip(&["link", "show", INTERFACE])?.contains("state UP") {
@@ -220,7 +220,7 @@ impl Net {
     /// A host by its number.
     ///
     /// # Panics
-    /// If there is none.
+    /// If there is no such host.
     pub fn host(&self, number: usize) -> &Host {
         &self.hosts[number]
     }
@@ -246,7 +246,7 @@ impl Net {
         }))
     }
 
-    /// Ends what [`Net::partition`] did.
+    /// Undoes [`Net::partition`].
     pub fn heal(&self) -> Result<()> {
         self.partition(&[])
     }
@@ -256,7 +256,7 @@ impl Net {
         self.switch.ip(&["link", "set", &self.hosts[number].port, "down"]).map(|_| ())
     }
 
-    /// Puts it back. The kernel takes up to a second to notice.
+    /// Plugs a host's cable back in. The kernel takes up to a second to notice.
     pub fn plug(&self, number: usize) -> Result<()> {
         self.switch.ip(&["link", "set", &self.hosts[number].port, "up"]).map(|_| ())
     }
@@ -300,7 +300,7 @@ impl Net {
         Ok(())
     }
 
-    /// Ends what [`Net::silence`] did.
+    /// Undoes [`Net::silence`].
     pub fn unsilence(&self, a: usize, b: usize) -> Result<()> {
         for (host, other) in [(a, b), (b, a)] {
             let address = self.hosts[other].address.to_string();
@@ -312,8 +312,8 @@ impl Net {
 
 impl Drop for Net {
     fn drop(&mut self) {
-        // Namespaces go when nobody has them open any more, and cables with them, but not at once: another network may
-        // follow, whose cables have the same names.
+        // The kernel removes a namespace and its veth pairs once it is closed, but not at once. Delete them now, since
+        // the next network uses the same names.
         for host in &self.hosts {
             let _ = self.switch.ip(&["link", "del", &host.port]);
         }
@@ -349,7 +349,7 @@ impl Host {
     /// opens (sockets, runtimes) belongs to this host for good.
     ///
     /// # Panics
-    /// If the code does.
+    /// If the code panics.
     pub fn run<T: Send>(&self, code: impl FnOnce() -> T + Send) -> T {
         std::thread::scope(|scope| {
             let thread = scope.spawn(|| {
@@ -381,7 +381,8 @@ impl Host {
         self.namespace.command(program)
     }
 
-    /// The same for [`Process::spawn`](crate::process::Process::spawn): the program to start, and its arguments.
+    /// Like `command`, for [`Process::spawn`](crate::process::Process::spawn): returns the program to start and its
+    /// arguments.
     pub fn enter(&self, program: &Path, args: &[String]) -> Result<(PathBuf, Vec<String>)> {
         let [nsenter, options @ ..] = self.prefix();
         let nsenter = crate::binaries::find_in_path(&nsenter)

@@ -25,7 +25,7 @@ pub struct Heard {
     pub asked: Instant,
     /// When the answer was read: it was given no later.
     pub at: Instant,
-    /// Which host, by its link-layer address.
+    /// The link-layer address of the host that sent it.
     pub by: Mac,
 }
 
@@ -90,7 +90,7 @@ impl Prober {
         self.record.lock().heard.clone()
     }
 
-    /// Who answered last, and when.
+    /// The most recent answer or announcement.
     pub fn last(&self) -> Option<Heard> {
         self.record.lock().heard.last().copied()
     }

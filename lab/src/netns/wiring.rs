@@ -18,8 +18,8 @@ impl Net {
         self.introduce()
     }
 
-    /// The hosts are told each other's link-layer addresses. All namespaces of a machine share room for 1,024 learned
-    /// ones, which many networks side by side would use up.
+    /// Gives the hosts static neighbour entries for each other. All namespaces of a machine share room for 1,024
+    /// learned entries, which many networks side by side would use up.
     fn introduce(&self) -> Result<()> {
         (0..self.hosts.len()).try_for_each(|host| self.mute(host, |_| false))
     }
@@ -33,7 +33,7 @@ impl Net {
         }))
     }
 
-    /// Limits a host's cable to so many kbit/s in each direction, or ends that.
+    /// Limits a host's link to `kbit` kbit/s in each direction, or removes the limit.
     pub fn throttle(&self, host: usize, kbit: Option<u64>) -> Result<()> {
         let host = &self.hosts[host];
         for (namespace, device) in [(&host.namespace, INTERFACE), (&self.switch, host.port.as_str())] {
@@ -64,7 +64,7 @@ impl Net {
 }
 
 impl Host {
-    /// The words before a program that run it in this host.
+    /// The command prefix that runs a program in this host.
     pub fn prefix(&self) -> [String; 3] {
         ["nsenter".into(), format!("--net={}", self.namespace.path()), "--".into()]
     }

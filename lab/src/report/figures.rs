@@ -10,15 +10,15 @@ use crate::bench::median;
 use crate::compare::results::{Comparison, Mode, Round, ScenarioText, Series, late_warning};
 
 const PERCENTILES: [f64; 12] = [50.0, 70.0, 80.0, 90.0, 95.0, 98.0, 99.0, 99.5, 99.8, 99.9, 99.97, 99.99];
-/// Servers that log the same words within this time tell of one event.
+/// Servers that log the same text within this time report the same event.
 const SAME_EVENT_MS: f64 = 500.0;
 
 #[derive(Serialize)]
 pub struct Report<'a> {
     pub verdict: String,
-    /// Why the verdict may say more about the machine than about the systems.
+    /// A warning if the verdict may say more about the machine than about the systems.
     pub warning: Option<String>,
-    /// What the tables do not say about the systems.
+    /// Findings about the systems that the tables do not show.
     pub findings: Vec<String>,
     /// Rounds that the lab could not measure.
     pub lab_failures: Vec<String>,
@@ -62,7 +62,7 @@ pub struct Spread {
     pub values: Vec<f64>,
 }
 
-/// The round that is drawn.
+/// The round that the report plots.
 #[derive(Serialize)]
 pub struct Shown<'a> {
     #[serde(skip)]
@@ -73,14 +73,14 @@ pub struct Shown<'a> {
     pub number: usize,
     pub folder: &'a str,
     pub outage_ms: f64,
-    /// Empty if no failover ended the outage.
+    /// The phases of the outage; empty if no failover ended it.
     pub phases_ms: Vec<f64>,
-    /// The names of its faults, each once.
+    /// The names of the round's faults, without duplicates.
     pub faults: Vec<&'a str>,
     pub events: Vec<Line<'a>>,
 }
 
-/// A fault, or what one or more servers logged.
+/// A fault, or an event that one or more servers logged.
 #[derive(Serialize)]
 pub struct Line<'a> {
     pub at_ms: f64,
@@ -214,7 +214,7 @@ impl Column<'_> {
         }
     }
 
-    /// As `redoubt Sentinel`.
+    /// The column's name, such as `redoubt Sentinel`.
     pub fn name(&self) -> String {
         format!("{} {}", self.system, self.mode_name())
     }
@@ -233,7 +233,7 @@ impl Spread {
         })
     }
 
-    /// As `990–1,020`; `None` if all rounds agree.
+    /// The range, such as `990–1,020`; `None` if all rounds agree.
     pub fn range(&self) -> Option<String> {
         (self.min != self.max).then(|| format!("{}–{}", number(self.min), number(self.max)))
     }
@@ -290,7 +290,7 @@ pub fn has_peers(series: &[Column<'_>]) -> bool {
     series.iter().any(|column| column.system != series[0].system)
 }
 
-/// Whole from ten on, and two significant digits below. So nothing above zero becomes zero.
+/// Rounds to a whole number from ten up, and to two significant digits below. So nothing above zero becomes zero.
 fn rounded(value: f64) -> f64 {
     if value == 0.0 {
         return 0.0;
@@ -299,7 +299,7 @@ fn rounded(value: f64) -> f64 {
     (value * scale).round() / scale
 }
 
-/// With commas between the thousands.
+/// Formats a number with commas between the thousands.
 pub fn number(value: f64) -> String {
     let mut text = value.abs().to_string();
     for at in (1..text.find('.').unwrap_or(text.len())).rev().skip(2).step_by(3) {
@@ -308,12 +308,12 @@ pub fn number(value: f64) -> String {
     if value < 0.0 { format!("−{text}") } else { text }
 }
 
-/// As `1 round` or `5 rounds`.
+/// A count with its noun, such as `1 round` or `5 rounds`.
 pub fn counted(count: usize, noun: &str) -> String {
     format!("{} {noun}{}", number(count as f64), if count == 1 { "" } else { "s" })
 }
 
-/// Cuts a text of any length to so many characters.
+/// Truncates a text to `limit` characters.
 pub fn clipped(text: &str, limit: usize) -> String {
     text.char_indices().nth(limit).map_or_else(|| text.into(), |(at, _)| format!("{}…", &text[..at]))
 }

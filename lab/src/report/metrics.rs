@@ -4,7 +4,7 @@ use crate::compare::results::{Outcome, Round};
 
 /// One kind of figure.
 pub struct Metric {
-    /// Its name in `report.json`.
+    /// The metric's name in `report.json`.
     pub key: &'static str,
     pub label: &'static str,
     pub unit: &'static str,
@@ -14,7 +14,7 @@ pub struct Metric {
 }
 
 impl Metric {
-    /// `None` if the round did not measure it.
+    /// The metric's value in a round; `None` if the round did not measure it.
     pub fn of(&self, round: &Round) -> Option<f64> {
         (self.read)(round).filter(|_| !(self.is_harm && round.unchecked))
     }
@@ -47,7 +47,7 @@ pub const UNSUCCESSFUL: Metric =
 pub const TWO_MASTERS: Metric =
     harm("two_masters_ms", "Time with two masters", "ms", |round| Some(round.findings.two_masters_ms));
 
-/// The table that stands first.
+/// The metrics of the report's first table.
 pub const HEADLINE: [Metric; 6] = [
     OUTAGE,
     UNSUCCESSFUL,
@@ -71,7 +71,7 @@ pub const EXTENT: [Metric; 1] =
         Some(total_ms / round.ranges.max(1) as f64)
     })];
 
-/// What the servers' logs tell of a round.
+/// The metrics that are read from the servers' logs.
 pub const RECOVERY: [Metric; 2] = [
     metric("full_syncs", "Full synchronisations", "", |round| Some(round.full_syncs() as f64)),
     metric("down_reports", "Cluster or master seen down", "", |round| Some(round.down_reports() as f64)),
@@ -114,7 +114,7 @@ pub fn latencies(round: &Round) -> Vec<f64> {
     all
 }
 
-/// By nearest rank.
+/// A percentile of sorted values, by nearest rank.
 pub fn percentile(sorted: &[f64], percent: f64) -> Option<f64> {
     sorted.get(((sorted.len() as f64 * percent / 100.0).ceil() as usize).checked_sub(1)?).copied()
 }

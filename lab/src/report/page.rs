@@ -10,9 +10,9 @@ use super::figures::{Column, Line, Report, Spread, clipped, counted, has_peers, 
 use super::metrics::{COST, EXTENT, HEADLINE, HISTORY, Metric, OUTAGE, PHASES, RECOVERY};
 use super::{percentiles, timeline};
 
-/// The events of one deployment that are shown without a click, and printed.
+/// The number of events per deployment that are shown without a click, and printed.
 const FIRST_EVENTS: usize = 12;
-/// The events of all deployments together.
+/// The maximum number of events of all deployments together.
 const EVENTS: usize = 400;
 const REMARKS: usize = 4;
 
@@ -88,7 +88,7 @@ fn section(title: &str, note: &str, content: &Markup) -> Markup {
     html! { section { h2 { (title) } p.note { (note) } (content) } }
 }
 
-/// The head names each column's rounds. A cell names its own only if they are fewer.
+/// A table of metrics. The header gives each column's number of rounds; a cell gives its own only if that is smaller.
 fn table<'a>(
     series: &[Column<'_>],
     metrics: impl IntoIterator<Item = &'a Metric>,

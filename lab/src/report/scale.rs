@@ -1,14 +1,14 @@
 //! What the plots share: the logarithmic scale of latency, and a canvas that stretches.
 //!
-//! A plot has no fixed size. Its labels stand at percentages, so they are as legible on a phone as on a desk. Only the
-//! canvas with the data is stretched, and its strokes keep their width.
+//! A plot has no fixed size. Its labels are placed at percentages, so they are as legible on a phone as on a desktop.
+//! Only the canvas with the data is stretched, and its strokes keep their width.
 
 use maud::{Markup, html};
 
 /// The width and the height of a canvas, in its own units.
 pub const CANVAS: f64 = 1_000.0;
 
-/// From one power of ten of a millisecond to another.
+/// A logarithmic latency scale, from one power of ten of a millisecond to another.
 pub struct LatencyScale {
     low: i32,
     high: i32,
@@ -21,7 +21,7 @@ impl LatencyScale {
         LatencyScale { low: low.max(1e-3).log10().floor() as i32, high: high.min(1e6).log10().ceil() as i32 }
     }
 
-    /// From 0 at the top to 1 at the bottom.
+    /// A latency's position on the scale, from 0 at the top to 1 at the bottom.
     pub fn place(&self, ms: f64) -> f64 {
         ((f64::from(self.high) - ms.max(0.0).log10()) / f64::from(self.high - self.low)).clamp(0.0, 1.0)
     }

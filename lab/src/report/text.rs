@@ -8,7 +8,7 @@ use crate::bench::table::{Table, markdown_text};
 
 const WIDTH: usize = 80;
 
-/// Each system has a table of its own, so that the lines fit a terminal.
+/// The summary for the terminal. Each system has its own table, so that the lines fit.
 pub fn summary(report: &Report<'_>) -> String {
     let mut parts = vec![
         wrapped(&format!("Scenario {}. {}", report.scenario.name, report.scenario.description)),

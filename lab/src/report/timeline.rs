@@ -12,7 +12,7 @@ use super::metrics::PHASES;
 use super::scale::{CANVAS, LatencyScale, axis, canvas, percent};
 use crate::compare::results::Outcome;
 
-/// The dots of all timelines together; each takes 12 bytes.
+/// The maximum number of dots of all timelines together; each takes 12 bytes.
 const DOTS: usize = 40_000;
 /// The share of a phone's plot that a letter takes.
 const LETTER: f64 = 0.03;
@@ -52,7 +52,7 @@ impl Axes {
         ((ms - self.from_ms) / (self.to_ms - self.from_ms)).clamp(0.0, 1.0)
     }
 
-    /// At most eight, at round times.
+    /// The ticks of the time axis: at most eight, at round times.
     fn ticks(&self) -> Vec<(f64, String)> {
         let least = (self.to_ms - self.from_ms) / 7.5;
         let power = 10f64.powf(least.log10().floor());

@@ -8,7 +8,7 @@
 use super::figures::{Column, Spread, counted, has_peers, number};
 use super::metrics::{OUTAGE, TWO_MASTERS, UNSUCCESSFUL};
 
-/// A shorter pause is no outage.
+/// The shortest pause that counts as an outage.
 pub const NOTICEABLE_MS: f64 = 100.0;
 
 pub fn of(series: &[Column<'_>]) -> String {

@@ -1,8 +1,8 @@
 //! Agents of virtual IPs, as far as Sentinels hear of them: at random moments they ask who vouches for which node.
 //!
-//! What they rely on is checked with every answer. A Sentinel that vouches tells how long ago it last did so for another
-//! node of the same master, and that is never more than the truth by its own clock, restarts included; and what
-//! it vouches for is what it tells everybody, which never goes back.
+//! What they rely on is checked with every answer. A Sentinel that vouches reports how long ago it last did so for
+//! another node of the same master, and never overstates that by its own clock, restarts included. It vouches only for
+//! the master that it reports to everybody, which never goes back to an older one.
 
 use std::collections::BTreeMap;
 
@@ -17,10 +17,10 @@ use super::plan::Kind;
 use super::time::{MS, Us};
 use super::world::World;
 
-/// Set apart from the streams of the plan, the network and the faults.
+/// Separates the agents' random stream from those of the plan, the network and the faults.
 const AGENT_STREAM: u64 = 0x6167_656e_7473;
 
-/// See the module's head.
+/// The simulated agents of virtual IPs; see the module documentation.
 #[derive(Debug)]
 pub struct Agents {
     rng: Xoshiro256PlusPlus,
@@ -31,7 +31,7 @@ pub struct Agents {
 }
 
 impl Agents {
-    /// The agents of a world's seed.
+    /// Creates the agents from the world's seed.
     pub fn new(world: &World) -> Self {
         let rng = Xoshiro256PlusPlus::seed_from_u64(world.plan.seed ^ AGENT_STREAM);
         Agents { rng, asks_at: world.now, vouched: BTreeMap::new() }
@@ -58,7 +58,7 @@ impl Agents {
     fn ask_one(&mut self, world: &mut World, s: usize, m: usize, n: usize) {
         let (name, ip, port) = (format!("m{m}"), world.node_ip(n), NODE_PORT.to_string());
         let client = world.command(s, &["SENTINEL", "VOUCH", &name, &ip, &port]);
-        // The Sentinel may have died of the question, at a write that was due.
+        // The Sentinel may have crashed while answering, at a write that was due.
         let Some(answer) = world.replies.remove(&client) else { return };
         let (epoch, figure) = match answer.as_slice() {
             Some([Value::Bulk(word), Value::Integer(epoch), Value::Integer(ms)]) if word == b"vouched" => {

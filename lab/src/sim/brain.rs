@@ -1,5 +1,5 @@
-//! What thinks in a Sentinel's process: the state machine of this project, or the model of the original.
-//! Both are driven through the same inputs and outputs.
+//! The logic in a simulated Sentinel's process: Redoubt's state machine, or the model of redis-sentinel. Both are
+//! driven through the same inputs and outputs.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use redoubt_sentinel::core::{Core, Input, Output};
 use super::classic::Classic;
 use super::plan::{Kind, Plan};
 
-/// See the module's head.
+/// The state machine of a simulated Sentinel.
 #[derive(Debug)]
 pub enum Brain {
     /// The state machine of this project.
@@ -20,7 +20,7 @@ pub enum Brain {
 }
 
 impl Brain {
-    /// A process that starts with this configuration.
+    /// Starts a state machine with this configuration.
     pub fn start(
         kind: Kind,
         config: Config,
@@ -35,7 +35,7 @@ impl Brain {
         }
     }
 
-    /// Its id.
+    /// The Sentinel's id.
     pub fn id(&self) -> &str {
         match self {
             Brain::Redoubt(core) => core.id(),
@@ -43,7 +43,7 @@ impl Brain {
         }
     }
 
-    /// The epoch in which it stands for election for a master, or leads its failover.
+    /// The epoch in which the Sentinel is a candidate for a master, or leads its failover.
     pub fn failover_epoch(&self, master: &str) -> Option<u64> {
         match self {
             Brain::Redoubt(core) => core.failover_epoch(master),
@@ -51,7 +51,7 @@ impl Brain {
         }
     }
 
-    /// Takes in what happened.
+    /// Handles an input.
     pub fn handle(&mut self, now: Ms, input: Input) {
         match self {
             Brain::Redoubt(core) => core.handle(now, input),
@@ -59,7 +59,7 @@ impl Brain {
         }
     }
 
-    /// Does what the passing of time made due.
+    /// Runs the timers that are due.
     pub fn handle_timeout(&mut self, now: Ms) {
         match self {
             Brain::Redoubt(core) => core.handle_timeout(now),
@@ -67,7 +67,7 @@ impl Brain {
         }
     }
 
-    /// When that is to be called next.
+    /// The time at which `handle_timeout` must be called next.
     pub fn poll_timeout(&self) -> Ms {
         match self {
             Brain::Redoubt(core) => core.poll_timeout(),
@@ -75,7 +75,7 @@ impl Brain {
         }
     }
 
-    /// The next thing to do.
+    /// The next output to carry out.
     pub fn poll_output(&mut self) -> Option<Output> {
         match self {
             Brain::Redoubt(core) => core.poll_output(),

@@ -9,29 +9,29 @@ use redoubt_planted::Planted;
 use super::plan::{Flaw, Plan, Scenario};
 use super::run::{Outcome, Trace, run};
 
-/// Which runs to make.
+/// The parameters of a series of simulation runs.
 #[derive(Clone, Debug)]
 pub struct Campaign {
     /// The first seed.
     pub first: u64,
-    /// How many seeds at most.
+    /// The maximum number of seeds.
     pub runs: u64,
-    /// Stop once so many failovers were seen.
+    /// Stop after this many failovers.
     pub failovers: Option<u64>,
-    /// Stop after so long.
+    /// Stop after this much time.
     pub limit: Option<Duration>,
-    /// Only this scenario.
+    /// Run only this scenario.
     pub scenario: Option<Scenario>,
-    /// Threads.
+    /// The number of threads.
     pub jobs: usize,
-    /// Stop at so many violations.
+    /// Stop after this many violations.
     pub violations: usize,
     /// The deliberate mistake.
     pub planted: Planted<Flaw>,
 }
 
 impl Campaign {
-    /// So many runs from a seed on, on one thread, until the first violation.
+    /// A campaign of `runs` seeds from `first` on, on one thread, until the first violation.
     pub fn new(first: u64, runs: u64) -> Self {
         Campaign {
             first,
@@ -46,20 +46,20 @@ impl Campaign {
     }
 }
 
-/// What many runs came to.
+/// The totals of a campaign.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
-    /// Runs that were made.
+    /// The number of runs made.
     pub runs: u64,
-    /// Failovers in them.
+    /// The number of failovers in all runs.
     pub failovers: u64,
-    /// Time in their worlds, in milliseconds.
+    /// The simulated time of all runs, in milliseconds.
     pub virtual_ms: u64,
-    /// Time here.
+    /// The real time taken.
     pub took: Duration,
-    /// The run that came closest to its bound: its seed, what it took and what it might have taken.
+    /// The run that came closest to its agreement bound: its seed, the time it took, and the bound.
     pub slowest: Option<(u64, u64, u64)>,
-    /// Runs that ended early by what redis-sentinel does on its own account.
+    /// The number of runs that ended early through redis-sentinel's own behaviour.
     pub by_original: u64,
     /// The runs that broke a rule, by seed.
     pub violations: Vec<Outcome>,
@@ -82,7 +82,7 @@ impl Summary {
     }
 }
 
-/// The scenario of a seed, and the run that it makes.
+/// Runs one seed, with its own scenario unless one is given.
 pub fn run_seed(seed: u64, scenario: Option<Scenario>, planted: Planted<Flaw>, trace: Trace) -> Outcome {
     let scenario = scenario.unwrap_or(Scenario::of_seed(seed));
     let mut plan = Plan::draw(seed, scenario);
@@ -90,7 +90,7 @@ pub fn run_seed(seed: u64, scenario: Option<Scenario>, planted: Planted<Flaw>, t
     run(plan, scenario, trace)
 }
 
-/// Makes the runs; `progress` is told of the sum so far, now and then.
+/// Runs a campaign. `progress` is called now and then with the totals so far.
 pub fn run_campaign(campaign: &Campaign, progress: &(dyn Fn(&Summary) + Sync)) -> Summary {
     let began = Instant::now();
     let (next, enough) = (AtomicU64::new(0), AtomicBool::new(false));

@@ -1,14 +1,14 @@
-//! The rules that no run may break, checked on what can be observed: what Sentinels send, publish
-//! and write, not what they hold in mind.
+//! The rules that no run may break, checked on what can be observed: what Sentinels send, publish and write, not their
+//! internal state.
 //!
 //! - A Sentinel votes once for each master and epoch, also across crashes, and its vote is on disk
 //!   before anybody hears of it.
-//! - For each master and epoch there is at most one leader. It has the votes of the majority of all
-//!   Sentinels, and of the quorum, in that very epoch, and when it stood a quorum saw the master down, unless an
-//!   operator asked for the failover, or a replica holds more than the master came back with.
+//! - For each master and epoch there is at most one leader. It has the votes of the majority of all Sentinels, and of
+//!   the quorum, in that very epoch, and when it became a candidate a quorum saw the master down, unless an operator
+//!   asked for the failover, or a replica holds more than the master came back with.
 //! - Only a leader promotes, and only one node in each epoch; a configuration epoch stands for one address.
-//! - What a Sentinel tells of a master never goes back to an older epoch, also across crashes.
-//! - Who vouches for a node never says that it is longer ago than it is that it did for another (see `agents`).
+//! - The master that a Sentinel reports never goes back to an older epoch, also across crashes.
+//! - A Sentinel that vouches for a node never overstates the time since it vouched for another (see `agents`).
 //! - No node gives up its data for a master that forgot them, or for a stranger, unless a person said so (see `last_copy`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,26 +23,26 @@ use super::plan::Kind;
 use super::time::{MS, SECOND, Us};
 use super::world::World;
 
-/// A rule.
+/// An invariant that the simulator checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
     /// One vote for each Sentinel, master and epoch.
     OneVote,
-    /// A vote is on disk before it is told.
+    /// A vote is on disk before it is sent.
     VoteOnDisk,
     /// One leader for each master and epoch.
     OneLeader,
     /// A leader has the votes of the majority and of the quorum.
     Majority,
-    /// Who stands for election knows of a quorum that sees the master down.
+    /// A candidate knows of a quorum that sees the master down.
     Quorum,
     /// Only a leader promotes.
     OnlyLeaders,
     /// One master for each configuration epoch.
     OneMaster,
-    /// What a Sentinel tells never goes back.
+    /// The configuration that a Sentinel reports never goes back to an older epoch.
     NeverBack,
-    /// What a Sentinel says of when it last vouched for another is never more than the truth.
+    /// A Sentinel never overstates the time since it last vouched for another node.
     Vouched,
     /// No node gives up its data for a master that forgot them.
     LastCopy,
@@ -50,51 +50,52 @@ pub enum Rule {
     Kept,
     /// With an in-sync set, no read is stale.
     Fresh,
-    /// An epoch has one record of the set, and a majority has it on disk before a master is told.
+    /// An epoch has one record of the in-sync set, and a majority has it on disk before a master receives it.
     Recorded,
     /// After the faults everybody agrees within the bound, and stays so.
     Agreement,
-    /// No rule: redis-sentinel may come to have a master of its own for an epoch. It counts votes of its newest epoch
-    /// while it leads in the one in which it stood, an operator's word replaces all votes, and it may take over
-    /// an epoch without the address. Nobody else can prevent that; a run that comes to it ends and is counted apart.
+    /// Not a rule: redis-sentinel may end up with its own master for an epoch. It counts votes of its newest epoch
+    /// while it leads in the one in which it ran, an operator's command replaces all votes, and it may adopt an epoch
+    /// without the address. Nobody else can prevent that; such a run ends and is counted separately.
     OriginalsOwn,
-    /// What is written can be read, what is sent is well formed, and nothing panics.
+    /// Files that are written can be read back, messages are well formed, and nothing panics.
     Sound,
 }
 
 /// A rule that was broken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// When, in milliseconds since the world began.
+    /// The time of the violation, in milliseconds since the world began.
     pub at_ms: u64,
-    /// Which.
+    /// The rule that was broken.
     pub rule: Rule,
-    /// By whom and how.
+    /// A description of who broke the rule and how.
     pub text: String,
 }
 
-/// What one Sentinel was seen to do about one master.
+/// The observed behaviour of one Sentinel towards one master.
 #[derive(Clone, Debug, Default)]
 struct Seen {
-    /// It sees the master down.
+    /// Whether the Sentinel sees the master down.
     s_down: bool,
-    /// The epoch in which it leads.
+    /// The epoch in which the Sentinel leads.
     leads_in: Option<u64>,
-    /// An operator asked it for a failover.
+    /// Whether an operator asked the Sentinel for a failover.
     asked_for: bool,
-    /// The replicas that have shown it that they hold back against the present master, and when they did so last.
+    /// The replicas that have shown the Sentinel that they hold back against the current master, and when they last
+    /// did.
     holders: BTreeMap<usize, Us>,
-    /// Each Sentinel's last answer: it sees the master down, and when that arrived.
+    /// The peers whose last answer was that the master is down, and when that answer arrived.
     says_down: BTreeMap<usize, Us>,
-    /// The configuration epoch and the node that it last told.
+    /// The configuration epoch and the master node that the Sentinel last reported.
     told: Option<(u64, usize)>,
-    /// The node that it told its clients to switch to since.
+    /// The node that the Sentinel has since told its clients to switch to.
     announced: Option<usize>,
-    /// The epoch of the last vote on its disk.
+    /// The epoch of the last vote on the Sentinel's disk.
     vote_on_disk: u64,
 }
 
-/// What was observed.
+/// The observations on which the rules are checked.
 #[derive(Debug)]
 pub struct Checks {
     seen: Vec<Vec<Seen>>,
@@ -103,7 +104,7 @@ pub struct Checks {
     votes: BTreeMap<(usize, usize, u64), usize>,
     leaders: BTreeMap<(usize, u64), usize>,
     promotions: BTreeMap<(usize, u64), usize>,
-    /// The epochs in which the original led on votes of another epoch, or on an operator's word alone.
+    /// The epochs in which redis-sentinel led on votes of another epoch, or on an operator's command alone.
     usurped: BTreeSet<(usize, u64)>,
     addresses: BTreeMap<(usize, u64), usize>,
     unsaved: Vec<bool>,
@@ -113,7 +114,7 @@ pub struct Checks {
     pub elections: u64,
     /// How often a replica began to hold back.
     pub holds: u64,
-    /// When a Sentinel's clock jumped last.
+    /// The time of the last jump of a Sentinel's clock.
     pub(super) clock_jumped_at: Us,
 }
 
@@ -149,7 +150,7 @@ impl World {
         }
     }
 
-    /// A Sentinel starts: what it had in mind is gone, what it voted and told is not.
+    /// A Sentinel restarts: its memory is gone, but its votes and reports still bind it.
     pub(super) fn check_restart(&mut self, s: usize) {
         self.checks.epochs[s] = 0;
         let unsaved = std::mem::take(&mut self.checks.unsaved[s]);
@@ -160,7 +161,7 @@ impl World {
         }
     }
 
-    /// A Sentinel could not write: should it die now, nobody can blame it for what it forgets.
+    /// A Sentinel could not write its file. If it dies now, it may forget the unsaved state.
     pub(super) fn check_unsaved(&mut self, s: usize) {
         self.checks.unsaved[s] = true;
     }
@@ -213,7 +214,7 @@ impl World {
         }
     }
 
-    /// A hello message: what a Sentinel tells.
+    /// Checks the configuration that a Sentinel announces in a hello message.
     fn check_hello(&mut self, s: usize, text: &str) {
         let mut parts = text.split(',').skip(4);
         let (Some(name), Some(host), Some(_), Some(epoch)) =
@@ -221,7 +222,7 @@ impl World {
         else {
             return self.violated(Rule::Sound, format!("hello message {text}"));
         };
-        // Others may be watched under other names.
+        // Other masters may be watched under names that the simulator does not track.
         let Some(m) = master_number(name) else { return };
         let (Some(n), Ok(epoch)) = (self.node_at(host), epoch.parse::<u64>()) else {
             return self.violated(Rule::Sound, format!("hello message {text}"));
@@ -229,7 +230,7 @@ impl World {
         self.note_told(s, m, n, epoch);
     }
 
-    /// A Sentinel tells which node is the master, and in which epoch it became that.
+    /// A Sentinel reports which node is the master, and in which epoch it became that.
     pub(super) fn note_told(&mut self, s: usize, m: usize, n: usize, epoch: u64) {
         let told = self.checks.seen[s][m].told;
         let announced = self.checks.seen[s][m].announced.take();
@@ -252,7 +253,7 @@ impl World {
             if known != n {
                 let name = self.sentinel_name(s);
                 let text = format!("epoch {epoch} of m{m} stands for node {known}, {name} tells node {n}");
-                // The original takes over an epoch without its address if that is the one which its own failover is
+                // redis-sentinel adopts an epoch without its address if that address is the one its own failover is
                 // about to leave.
                 let misled = self.sentinels[s].kind == Kind::Classic
                     && self.checks.promotions.get(&(m, epoch)) == Some(&known);
@@ -283,7 +284,7 @@ impl World {
         self.checks.seen[s][self.nodes[n].group].holders.insert(n, self.now);
     }
 
-    /// Whether a node has shown a Sentinel that it holds back, since that time.
+    /// Whether a node has shown a Sentinel that it holds back, at or after `since`.
     pub(super) fn was_shown_hold(&self, s: usize, n: usize, since: Us) -> bool {
         self.checks.seen[s][self.nodes[n].group].holders.get(&n).is_some_and(|at| *at >= since)
     }
@@ -302,7 +303,7 @@ impl World {
     pub(super) fn check_asked(&mut self, from: usize, about: Option<usize>, command: &[Vec<u8>]) {
         let (Some(m), Some(run_id)) = (about, command.get(5)) else { return };
         let epoch = command.get(4).and_then(|w| std::str::from_utf8(w).ok()).and_then(|t| t.parse().ok());
-        // The original asks for votes before it has voted itself, perhaps for another.
+        // redis-sentinel asks for votes before it has voted itself, perhaps for another.
         if let Some(epoch) = epoch
             && run_id == self.sentinels[from].id.as_bytes()
             && self.sentinels[from].kind == Kind::Redoubt
@@ -363,12 +364,12 @@ impl World {
             seen.holders.clear();
             let ours = self.sentinels[s].kind == Kind::Redoubt;
             if ours {
-                // The original goes on to count what it was told of the old master.
+                // redis-sentinel keeps counting the answers that it got about the old master.
                 seen.says_down.clear();
             }
-            // The original says so when all of its failover is over.
+            // redis-sentinel publishes this event only when its whole failover is over.
             seen.asked_for &= ours && seen.leads_in.is_some();
-            // What the original publishes leaves its process only after the write that it does next.
+            // redis-sentinel's events leave its process only after its next write.
             let announced = words.nth(2).and_then(|host| self.node_at(host)).filter(|_| ours);
             self.checks.seen[s][m].announced = announced;
             return;
@@ -397,7 +398,7 @@ impl World {
         let recent = 5 * self.plan.timers.ask_period * MS + 3 * SECOND;
         let seen = &mut self.checks.seen[s][m];
         seen.leads_in = None;
-        // The original's clock may have been set back, which makes old answers young.
+        // redis-sentinel's clock may have been set back, which makes old answers look recent.
         let classic = self.sentinels[s].kind == Kind::Classic;
         let say_down = seen.says_down.values().filter(|at| classic || **at + recent >= self.now).count();
         let agreeing = u32::from(seen.s_down) + say_down as u32;
@@ -425,13 +426,13 @@ impl World {
         self.checks.elections += 1;
         let all = self.sentinels.len();
         let needed = (all / 2 + 1).max(self.plan.quorum as usize);
-        // The vote that the original gives itself is told to nobody.
+        // redis-sentinel's vote for itself is never sent to anybody.
         let classic = self.sentinels[s].kind == Kind::Classic;
         let votes = |counted: u64| {
             let voted = |v: &usize| self.checks.votes.get(&(*v, m, counted)) == Some(&s);
             usize::from(classic) + (0..all).filter(|v| !(classic && *v == s) && voted(v)).count()
         };
-        // The original counts the others' votes if they are of the newest epoch, be that its own or not.
+        // redis-sentinel counts the others' votes if they are of the newest epoch, whether or not that is its own.
         let counted = if classic { self.checks.epochs[s] } else { epoch };
         let (own, counted) = (votes(epoch), votes(counted));
         if classic && own < needed {
@@ -449,7 +450,8 @@ impl World {
         }
     }
 
-    /// A rule about an epoch was broken, by the original alone if it led there without the votes for it.
+    /// Reports a broken rule about an epoch. It is blamed on redis-sentinel alone if that led the epoch without the
+    /// votes for it.
     fn violated_in(&mut self, m: usize, epoch: u64, rule: Rule, text: String) {
         let usurped = self.checks.usurped.contains(&(m, epoch));
         self.violated(if usurped { Rule::OriginalsOwn } else { rule }, text);

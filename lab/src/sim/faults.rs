@@ -1,8 +1,8 @@
 //! Faults at random, each with its end.
 //!
-//! A round breaks one to three things, masters more often than others, waits, and goes on to the
-//! next round; each fault ends after a time of its own. At most half of the Sentinels lack at a time in
-//! most runs, since a deployment without a majority only waits.
+//! A round breaks one to three things, masters more often than others, waits, and goes on to the next round; each fault
+//! ends after a time of its own. In most runs at most half of the Sentinels are missing at a time, since a deployment
+//! without a majority only waits.
 
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
@@ -17,7 +17,7 @@ use super::sentinel::Fuse;
 use super::time::{MS, SECOND, Us};
 use super::world::World;
 
-/// What ends a fault.
+/// The action that ends a fault.
 #[derive(Clone, Debug)]
 enum Cure {
     StartNode(usize),
@@ -34,24 +34,24 @@ enum Cure {
     Heal(Vec<(Host, Host)>),
 }
 
-/// The faults that go on, and chance.
+/// The fault injector: the active faults and a random generator.
 #[derive(Debug)]
 pub struct Nemesis {
     rng: Xoshiro256PlusPlus,
     cures: Vec<(Us, Cure)>,
-    /// Who asks meanwhile.
+    /// The agents, which query the Sentinels during the faults.
     agents: Agents,
-    /// The length of a fault is measured in this.
+    /// The unit in which the length of a fault is measured.
     unit: Us,
-    /// Deployments without a majority are allowed.
+    /// Whether faults may leave the deployment without a majority.
     ruthless: bool,
 }
 
-/// Set apart from the streams of the plan and of the network.
+/// Separates the faults' random stream from those of the plan and the network.
 const FAULT_STREAM: u64 = 0x6661_756c_7473;
 
 impl Nemesis {
-    /// The faults of a world's seed.
+    /// Creates the fault injector from the world's seed.
     pub fn new(world: &World) -> Self {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(world.plan.seed ^ FAULT_STREAM);
         let unit = world.plan.down_after_ms * MS;
@@ -83,7 +83,7 @@ impl Nemesis {
         self.let_pass(world, pause);
     }
 
-    /// What only an in-sync set has to fear.
+    /// Injects a fault that matters only with an in-sync set.
     fn store_fault(&mut self, world: &mut World) {
         let (n, s) = (self.some_node(world), self.rng.random_range(0..world.sentinels.len()));
         let span = self.span(0, 20);
@@ -107,7 +107,7 @@ impl Nemesis {
                 self.later(world, span, Cure::StartSentinel(s));
             }
             5 => {
-                // Its replicas and clients still reach it.
+                // Cut the node off from the Sentinels only; its replicas and clients still reach it.
                 let host = world.host_of_node(n);
                 self.cut(world, (0..world.sentinels.len()).map(|s| (s, host)).collect(), 2 * span);
             }
@@ -147,7 +147,7 @@ impl Nemesis {
         }
     }
 
-    /// A master is gone for long enough to be replaced.
+    /// Takes a master down for long enough to be replaced.
     fn end_master(&mut self, world: &mut World) {
         let alive = |n: &usize| world.nodes[*n].of.is_none() && world.nodes[*n].life == Life::Running;
         let masters: Vec<usize> = (0..world.nodes.len()).filter(alive).collect();
@@ -199,7 +199,7 @@ impl Nemesis {
         }
     }
 
-    /// A promotion is on its way: now and then something happens to it, its leader or its node.
+    /// While a promotion is in flight, sometimes injects a fault into it, its leader or its node.
     fn ambush(&mut self, world: &mut World) {
         let Some((s, n)) = world.critical.take().filter(|_| self.rng.random_ratio(1, 8)) else { return };
         let long = self.rng.random_range(1..=3) * world.plan.failover_timeout_ms * MS;
@@ -290,7 +290,7 @@ impl Nemesis {
         }
     }
 
-    /// A node, a master more often than not.
+    /// Picks a random node, a master more often than not.
     fn some_node(&mut self, world: &World) -> usize {
         let masters: Vec<usize> = (0..world.nodes.len()).filter(|n| world.nodes[*n].of.is_none()).collect();
         if self.rng.random_ratio(3, 4) && !masters.is_empty() {
@@ -318,7 +318,7 @@ impl Nemesis {
                 self.later(world, span, Cure::StartNode(n));
             }
             7..9 | 17..20 => {
-                // Gone for less than it takes to be noticed.
+                // The node is down too briefly to be noticed.
                 world.kill_node(n);
                 if world.stores.is_empty() && self.rng.random() {
                     world.nodes[n].folder = self.some_folder(world, n);
@@ -351,7 +351,7 @@ impl Nemesis {
         }
     }
 
-    /// Every master is gone in the same instant.
+    /// Takes every master down in the same instant.
     fn outage(&mut self, world: &mut World) {
         let stop = self.rng.random_ratio(1, 3);
         for n in 0..world.nodes.len() {
@@ -401,7 +401,7 @@ impl Nemesis {
                 let classic = world.sentinels[s].kind == Kind::Classic;
                 let by = self.rng.random_range(10..1500);
                 let by = if self.rng.random_ratio(1, 8) { by * 4 } else { by };
-                // The original reads the time of day, which may be set back.
+                // redis-sentinel reads the wall clock, which may be set back.
                 world.jump_clock(s, if classic && self.rng.random() { -by } else { by });
             }
         }
@@ -409,7 +409,7 @@ impl Nemesis {
 
     fn disk_fault(&mut self, world: &mut World) {
         let s = self.rng.random_range(0..world.sentinels.len());
-        // The original goes on as if it had written.
+        // redis-sentinel would carry on as if the write had succeeded, so only Redoubt's disks fail.
         if self.rng.random_ratio(1, 5) && world.sentinels[s].kind == Kind::Redoubt {
             world.trace(|w| format!("the disk of {} fails", w.sentinel_name(s)));
             world.sentinels[s].bad_disk = true;
@@ -425,7 +425,7 @@ impl Nemesis {
     fn network_fault(&mut self, world: &mut World) {
         let hosts = world.sentinels.len() + world.nodes.len();
         let some = |rng: &mut Xoshiro256PlusPlus| {
-            // Sentinels and nodes alike, although nodes may be many more.
+            // Pick Sentinels about as often as nodes, although nodes may be many more.
             if rng.random() { rng.random_range(0..world.sentinels.len()) } else { rng.random_range(0..hosts) }
         };
         let span = self.span(2, 60);
@@ -445,7 +445,7 @@ impl Nemesis {
                 self.cut(world, routes, span);
             }
             4 => {
-                // Only what one host sends, or only what is sent to it.
+                // Cut one direction only: a host's outgoing or its incoming packets.
                 let (mute, alone) = (self.rng.random(), some(&mut self.rng));
                 let others = (0..hosts).filter(|h| *h != alone);
                 let routes = others.map(|h| if mute { (alone, h) } else { (h, alone) }).collect();

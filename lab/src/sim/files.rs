@@ -8,19 +8,19 @@ use super::world::World;
 /// The history that all nodes of the first master hold at first; those of the other masters follow.
 const FIRST: u64 = 1;
 
-/// What a node finds at its next start.
+/// The contents of a node's folder at its next start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Folder {
-    /// All that it had.
+    /// All the data that the node had.
     #[default]
     Whole,
-    /// A snapshot from half way.
+    /// An older snapshot, taken at half of the node's offset.
     Older,
-    /// Only its configuration.
+    /// Only the node's configuration.
     Empty,
-    /// Its own configuration, and the data of that node.
+    /// The node's own configuration, and the data of the given node.
     FilesOf(usize),
-    /// The configuration and the data of that node: it is a clone.
+    /// The configuration and the data of the given node, which makes this one a clone.
     CloneOf(usize),
     /// The configuration and the data of a master of another deployment, which has got this address.
     Stranger,
@@ -28,14 +28,14 @@ pub enum Folder {
     Restore,
 }
 
-/// What a node keeps with its data.
+/// The state that a node keeps with its data.
 #[derive(Clone, Copy, Debug)]
 pub struct Files {
-    /// The history of its data.
+    /// The history of the node's data.
     pub(super) history: u64,
-    /// The master to which its link was up until that master died, unless it has synchronised since.
+    /// The master to which the node's link was up until that master died, unless the node has synchronised since.
     pub(super) lost_master: Option<usize>,
-    /// A Sentinel has told it that it is supervised.
+    /// Whether a Sentinel has told the node that it is supervised.
     pub(super) is_supervised: bool,
 }
 
@@ -80,7 +80,7 @@ impl Histories {
         part.1 == 0 || (part.1 <= whole.1 && self.origin(whole.0, part.1) == self.origin(part.0, part.1))
     }
 
-    /// The same as far as nodes can tell, which know two names each.
+    /// Like `contains`, but only as far as nodes can tell, which know two history ids each.
     pub(super) fn is_known_to_contain(&self, whole: (u64, u64), part: (u64, u64)) -> bool {
         [Some(whole), self.before(whole.0)]
             .into_iter()
@@ -95,7 +95,7 @@ impl World {
         (self.nodes[n].files.history, self.offset(n))
     }
 
-    /// Puts into a node what its folder holds, and returns the offset of that.
+    /// Loads a folder's contents into a node, and returns their offset.
     pub(super) fn load_folder(&mut self, n: usize, folder: Folder) -> u64 {
         let (own, offset) = (self.nodes[n].files, self.offset(n));
         let (files, offset) = match folder {

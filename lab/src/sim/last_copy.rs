@@ -25,14 +25,14 @@ use super::world::{Event, World};
 /// A replica's right to keep its data.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Claim {
-    /// The master that lacks them.
+    /// The master that lacks the replica's writes.
     against: usize,
     /// When that master was started.
     since: Us,
 }
 
 impl World {
-    /// A replica will ask its master for the stream at that time.
+    /// Schedules a replica's next request for its master's stream.
     pub(super) fn ask_later(&mut self, n: usize, at: Us) {
         let link = &mut self.nodes[n].link;
         (link.asks_at, link.ready_at, link.stale) = (at, Us::MAX, true);
@@ -116,7 +116,7 @@ impl World {
         }
     }
 
-    /// The time may be over for which a replica has told this master to wait.
+    /// Ends a master's guard if the time for which a replica told it to wait is over.
     pub(super) fn end_told_guard(&mut self, n: usize) {
         let node = &mut self.nodes[n];
         if node.told_until.take_if(|until| *until <= self.now).is_some() && !node.waits {
@@ -125,13 +125,13 @@ impl World {
         }
     }
 
-    /// A replica gives in, or has another role.
+    /// Ends a replica's hold, because it gives in or changes its role.
     pub(super) fn end_hold(&mut self, n: usize) {
         self.nodes[n].held_since = None;
         self.nodes[n].files.lost_master = None;
     }
 
-    /// A replica's data become its master's.
+    /// Completes a synchronisation: the replica now has its master's data.
     fn finish_sync(&mut self, n: usize, of: usize) {
         let node = &self.nodes[n];
         let had = (node.files.history, node.link.held);
@@ -205,7 +205,7 @@ impl World {
         self.nodes[n].claim = self.nodes[n].claim.filter(knows_better);
     }
 
-    /// A Sentinel confirms a master. That ends the claims only if it has given the replicas the time to speak.
+    /// A Sentinel confirms a master. That ends the claims only if it has given the replicas time to report.
     pub(super) fn check_confirmation(&mut self, n: usize) {
         let least = (3 * self.plan.timers.ping_period).min(self.plan.failover_timeout_ms) * MS * 9 / 10;
         let is_early =

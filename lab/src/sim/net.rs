@@ -1,10 +1,9 @@
 //! The network: who reaches whom, connections, and how what is sent arrives.
 //!
-//! A connection behaves as TCP does. What is sent arrives in order and once, or the connection ends; a lost
-//! packet delays what follows it. Where the way is cut, packets wait to be sent again; nobody is
-//! told. A process that is gone refuses connections and resets those it had, if its host is there to
-//! do so; a stopped one is connected to by its kernel and stays silent. What a client sent
-//! before it closed may still arrive.
+//! A connection behaves as TCP does. What is sent arrives in order and once, or the connection ends; a lost packet
+//! delays what follows it. Where the path is cut, packets wait to be sent again; neither end is notified. A process
+//! that is gone refuses connections and resets those it had, if its host is there to do so; a stopped one has its
+//! connections accepted by its kernel and stays silent. What a client sent before it closed may still arrive.
 
 use std::collections::VecDeque;
 
@@ -21,10 +20,10 @@ use super::world::{Event, World};
 /// A command with its arguments.
 pub type Command = Vec<Vec<u8>>;
 
-/// How long after a way opens what waited may still wait.
+/// The maximum delay before stalled packets are retransmitted once a path opens.
 const RETRANSMIT_MAX: Us = SECOND;
 
-/// Names a connection; never reused.
+/// The id of a connection; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConnKey {
     index: u32,
@@ -32,12 +31,12 @@ pub struct ConnKey {
 }
 
 impl ConnKey {
-    /// As one number.
+    /// The key as one number.
     pub fn number(self) -> u64 {
         u64::from(self.generation) << 32 | u64::from(self.index)
     }
 
-    /// Back from one number.
+    /// The inverse of `number`.
     pub fn of_number(number: u64) -> Self {
         ConnKey { index: number as u32, generation: (number >> 32) as u32 }
     }
@@ -48,18 +47,18 @@ impl ConnKey {
 pub enum Way {
     /// From the Sentinel that connected.
     Out,
-    /// To it.
+    /// To the Sentinel that connected.
     Back,
 }
 
-/// What travels on a connection.
+/// A message on a connection.
 #[derive(Debug)]
 pub enum Message {
     /// Commands that were sent in one write.
     Commands(Vec<Command>),
-    /// The connection stands.
+    /// The connection is established.
     Connected,
-    /// There is a host and nobody listens.
+    /// The host is up, but nothing listens on the port.
     Refused,
     /// A reply or a published message.
     Reply(Value),
@@ -69,14 +68,14 @@ pub enum Message {
     End,
 }
 
-/// One direction: what is on its way, oldest first.
+/// One direction of a connection: the messages in flight, oldest first.
 #[derive(Debug, Default)]
 pub struct Pipe {
     queue: VecDeque<Message>,
     order: InOrder,
-    /// How many found the way cut, and wait to be sent again.
+    /// The number of messages that found the path cut and wait to be retransmitted.
     stalled: usize,
-    /// How many lie in the receiver's kernel, since its process does not run.
+    /// The number of messages that wait in the receiver's kernel, since its process does not run.
     arrived: usize,
 }
 
@@ -92,19 +91,19 @@ impl Pipe {
 #[derive(Debug)]
 pub struct Conn {
     generation: u32,
-    /// The Sentinel that made it.
+    /// The Sentinel that made the connection.
     pub sentinel: usize,
-    /// That Sentinel's name for it.
+    /// That Sentinel's id for the connection.
     pub id: ConnId,
-    /// Where it leads.
+    /// The destination host.
     pub to: Host,
-    /// Whether the Sentinel still has it.
+    /// Whether the Sentinel's end is still open.
     pub client: bool,
-    /// Whether the other end has it.
+    /// Whether the server's end is open.
     pub server: bool,
     out: Pipe,
     back: Pipe,
-    /// What the server remembers of its client.
+    /// The server's state for this client.
     pub session: Session,
 }
 
@@ -113,11 +112,11 @@ pub struct Conn {
 pub struct Session {
     /// The commands of an open MULTI.
     pub queued: Option<Vec<Command>>,
-    /// One of them was refused, so none will be carried out.
+    /// Whether a queued command was refused, so that none will be executed.
     pub aborted: bool,
     /// Subscribed to the hello channel.
     pub subscribed: bool,
-    /// A Sentinel owes a reply; what came meanwhile waits.
+    /// The command to which a Sentinel still owes a reply; later commands wait.
     pub asked: Option<Asked>,
     /// Commands that wait for that reply.
     pub waiting: VecDeque<Command>,
@@ -180,7 +179,7 @@ impl Conns {
 }
 
 impl World {
-    /// What a message from one host to another takes.
+    /// The delay of a message from one host to another.
     pub(super) fn delay(&mut self, from: Host, to: Host) -> Us {
         let (least, most) = self.plan.delay;
         let mut delay = self.rng.random_range(least..=most) + self.routes.extra_delay(from, to);
@@ -253,11 +252,11 @@ impl World {
         let Some(conn) = self.conns.get_mut(key) else { return };
         let pipe = if way == Way::Out { &mut conn.out } else { &mut conn.back };
         if pipe.queue.len() <= pipe.stalled + pipe.arrived {
-            // Its end cleared the pipe.
+            // Closing the connection has cleared the pipe.
             return;
         }
         if way == Way::Out && !conn.server {
-            // Nobody has this connection any more; its client is about to hear so.
+            // The server no longer has this connection; its client is about to be notified.
             pipe.queue.pop_front();
         } else if pipe.stalled > 0 || !self.routes.is_open(from, to) {
             pipe.stalled += 1;
@@ -291,7 +290,7 @@ impl World {
         }
     }
 
-    /// A process runs again: it finds what came meanwhile.
+    /// Delivers the messages that arrived while a process was stopped.
     pub(super) fn receive_arrived(&mut self, host: Host) {
         let mut keys: Vec<(ConnKey, Way)> = self.accepted[host].iter().map(|k| (*k, Way::Out)).collect();
         if let Some(sentinel) = self.sentinels.get(host) {
@@ -311,7 +310,7 @@ impl World {
         }
     }
 
-    /// A Sentinel closes a connection. What is on its way may still arrive.
+    /// A Sentinel closes a connection. Messages in flight may still arrive.
     pub(super) fn close_client(&mut self, key: ConnKey) {
         let Some(conn) = self.conns.get_mut(key) else { return };
         conn.client = false;
@@ -339,14 +338,14 @@ impl World {
         }
     }
 
-    /// Drops everything that a process had accepted.
+    /// Drops all connections that a process had accepted.
     pub(super) fn drop_all_servers(&mut self, host: Host) {
         for key in self.accepted[host].clone() {
             self.drop_server(key);
         }
     }
 
-    /// Forgets a connection of which no end knows any more.
+    /// Frees a connection that both ends have closed.
     pub(super) fn free(&mut self, key: ConnKey) {
         let Some(conn) = self.conns.get_mut(key) else { return };
         conn.generation += 1;
@@ -395,7 +394,7 @@ impl World {
         }
     }
 
-    /// Resets a connection in the midst of its life.
+    /// Resets an established connection.
     pub(super) fn reset(&mut self, s: usize, nth: usize) {
         let keys = &self.sentinels[s].conns;
         if let Some(key) = keys.values().nth(nth % keys.len().max(1)).copied() {

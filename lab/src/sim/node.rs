@@ -19,64 +19,64 @@ pub const NODE_PORT: u16 = 6379;
 /// Whether a process runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Life {
-    /// It does.
+    /// The process is running.
     Running,
-    /// Stopped by a signal: its kernel goes on.
+    /// The process is stopped by a signal; its kernel goes on.
     Stopped,
-    /// There is none.
+    /// There is no process.
     Dead,
 }
 
 /// A data node.
 #[derive(Debug)]
 pub struct Node {
-    /// Which master it belongs to.
+    /// The number of the master whose group the node belongs to.
     pub group: usize,
-    /// Whether its process runs.
+    /// The state of the node's process.
     pub life: Life,
-    /// Its replica priority.
+    /// The node's replica priority.
     pub priority: u32,
-    /// The node that it replicates; none for a master.
+    /// The node that this one replicates; `None` for a master.
     pub of: Option<usize>,
-    /// The same as its configuration file has it.
+    /// The node's master according to its configuration file.
     pub(super) of_on_disk: Option<usize>,
-    /// How far its data lag behind its master's.
+    /// How far the node's data lag behind its master's.
     pub lag: Us,
-    /// Its stream of writes while it is a master.
+    /// The node's stream of writes while it is a master.
     pub(super) stream: Stream,
-    /// Its link while it is a replica.
+    /// The node's link while it is a replica.
     pub(super) link: Link,
-    /// It loads its data until then.
+    /// The time until which the node loads its data.
     pub(super) loading_until: Us,
-    /// CLIENT PAUSE holds writes back until then.
+    /// The time until which CLIENT PAUSE holds writes back.
     pub(super) paused_until: Us,
-    /// It is a redis-server.
+    /// Whether the node models a redis-server.
     pub is_redis: bool,
-    /// It is a master that takes no writes, for one of the next two reasons.
+    /// Whether the node is a master that refuses writes, because of `waits` or `told_until`.
     pub guarded: bool,
-    /// `master-rejoin-guard` has it wait until the Sentinels confirm it.
+    /// Whether `master-rejoin-guard` makes the node wait until the Sentinels confirm it.
     pub(super) waits: bool,
-    /// A replica has told it that it holds back until then.
+    /// The time until which a replica has told this master that it holds back.
     pub(super) told_until: Option<Us>,
-    /// Until when it was guarded last.
+    /// The end of the node's last guarded period.
     pub(super) guarded_until: Us,
-    /// It is the master because somebody said so in this run, not just because it was started as one.
+    /// Whether the node was confirmed or promoted as master in this run, not just started as one.
     pub(super) is_confirmed: bool,
-    /// Its data were declared a restore in this run.
+    /// Whether the node's data were declared a restore in this run.
     pub(super) is_restored: bool,
-    /// Since when it holds back against its master.
+    /// The time since which the node has held back against its master.
     pub(super) held_since: Option<Us>,
-    /// Its master really lacks writes that it has.
+    /// Set if the node's master really lacks writes that the node has.
     pub(super) claim: Option<Claim>,
-    /// What it keeps with its data.
+    /// The state that the node keeps with its data.
     pub(super) files: Files,
     /// The folder that the node finds at its next start.
     pub folder: Folder,
-    /// Its next synchronisation leaves it empty.
+    /// Whether the node's next synchronisation fails and leaves it empty.
     pub fails_next_sync: bool,
-    /// It refuses to change its role.
+    /// Whether the node refuses to change its role.
     pub refuses: bool,
-    /// How far its data were when it became a master.
+    /// The node's offset when it became a master.
     pub promoted_at: u64,
     run_id: u64,
 }
@@ -118,7 +118,7 @@ fn simple(text: &[u8]) -> Value {
     Value::Simple(text.to_vec())
 }
 
-/// What a node that loads its data answers to a PING, and to whoever wants to change its role.
+/// A loading node's reply to PING and to a change of role.
 fn loading() -> Value {
     Value::Error(b"LOADING Redis is loading the dataset in memory".to_vec())
 }
@@ -153,7 +153,7 @@ impl World {
         node.loading_until = now + loading;
         node.paused_until = 0;
         let of = node.of_on_disk;
-        // The role that it died with may be younger than its file.
+        // The role that the node died with may be newer than the one in its file.
         node.of = None;
         node.stream = Stream::at(offset);
         node.held_since = None;
@@ -427,7 +427,7 @@ impl World {
     fn info_of_history(&self, n: usize, text: &mut String) -> std::fmt::Result {
         let node = &self.nodes[n];
         let (id, before) = match self.stores.get(n) {
-            // The nodes with a store share one name, but for a master that waits after its start.
+            // The nodes with a store share one replication id, except a master that waits after its start.
             Some(store) if node.guarded => (node.run_id, Some((node.files.history, store.offset()))),
             _ => (node.files.history, self.histories.before(node.files.history)),
         };

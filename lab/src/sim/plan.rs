@@ -10,7 +10,7 @@ use redoubt_sentinel::core::timers::{Ms, Timers};
 
 use super::time::{MS, SECOND, Us};
 
-/// Which program a Sentinel is.
+/// The implementation that a simulated Sentinel runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// The state machine of this project.
@@ -35,11 +35,11 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    /// All of them.
+    /// All scenarios.
     pub const ALL: [Scenario; 5] =
         [Scenario::Storm, Scenario::Mixed, Scenario::Outage, Scenario::InSync, Scenario::BoundedLoss];
 
-    /// The scenario of a seed for which none was asked for: mostly storms.
+    /// The scenario of a seed if none was asked for: mostly storms.
     pub fn of_seed(seed: u64) -> Scenario {
         match seed % 8 {
             2 | 5 => Scenario::Mixed,
@@ -61,14 +61,14 @@ pub enum Flaw {
     CopiesAnyMaster,
 }
 
-/// A run.
+/// The parameters of one simulation run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Where all randomness of the run comes from.
+    /// The seed of all randomness in the run.
     pub seed: u64,
-    /// The Sentinels.
+    /// The kind of each Sentinel.
     pub sentinels: Vec<Kind>,
-    /// How many masters they watch.
+    /// The number of masters watched.
     pub masters: usize,
     /// How many replicas each master has at first.
     pub replicas: usize,
@@ -88,31 +88,31 @@ pub struct Plan {
     pub redis_nodes: Vec<usize>,
     /// `parallel-syncs` of every master.
     pub parallel_syncs: u32,
-    /// The other periods.
+    /// The Sentinels' other timer periods.
     pub timers: Timers,
-    /// The Sentinels know each other from the start, and the replicas.
+    /// Whether the Sentinels know each other and the replicas from the start.
     pub introduced: bool,
-    /// Nodes go by names, which a name server must be asked for.
+    /// Whether nodes use host names, which must be resolved.
     pub hostnames: bool,
-    /// The least and the most that a message takes.
+    /// The minimum and maximum delay of a message.
     pub delay: (Us, Us),
     /// Of 10,000 messages, how many are lost and sent again by TCP.
     pub loss: u32,
-    /// What TCP waits at first before it does so.
+    /// TCP's initial retransmission timeout.
     pub retransmit: Us,
-    /// The most that a write to disk takes.
+    /// The maximum duration of a disk write.
     pub write: Us,
-    /// The most that the answer of a name server takes.
+    /// The maximum duration of a name lookup.
     pub lookup: Us,
-    /// The most that a replica lags behind its master.
+    /// The maximum lag of a replica behind its master.
     pub lag: Us,
-    /// The most that a synchronisation takes.
+    /// The maximum duration of a synchronisation.
     pub sync: Us,
     /// How many rounds of faults there are.
     pub rounds: u32,
     /// The deliberate mistake of this run.
     pub planted: Planted<Flaw>,
-    /// The nodes hold data, and have these directives of the in-sync set.
+    /// The in-sync settings of the nodes. If they are set, the nodes hold data.
     pub insync: Option<Settings>,
 }
 
@@ -178,7 +178,7 @@ impl Plan {
         plan.down_after_ms = *pick(&mut rng, &[1000, 1000, 2000, 5000]) / scale;
         plan.failover_timeout_ms = *pick(&mut rng, &[3_000, 5_000, 10_000, 20_000]) / scale;
         plan.timers.knobs().into_iter().for_each(|(_, period)| *period /= scale);
-        // A gap of two seconds is an accident on any scale.
+        // The TILT trigger is not scaled: a gap of two seconds is abnormal on any time scale.
         plan.timers.tilt_trigger = Timers::default().tilt_trigger;
         plan.down_on_refused_ms = if rng.random_ratio(1, 4) { plan.down_after_ms / 4 } else { 0 };
         plan.rejoin_guard = rng.random_ratio(1, 4);
@@ -199,7 +199,7 @@ impl Plan {
                 if scenario == Scenario::BoundedLoss { *pick(&mut rng, &[20, 100, 1000]) } else { 0 };
             plan.insync = Some(Settings { target, min, max_unacknowledged_ms });
             (plan.masters, plan.replicas) = (1, *pick(&mut rng, &[1, 1, 2, 2, 4]));
-            // A replica that is always late never joins.
+            // Limit the lag: a replica that is always late never joins the in-sync set.
             plan.lag = plan.lag.min(plan.down_after_ms.min(2000) * MS / 10);
         } else if rng.random_ratio(1, 4) {
             plan.redis_nodes = (0..plan.nodes()).filter(|_| rng.random()).collect();
@@ -213,7 +213,7 @@ impl Plan {
         self.masters * (self.replicas + 1)
     }
 
-    /// After how long without any fault all Sentinels and all nodes agree, at the latest.
+    /// The longest time without faults that all Sentinels and all nodes may need to agree.
     ///
     /// The longest way there: a Sentinel that did not run abstains for the TILT period; a
     /// candidate waits for twice the failover timeout; two elections in a row fail to promote, each
@@ -231,7 +231,7 @@ impl Plan {
     }
 }
 
-/// Set apart from the streams of the network and of the faults.
+/// Separates the plan's random stream from those of the network and the faults.
 const PLAN_STREAM: u64 = 0x706c_616e;
 
 fn pick<'a, T>(rng: &mut Xoshiro256PlusPlus, of: &'a [T]) -> &'a T {

@@ -1,9 +1,8 @@
 //! Writes and replication among the model data nodes.
 //!
-//! Only the start and the end of a synchronisation are events (`last_copy`). A master takes writes at a steady rate while it runs and is not
-//! paused, so its offset is a function of time in a few straight pieces; a replica holds what its master
-//! had a lag ago. Only when something changes (a process, a way, a role) is what holds until then
-//! written down.
+//! Only the start and the end of a synchronisation are events (`last_copy`). A master takes writes at a steady rate
+//! while it runs and is not paused, so its offset is a piecewise linear function of time; a replica holds what its
+//! master had a lag ago. The state is recorded only when something changes: a process, a network path, a role.
 
 use std::collections::VecDeque;
 
@@ -18,22 +17,22 @@ use super::world::World;
 const WRITES: u64 = 100_000;
 /// A replica whose master fell silent gives the connection up after this, as `repl-timeout` says.
 const SILENCE: Us = 10 * SECOND;
-/// A replica tries to connect so often.
+/// The interval between a replica's attempts to connect.
 pub(super) const RETRY: Us = SECOND;
-/// Replicas of replicas: longer chains are cut off, so that a ring of them has an end.
+/// The maximum depth of replicas of replicas, so that a cycle of them terminates.
 const DEEPEST: usize = 4;
-/// Pieces of a stream that are remembered; older ones are beyond any lag.
+/// The number of pieces of a stream that are remembered; older ones are beyond any lag.
 const PIECES: usize = 16;
 
 /// The offset of a master's stream over time.
 #[derive(Clone, Debug)]
 pub struct Stream {
-    /// From when on, from which offset on, and how fast it grows.
+    /// The linear pieces: start time, start offset and rate of growth.
     pieces: VecDeque<(Us, u64, u64)>,
 }
 
 impl Stream {
-    /// A stream that stands still.
+    /// A stream that stays at `offset`.
     pub fn at(offset: u64) -> Self {
         Stream { pieces: VecDeque::from([(0, offset, 0)]) }
     }
@@ -44,7 +43,7 @@ impl Stream {
         piece.map_or(0, |(from, offset, rate)| offset + at.saturating_sub(*from) * rate / SECOND)
     }
 
-    /// From `from` on it grows at `rate`.
+    /// Makes the stream grow at `rate` from the time `from` on.
     fn go_on(&mut self, from: Us, rate: u64) {
         let offset = self.offset(from);
         self.pieces.retain(|(at, _, _)| *at < from);
@@ -58,23 +57,23 @@ impl Stream {
 /// A replica's link to its master.
 #[derive(Clone, Debug)]
 pub struct Link {
-    /// What it held when this was last written down.
+    /// The replica's offset when the state was last recorded.
     pub(super) held: u64,
-    /// The stream of its present master has not replaced what it held before.
+    /// Whether the replica still has its old data, not yet replaced by its current master's stream.
     pub(super) stale: bool,
-    /// Whether bytes flow, or would.
+    /// Whether the link can carry bytes.
     pub(super) flows: bool,
-    /// When it asks for the stream next, if they flow.
+    /// The time of the replica's next request for the stream, if the link can carry bytes.
     pub(super) asks_at: Us,
-    /// It could not continue where it was.
+    /// Whether the replica could not continue from its offset and needs a full sync.
     pub(super) is_full_sync: bool,
-    /// When the synchronisation is over, if they flow.
+    /// The time at which the synchronisation ends, if the link can carry bytes.
     pub(super) ready_at: Us,
-    /// Since when they do not flow.
+    /// The time at which the link broke.
     broken_at: Us,
-    /// When it notices that.
+    /// The time at which the replica notices the broken link.
     noticed_at: Us,
-    /// Since when it has had no link, while it has none.
+    /// The time since which the replica has had no link, while it has none.
     down_since: Us,
 }
 
@@ -101,7 +100,7 @@ impl Link {
 }
 
 impl World {
-    /// How far a node's data are.
+    /// A node's replication offset.
     pub fn offset(&self, n: usize) -> u64 {
         self.stores.get(n).map_or_else(|| self.offset_at(n, self.now, 0), Store::offset)
     }
@@ -139,7 +138,7 @@ impl World {
         self.now.saturating_sub(self.nodes[n].link.down_since)
     }
 
-    /// Something happened to processes, ways or roles: what holds until now is written down.
+    /// Records the replication state up to now, after a change of processes, network paths or roles.
     pub(super) fn replication_changed(&mut self) {
         for n in 0..self.nodes.len() {
             if self.nodes[n].of.is_some() {
@@ -210,7 +209,7 @@ impl World {
         }
         let offset = self.offset(n);
         let asks_at = self.now + self.rng.random_range(MS..10 * MS);
-        // They keep what they have of its old data.
+        // The node's replicas keep what they have of its old data.
         self.resync_replicas(n);
         let now = self.now;
         let node = &mut self.nodes[n];
@@ -250,7 +249,7 @@ impl World {
         self.ask_later(n, asks_at);
     }
 
-    /// A node starts: no connection to its last process outlives that.
+    /// Resets the links to a node that starts: no connection to its previous process survives.
     pub(super) fn reset_links_to(&mut self, n: usize) {
         for node in self.nodes.iter_mut().filter(|node| node.of == Some(n)) {
             node.link.noticed_at = node.link.noticed_at.min(self.now);

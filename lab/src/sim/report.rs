@@ -10,12 +10,12 @@ use super::campaign::{Campaign, Summary, run_campaign, run_seed};
 use super::plan::{Flaw, Kind, Plan, Scenario};
 use super::run::{Outcome, Trace};
 
-/// Prints a line; if nobody reads on, nobody misses it.
+/// Prints a line, and ignores a closed pipe.
 macro_rules! say {
     ($($text:tt)*) => { drop(writeln!(stdout(), $($text)*)) };
 }
 
-/// Replays one seed and tells how it went. Whether no rule was broken.
+/// Replays one seed and prints the outcome. Returns whether no rule was broken.
 pub fn replay(seed: u64, scenario: Option<Scenario>, planted: Planted<Flaw>, trace: Trace) -> bool {
     let scenario_run = scenario.unwrap_or(Scenario::of_seed(seed));
     say!("{}", describe(&Plan::draw(seed, scenario_run)));
@@ -29,7 +29,7 @@ pub fn replay(seed: u64, scenario: Option<Scenario>, planted: Planted<Flaw>, tra
     outcome.violation.is_none()
 }
 
-/// A plan in a line.
+/// Describes a plan in one line.
 fn describe(plan: &Plan) -> String {
     let classic = plan.sentinels.iter().filter(|kind| **kind == Kind::Classic).count();
     format!(
@@ -47,7 +47,7 @@ fn describe(plan: &Plan) -> String {
     )
 }
 
-/// Makes the runs of a campaign, shows how far it is, and tells what it came to. Whether no rule was broken.
+/// Runs a campaign, and prints its progress and totals. Returns whether no rule was broken.
 pub fn campaign(campaign: &Campaign) -> bool {
     // A panic in a run is a finding; its text comes with the others.
     std::panic::set_hook(Box::new(|_| {}));

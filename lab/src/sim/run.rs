@@ -1,5 +1,5 @@
-//! One run: a deployment settles, faults rage, then there is peace, after which everybody must
-//! agree within the plan's bound and stay so.
+//! One run: a deployment settles, faults are injected, then they end, after which everybody must agree within the
+//! plan's bound and stay so.
 
 use super::checks::{Rule, Violation};
 use super::faults::Nemesis;
@@ -7,31 +7,31 @@ use super::plan::{Plan, Scenario};
 use super::time::{MS, Us};
 use super::world::World;
 
-/// How a run went.
+/// The outcome of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// Its seed.
+    /// The run's seed.
     pub seed: u64,
-    /// Its scenario.
+    /// The run's scenario.
     pub scenario: Scenario,
     /// Failovers that were completed.
     pub failovers: u64,
     /// The time that passed in the world, in milliseconds.
     pub virtual_ms: u64,
-    /// How long it took until everybody agreed, and how long it may have taken, in milliseconds.
+    /// The time until everybody agreed, and the bound for that time, in milliseconds.
     pub agreed_in_ms: (u64, u64),
-    /// It ended early by what the original does on its own account: what that was.
+    /// The behaviour of redis-sentinel itself that ended the run early, if any.
     pub by_original: Option<Violation>,
     /// The first rule that was broken.
     pub violation: Option<Violation>,
 }
 
-/// What a run prints while it goes on.
+/// The choice of what a run prints while it goes on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Trace {
-    /// What happens.
+    /// Print the simulation's events.
     pub events: bool,
-    /// And what the Sentinels log.
+    /// Print the Sentinels' logs as well.
     pub logs: bool,
 }
 
@@ -73,7 +73,7 @@ pub fn run(plan: Plan, scenario: Scenario, trace: Trace) -> Outcome {
     outcome
 }
 
-/// Settling, faults, peace. How long it took in peace until everybody agreed.
+/// Settles the deployment, injects faults and ends them. Returns the time from then until everybody agreed.
 fn story(world: &mut World, scenario: Scenario) -> Us {
     world.start();
     settle(world);
@@ -86,7 +86,7 @@ fn story(world: &mut World, scenario: Scenario) -> Us {
     }
     nemesis.peace(world);
     let agreed_in = await_agreement(world);
-    // Nothing that still lingers may undo it.
+    // No late message or timer may undo the agreement.
     if world.violation.is_none() && world.plan.seed.is_multiple_of(4) {
         world.run(world.plan.agreement_bound() / 4);
         if let Err(why) = world.agreed()
@@ -98,7 +98,7 @@ fn story(world: &mut World, scenario: Scenario) -> Us {
     agreed_in
 }
 
-/// Lets Sentinels connect to everybody and hear of the nodes' roles.
+/// Lets Sentinels connect to everybody and learn the nodes' roles.
 fn settle(world: &mut World) {
     world.run(4 * world.plan.down_after_ms * MS + 20 * world.plan.delay.1);
     if !world.stores.is_empty() {

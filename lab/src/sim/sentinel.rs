@@ -2,8 +2,8 @@
 //! takes its time, crashes, at the very points where it writes if need be, and starts again from
 //! what the disk holds.
 //!
-//! The model of the original writes synchronously: until the write is done it does nothing else, and
-//! what it would say after it is not said.
+//! The model of redis-sentinel writes synchronously: until the write is done it does nothing else, and sends nothing
+//! that follows the write.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -26,50 +26,50 @@ use super::world::{Event, World};
 /// The port of every Sentinel.
 pub const SENTINEL_PORT: u16 = 26379;
 
-/// Clients of the test, as opposed to connections of the world.
+/// Marks the ids of the test's own clients, as opposed to simulated connections.
 const EXTERNAL: u64 = 1 << 63;
 
-/// A Sentinel.
+/// A simulated Sentinel with its process and machine.
 #[derive(Debug)]
 pub struct Sentinel {
-    /// Which program it is.
+    /// The implementation that this Sentinel runs.
     pub kind: Kind,
-    /// The program's state, while it lives.
+    /// The state machine, while the process lives.
     pub brain: Option<Brain>,
-    /// Whether its process runs.
+    /// The state of the Sentinel's process.
     pub life: Life,
-    /// How often it was started.
+    /// The number of times the Sentinel was started.
     pub lives: u32,
-    /// What its file holds.
+    /// The contents of the Sentinel's file.
     pub disk: Vec<StateLine>,
-    /// Its clock.
+    /// The Sentinel's clock.
     pub clock: Clock,
-    /// When it wants to act next.
+    /// The time of the Sentinel's next timer.
     pub wake: Us,
-    /// The id in its file.
+    /// The id in the Sentinel's file.
     pub id: String,
-    /// Its connections to others.
+    /// The Sentinel's outgoing connections.
     pub(super) conns: BTreeMap<ConnId, ConnKey>,
-    /// What is for it once it runs.
+    /// The inputs that wait until the Sentinel runs.
     inbox: VecDeque<Input>,
     writing: Option<(u64, Vec<StateLine>)>,
     draining: bool,
-    /// The most that a write takes, in place of the plan's.
+    /// The maximum duration of a disk write, overriding the plan's.
     pub slow_disk: Option<Us>,
-    /// Writes fail.
+    /// Whether disk writes fail.
     pub bad_disk: bool,
-    /// It crashes at a coming write.
+    /// A crash planned for a coming disk write.
     pub fuse: Option<Fuse>,
-    /// How many writes it began, over all its lives.
+    /// The number of disk writes begun, across restarts.
     pub writes: u32,
 }
 
 /// A crash at the point where a Sentinel writes its state.
 #[derive(Clone, Copy, Debug)]
 pub struct Fuse {
-    /// How many writes go well before.
+    /// The number of writes that succeed before the crash.
     pub after: u32,
-    /// Whether that write reaches the disk.
+    /// Whether the write at which the Sentinel crashes reaches the disk.
     pub written: bool,
 }
 
@@ -95,12 +95,12 @@ impl Sentinel {
         }
     }
 
-    /// Whether it takes in what comes.
+    /// Whether the Sentinel is handling inputs.
     pub fn runs(&self) -> bool {
         self.life == Life::Running && !self.blocked()
     }
 
-    /// The original does nothing while it writes.
+    /// Whether this is a redis-sentinel that is writing its file, and so does nothing else.
     fn blocked(&self) -> bool {
         self.kind == Kind::Classic && self.writing.is_some()
     }
@@ -143,7 +143,7 @@ impl World {
         }
     }
 
-    /// What stands in the file of a Sentinel that never ran.
+    /// The configuration of a Sentinel that has never run.
     fn first_config(&self, s: usize) -> Vec<String> {
         let plan = &self.plan;
         let mut lines = vec![format!("sentinel myid {}", self.sentinels[s].id)];
@@ -258,7 +258,7 @@ impl World {
         self.set_wake(s);
     }
 
-    /// Everything that came while it did not run is taken in before a timer fires.
+    /// Handles all inputs that arrived while the Sentinel did not run, before any timer fires.
     fn catch_up(&mut self, s: usize) {
         self.drain(s);
         while self.sentinels[s].runs()
@@ -270,7 +270,7 @@ impl World {
         self.set_wake(s);
     }
 
-    /// Hands something in, now or when it runs.
+    /// Passes an input to a Sentinel, now or when it runs again.
     pub(super) fn input(&mut self, s: usize, input: Input) {
         let now = self.now;
         let sentinel = &mut self.sentinels[s];
@@ -287,7 +287,7 @@ impl World {
         }
     }
 
-    /// What time made due.
+    /// Runs a Sentinel's timers that are due.
     pub(super) fn wake(&mut self, s: usize) {
         let now = self.now;
         let sentinel = &mut self.sentinels[s];
@@ -305,8 +305,8 @@ impl World {
         sentinel.wake = due.map_or(Us::MAX, |due| sentinel.clock.when_ms(due, now));
     }
 
-    /// Carries out what a Sentinel wants done. A reply makes way for its client's next command, of which there
-    /// may be many: what comes of that is carried out by the same loop.
+    /// Carries out a Sentinel's outputs. A reply unblocks its client's next command, of which there may be many; the
+    /// same loop carries out their outputs.
     fn drain(&mut self, s: usize) {
         if std::mem::replace(&mut self.sentinels[s].draining, true) {
             return;
@@ -349,7 +349,7 @@ impl World {
         }
     }
 
-    /// Asks the name server, which takes its time and does not always know.
+    /// Starts a name lookup, which takes time and may fail.
     fn look_up(&mut self, s: usize, host: String) {
         let at = self.now + self.rng.random_range(0..=self.plan.lookup);
         let node = self.node_at(&host).filter(|_| !self.rng.random_ratio(1, 50));
@@ -467,7 +467,7 @@ impl World {
         self.queue.push(at, Event::Written { sentinel: s, life });
     }
 
-    /// A write ends.
+    /// Completes a Sentinel's disk write.
     pub(super) fn write_ends(&mut self, s: usize) {
         let Some((seq, lines)) = self.sentinels[s].writing.take() else { return };
         let result = if self.sentinels[s].bad_disk {
@@ -490,7 +490,7 @@ impl World {
         self.sentinels[s].disk = lines;
     }
 
-    /// Sends a command as a client that waits for no reply; the reply will lie under the number.
+    /// Sends a command as a client without waiting. Returns the number under which the reply will be stored.
     pub fn command(&mut self, s: usize, words: &[&str]) -> u64 {
         self.clients += 1;
         let client = EXTERNAL | self.clients;
@@ -502,7 +502,7 @@ impl World {
     /// Sends a command as a client, lets as much time pass as the reply needs, and returns it.
     ///
     /// # Panics
-    /// If there is none within a second.
+    /// If there is no reply within a second.
     pub fn ask(&mut self, s: usize, words: &[&str]) -> Value {
         let client = self.command(s, words);
         self.run_until(1000 * MS, |w| w.replies.contains_key(&client));

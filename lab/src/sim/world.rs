@@ -1,9 +1,8 @@
 //! The world of one run: Sentinels, nodes and the network between them, on virtual time.
 //!
-//! [`World::run`] lets time pass: the soonest of what is on its way and of what Sentinels wait for happens,
-//! and the clock stands at that moment. Between calls the caller changes what it likes: kills, cuts,
-//! asks. The rules that must never be broken are checked as things happen (see `checks`); the first
-//! breach stops the world.
+//! [`World::run`] lets time pass: the soonest message or Sentinel timer happens, and the clock is set to that moment.
+//! Between calls the caller changes what it likes: kills, cuts, asks. The rules that must never be broken are checked
+//! as things happen (see `checks`); the first breach stops the world.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -25,7 +24,7 @@ use super::plan::Plan;
 use super::sentinel::Sentinel;
 use super::time::{Clock, MS, SECOND, Us};
 
-/// What will happen.
+/// A scheduled event.
 #[derive(Debug)]
 pub(super) enum Event {
     /// An attempt to connect arrives.
@@ -34,9 +33,9 @@ pub(super) enum Event {
     Deliver(ConnKey, Way),
     /// A Sentinel's write ends.
     Written { sentinel: usize, life: u32 },
-    /// A node with a store looks at its timers and clients.
+    /// A node with a store runs its timers and clients.
     Tick(usize),
-    /// Another node's message arrives there.
+    /// A node receives another node's message.
     Work(usize),
     /// A replica without a store asks for its master's stream, or has synchronised.
     Replicate(usize),
@@ -49,28 +48,28 @@ pub(super) enum Event {
 /// An event that a Sentinel published.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Published {
-    /// When.
+    /// The time of publication.
     pub at: Us,
-    /// By which Sentinel.
+    /// The Sentinel that published the event.
     pub by: usize,
-    /// Its name: `+sdown`.
+    /// The event's name, such as `+sdown`.
     pub event: String,
-    /// Its text.
+    /// The event's text.
     pub text: String,
 }
 
-/// See the module's head.
+/// The whole simulated deployment; see the module documentation.
 #[derive(Debug)]
 pub struct World {
     /// The time, in microseconds since the world began.
     pub now: Us,
-    /// What this world was made of; faults change parts of it.
+    /// The plan from which the world was made; faults change parts of it.
     pub plan: Plan,
     /// The data nodes; the first of each group began as its master.
     pub nodes: Vec<Node>,
-    /// Their data, if the plan has an in-sync set.
+    /// The nodes' data, if the plan has an in-sync set.
     pub stores: Vec<Store>,
-    /// What the clients of those nodes were told.
+    /// The checker of the replies that the nodes' clients got.
     pub promise: Promise,
     /// The Sentinels.
     pub sentinels: Vec<Sentinel>,
@@ -80,13 +79,13 @@ pub struct World {
     pub loss: u32,
     /// The protocol in which [`World::ask`] is answered.
     pub protocol: Protocol,
-    /// What Sentinels published, if it is kept.
+    /// The events that Sentinels published, if they are recorded.
     pub history: Option<Vec<Published>>,
-    /// Prints what happens as it happens.
+    /// Whether to print events as they happen.
     pub tracing: bool,
-    /// Prints the Sentinels' logs as well.
+    /// Whether to print the Sentinels' logs as well.
     pub verbose: bool,
-    /// What was observed so far.
+    /// The observations on which the rules are checked.
     pub checks: Checks,
     /// The replicas that were made masters, with the time.
     pub promotions: Vec<(Us, usize)>,
@@ -107,7 +106,7 @@ pub struct World {
     pub(super) clients: u64,
 }
 
-/// Time before the world begins, so that what has been for long can have begun then.
+/// The world's start time. It is not zero, so that long-standing states can have begun earlier.
 const BEGIN: Us = 3600 * SECOND;
 
 impl World {
@@ -177,7 +176,7 @@ impl World {
         self.run_until(for_us, |_| false);
     }
 
-    /// Lets time pass until `done`, at most `for_us`. Whether it was done.
+    /// Lets time pass until `done`, at most `for_us`. Returns whether `done` became true.
     pub fn run_until(&mut self, for_us: Us, done: impl Fn(&World) -> bool) -> bool {
         let until = self.now + for_us;
         loop {
@@ -198,7 +197,7 @@ impl World {
                 self.now = until;
                 return done(self);
             }
-            // What has arrived is taken in before a timer fires.
+            // Messages that have arrived are handled before a timer fires.
             if event_at <= wake_at {
                 self.now = self.now.max(event_at);
                 if let Some(entry) = self.queue.pop_due(event_at) {
@@ -230,7 +229,7 @@ impl World {
         }
     }
 
-    /// Whether a host's process takes in what comes.
+    /// Whether a host's process is handling its input.
     pub(super) fn runs(&self, host: Host) -> bool {
         match self.sentinels.get(host) {
             Some(sentinel) => sentinel.runs(),
@@ -272,7 +271,7 @@ impl World {
         format!("10.0.{}.{}", n / per_group, n % per_group)
     }
 
-    /// What others call a node: its name or its IP.
+    /// The host by which others know a node: its name or its IP.
     pub fn node_host_name(&self, n: usize) -> String {
         if self.plan.hostnames { format!("node{n}.sim") } else { self.node_ip(n) }
     }
@@ -312,12 +311,12 @@ impl World {
         }
     }
 
-    /// Prints a line if lines are asked for; only then is it made.
+    /// Prints a line if tracing is on; only then is the line built.
     pub(super) fn trace(&self, line: impl FnOnce(&World) -> String) {
         if self.tracing {
             let line = format!("{:>12.3} ms  {}", (self.now - BEGIN) as f64 / MS as f64, line(self));
             if writeln!(std::io::stdout(), "{line}").is_err() {
-                // Nobody reads on.
+                // The reader of stdout has gone.
                 std::process::exit(0);
             }
         }
@@ -331,7 +330,7 @@ impl World {
         }
     }
 
-    /// How long the world has been, in microseconds.
+    /// The time since the world began, in microseconds.
     pub fn age(&self) -> Us {
         self.now - BEGIN
     }
@@ -356,7 +355,7 @@ impl World {
         self.history.iter().flatten().filter(|p| p.event == event).count()
     }
 
-    /// Cuts these hosts off from the others, in both directions; nobody at all: heals everything.
+    /// Cuts these hosts off from the others, in both directions. An empty list heals all cuts.
     pub fn partition(&mut self, inside: &[Host]) {
         self.routes.heal_all();
         self.routes.partition(inside.iter().copied());
@@ -371,10 +370,10 @@ impl World {
         self.node_at(std::str::from_utf8(host).ok()?)
     }
 
-    /// Whether every Sentinel tells the same master for each name, and every node is in its place.
+    /// Checks that every Sentinel reports the same master for each name, and every node has its proper role.
     ///
     /// # Errors
-    /// What is not as it should be.
+    /// A description of the disagreement.
     pub fn agreed(&mut self) -> Result<(), String> {
         let per_group = self.plan.replicas + 1;
         for m in 0..self.plan.masters {

@@ -30,7 +30,7 @@ struct Record {
     id: u32,
     keep: bool,
     nodes: Vec<(String, SocketAddr)>,
-    /// Empty in a cluster.
+    /// The Sentinels' names and addresses; empty in a cluster.
     sentinels: Vec<(String, SocketAddr)>,
 }
 
@@ -43,7 +43,7 @@ pub struct Standing {
 }
 
 impl Standing {
-    /// Makes a deployment of this process known.
+    /// Registers this process's deployment, so that `status` and `down` find it.
     pub fn announce(scratch: &Scratch, nodes: &[Server], sentinels: &[Server]) -> Result<Standing> {
         let list =
             |servers: &[Server]| servers.iter().map(|server| (server.name().into(), server.addr())).collect();
@@ -94,7 +94,7 @@ impl Standing {
         Ok(all)
     }
 
-    /// Those that run, or the one with this id.
+    /// The running deployments, or the one with this id.
     fn running(id: Option<u32>) -> Result<Vec<Standing>> {
         let (chosen, others): (Vec<_>, Vec<_>) = Standing::all()?
             .into_iter()

@@ -66,7 +66,7 @@ pub async fn show(id: Option<u32>, once: bool) -> Result<()> {
     Ok(())
 }
 
-/// Cuts the lines to the terminal. A line that wraps or scrolls away could not be erased.
+/// Truncates the lines to fit the terminal. A line that wraps or scrolls away could not be erased.
 fn fitted(mut lines: Vec<String>, (height, width): (u16, u16)) -> Vec<String> {
     let room = usize::from(height).saturating_sub(2);
     let last = match lines.len().saturating_sub(room) {
@@ -109,7 +109,7 @@ fn part<'a>(field: &'a str, name: &str) -> Option<&'a str> {
     field.split(',').find_map(|part| part.strip_prefix(name)?.strip_prefix('='))
 }
 
-/// Asks all servers at once, so that several that hang cost one limit.
+/// Asks all servers at once, so that several hung ones cost only one timeout.
 async fn survey(record: &Record, limit: Duration) -> Vec<Row> {
     join_all(record.nodes.iter().chain(&record.sentinels).map(async |(name, addr)| {
         let mut info = Fields::new();
@@ -172,7 +172,7 @@ async fn state(record: &Record, addr: SocketAddr, info: &Fields, limit: Duration
     })
 }
 
-/// What a master adds about its in-sync set, and whether that protects its writes.
+/// The text about a master's in-sync set, and whether that set protects its writes.
 fn in_sync_set(info: &Fields) -> (String, bool) {
     let field = |name| info.get(name).map(String::as_str);
     match (field("insync_state"), field("insync_replicas")) {

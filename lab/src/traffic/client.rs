@@ -69,7 +69,7 @@ impl Client {
                     (node, asking, hops) = (to, error.code() == Some("ASK"), hops + 1)
                 }
                 _ => {
-                    // Requests to a node that hangs fail in bursts, one limit apart.
+                    // Requests to a hung node fail in bursts, one timeout apart.
                     directory.doubt(2 * self.links.limit);
                     break Err((outcome, error.code().map_or_else(|| error.to_string(), String::from)));
                 }
@@ -77,7 +77,7 @@ impl Client {
             if !asking {
                 directory.moved(slot, node);
             }
-            // Two nodes name each other until the news has reached both.
+            // Two nodes may redirect to each other until both know the slot's new owner, so back off.
             if hops > 2 {
                 tokio::time::sleep(Duration::from_millis((hops - 2).into())).await;
             }
@@ -98,7 +98,7 @@ pub(super) struct Links {
 #[derive(Debug)]
 struct Link {
     begun: Instant,
-    /// With the address of the node itself.
+    /// The connection, with the address of the node that it really leads to.
     connection: OnceCell<RedisResult<(MultiplexedConnection, SocketAddr)>>,
 }
 
@@ -115,7 +115,7 @@ impl Links {
     async fn connect(&self, mut node: SocketAddr) -> RedisResult<(MultiplexedConnection, SocketAddr)> {
         let mut connection = client::connect(node, self.limit).await?;
         match self.kind {
-            // The specification for Sentinel's clients asks for this.
+            // The specification for Sentinel clients requires a ROLE check.
             Kind::Sentinel => {
                 let role: Vec<Value> = redis::cmd("ROLE").query_async(&mut connection).await?;
                 if !matches!(role.first(), Some(Value::BulkString(role)) if role == b"master") {

@@ -18,8 +18,8 @@ use crate::cluster::{SLOTS, Topology};
 use crate::deployment::MASTER_NAME;
 
 const ASK_INTERVAL: Duration = Duration::from_millis(5);
-/// A reshard redirects all the time; the whole table is asked for at most so often then. One Sentinel is asked as
-/// often at any time, since a master that was replaced may not know it.
+/// The minimum interval between fetches of the slot table during a reshard, which redirects all the time. One Sentinel
+/// is always asked at this interval, since a replaced master may not know that it was replaced.
 const MOVED_INTERVAL: Duration = Duration::from_millis(250);
 const ANSWER_LIMIT: Duration = Duration::from_millis(250);
 
@@ -70,7 +70,7 @@ impl Directory {
         table.redirected = true;
     }
 
-    /// A request failed: the nodes are asked for this long.
+    /// After a failed request, keeps asking for the current masters for this long.
     pub fn doubt(&self, time: Duration) {
         self.table.lock().doubted_until = Instant::now() + time;
     }
@@ -109,7 +109,7 @@ impl Directory {
             if due || self.is_doubted() {
                 (asked, turn) = (Instant::now(), turn + 1);
                 let guides = &self.table.lock().guides;
-                // A guide that hangs must not hold up the question to the next.
+                // A server that hangs must not delay the query to the next.
                 tokio::spawn(self.clone().consult(links.clone(), guides[turn % guides.len()]));
             }
         }

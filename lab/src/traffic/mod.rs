@@ -41,17 +41,17 @@ const RETRY_PAUSE: Duration = Duration::from_millis(1);
 /// Clients of one kind in one place. They share what they know of the masters.
 #[derive(Debug)]
 pub struct Group<'a> {
-    /// How they find a master.
+    /// The way these clients find a master.
     pub kind: Kind,
-    /// How many they are.
+    /// The number of clients.
     pub clients: usize,
-    /// Where they send at first: an address for each key range.
+    /// The clients' initial masters: an address for each key range.
     pub masters: Vec<SocketAddr>,
-    /// Their host, if it is not that of the lab.
+    /// The clients' host, if it is not the lab's.
     pub host: Option<&'a Host>,
 }
 
-/// Running load.
+/// A running load.
 #[derive(Debug)]
 pub struct Traffic {
     shared: Arc<Shared>,
@@ -67,7 +67,7 @@ struct Shared {
     clients: Vec<(Client, Handle)>,
     start: Instant,
     stopped: AtomicBool,
-    /// Requests that fall due are left out.
+    /// While this is set, requests that fall due are skipped.
     idle: AtomicBool,
     /// Requests under way, and one for each thread or task that starts requests.
     busy: AtomicUsize,
@@ -162,17 +162,17 @@ impl Traffic {
         Ok(traffic)
     }
 
-    /// Tells the clients the new addresses of their guides, as a name server would.
+    /// Gives the clients the new addresses of the servers that they ask for the masters, as a name server would.
     pub fn set_guides(&self, guides: &[SocketAddr]) {
         self.directories.iter().for_each(|directory| directory.set_guides(guides));
     }
 
-    /// Has the clients send nothing, or go on.
+    /// Pauses or resumes the clients.
     pub fn set_idle(&self, idle: bool) {
         self.shared.idle.store(idle, Ordering::SeqCst);
     }
 
-    /// The present on the history's clock.
+    /// The current time on the history's clock.
     pub fn now_us(&self) -> u64 {
         self.shared.now_us()
     }
@@ -182,7 +182,7 @@ impl Traffic {
         gap_before(&self.shared.ended.lock(), first).length_ms()
     }
 
-    /// A handle to the count of acknowledged writes, for a view that runs beside.
+    /// A handle to the count of acknowledged writes, for a view that runs concurrently.
     pub fn counter(&self) -> impl Fn() -> u64 + Send + Sync + use<> {
         let shared = self.shared.clone();
         move || shared.acknowledged.load(Ordering::Relaxed)
@@ -228,7 +228,7 @@ impl Traffic {
         self.flows_within(LIMIT, |_| true).await
     }
 
-    /// The same with another limit, for some of the clients.
+    /// Like `flows`, with the given timeout, and only for the clients that `counts` selects.
     pub async fn flows_within(&self, limit: Duration, counts: impl Fn(usize) -> bool) -> Result<()> {
         let (now_us, start) = (self.now_us(), Instant::now());
         for range in 0..self.shared.ranges {

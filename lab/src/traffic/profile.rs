@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::client::PATIENT;
 use crate::history::Op;
 
-/// The least that a write appends: its number, with blanks before it.
+/// The minimum size of an appended value: its number, padded with leading spaces.
 pub const VALUE_BYTES: usize = 16;
 
 /// The rate, the mix and the clients of a load. All counts are above 0.
@@ -19,11 +19,11 @@ pub struct Profile {
     pub rate: u64,
     /// The share of reads, 0 to 99.
     pub read_percent: u32,
-    /// How many different keys.
+    /// The number of distinct keys.
     pub keys: u32,
-    /// How the requests spread over them.
+    /// The distribution of requests over the keys.
     pub distribution: Distribution,
-    /// The least and the most that a write appends. A read returns the least.
+    /// The minimum and maximum size of an appended value. A read returns the minimum.
     pub value_bytes: (usize, usize),
     /// How many requests fall due together at one client.
     pub pipeline: u64,
@@ -31,7 +31,7 @@ pub struct Profile {
     pub timeout: Duration,
     /// How many clients take turns, where no groups are given.
     pub clients: usize,
-    /// A request that is due waits while so many are under way.
+    /// The maximum number of requests in flight; further ones wait.
     pub window: usize,
     /// Closes the loop: a client sends its next request once the last has ended, and one in this time at most. `rate`,
     /// `pipeline` and `window` do not apply then.
@@ -84,7 +84,7 @@ impl Pace {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Distribution {
-    /// Evenly.
+    /// All keys are equally likely.
     Uniform,
     /// The n-th key gets 1/n of what the first gets.
     Zipf,

@@ -5,19 +5,19 @@ use std::time::{Duration, Instant};
 
 use redoubt_vip_hook::platform::frames::Mac;
 
-/// Answers of one host that are further apart were not one holding: several times the period of the questions.
+/// Answers of one host that are further apart than this belong to separate holdings. It is several probe periods.
 const APART: Duration = Duration::from_millis(60);
 
-/// Somebody answered.
+/// A host's answer to a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Answer {
     /// When the answer was read.
     pub at: Instant,
     /// When the question was asked.
     pub asked: Instant,
-    /// For which address.
+    /// The address that was probed.
     pub address: IpAddr,
-    /// Which host.
+    /// The host that answered.
     pub by: Mac,
 }
 
@@ -36,7 +36,7 @@ struct Holding {
 }
 
 impl Holders {
-    /// Of answers in any order.
+    /// Computes the holdings from answers in any order.
     pub fn new(mut heard: Vec<Answer>) -> Holders {
         heard.sort();
         let mut holdings: Vec<Holding> = Vec::new();

@@ -1,9 +1,9 @@
 //! A deployment behind virtual addresses: hosts of a network of its own, faults, and what each cost.
 //!
-//! [`site`] starts three hosts with node, Sentinel and what moves the address, a client that knows nothing but the
-//! address ([`writer`]), and probers that ask on both sides of a cut who answers for it ([`holders`]). A [`Fault`] is
-//! done to the master's host and mended in [`site::Site::round`], which is what `bench vip` repeats and the end-to-end
-//! tests assert upon.
+//! [`site`] starts three hosts with node, Sentinel and the program that moves the address, a client that knows nothing
+//! but the address ([`writer`]), and probers that ask on both sides of a cut who answers for it ([`holders`]). A
+//! [`Fault`] is injected into the master's host and healed in [`site::Site::round`], which is what `bench vip` repeats
+//! and the end-to-end tests assert upon.
 
 pub mod holders;
 pub mod site;
@@ -33,7 +33,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// The name in reports.
+    /// The fault's name in reports.
     pub fn name(self) -> &'static str {
         match self {
             Fault::Sigkill => "sigkill",
@@ -45,16 +45,16 @@ impl Fault {
         }
     }
 
-    /// Whether there has to be an agent for it.
+    /// Whether the fault needs an agent.
     pub fn needs_agent(self) -> bool {
         matches!(self, Fault::CutAgentKilled | Fault::CutAgentHangs)
     }
 }
 
-/// What a fault cost.
+/// The measurements of one fault.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Cost {
-    /// What was done.
+    /// The fault that was injected.
     pub fault: Fault,
     /// The host that was the master, by its number.
     pub from: usize,
@@ -62,12 +62,12 @@ pub struct Cost {
     pub to: usize,
     /// From the last acknowledged write before the fault to the first after it, in ms.
     pub outage_ms: f64,
-    /// For how long two hosts answered for the address until all was mended, in ms; the questions are
+    /// For how long two hosts answered for the address until the fault was healed, in ms; the probes are
     /// [`site::PROBE_PERIOD`] apart.
     pub dual_ms: f64,
     /// Whether the client's neighbour table named the new host as soon as it could write again.
     pub neighbour: bool,
-    /// Whether it still was the master when all was mended.
+    /// Whether the new host was still the master after the fault was healed.
     pub kept: bool,
 }
 

@@ -1,6 +1,6 @@
-//! Three hosts with node, Sentinel and what moves the addresses, a client host that knows nothing but one of them, and
-//! two observers, one on each side of a cut; what each of them saw is kept. The client itself asks nothing, so that its
-//! neighbour table is what announcements made of it.
+//! Three hosts with node, Sentinel and the program that moves the addresses, a client host that knows nothing but one
+//! of them, and two observers, one on each side of a cut; what each of them saw is kept. The client itself sends no
+//! probes, so that only announcements change its neighbour table.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -23,30 +23,30 @@ use crate::process::Process;
 use crate::scratch::Scratch;
 use crate::wait;
 
-/// An IPv4 address of the network of the hosts that none of them has.
+/// The virtual IPv4 address: one in the hosts' network that no host has.
 pub const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 100));
-/// The same for IPv6.
+/// The virtual IPv6 address.
 pub const VIP6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 0x100));
-/// How often who answers is asked.
+/// The interval between probes for a virtual address.
 pub const PROBE_PERIOD: Duration = Duration::from_millis(10);
 
 /// The port of a node on a host of its own.
 pub const NODE_PORT: u16 = 6379;
-/// That of a Sentinel.
+/// The port of a Sentinel on a host of its own.
 pub const SENTINEL_PORT: u16 = 26379;
-/// Hosts with node, Sentinel and what moves the addresses.
+/// The number of hosts with a node, a Sentinel and the program that moves the addresses.
 const SERVERS: usize = 3;
 const CLIENT: usize = 3;
 /// An observer on the client's side of a cut.
 const NEAR: usize = 4;
-/// One on the other side.
+/// An observer on the far side of a cut from the client.
 const FAR: usize = 5;
 const LIMIT: Duration = Duration::from_secs(40);
-/// How long a question over the network may take.
+/// The timeout for a command over the network.
 const ASK_LIMIT: Duration = Duration::from_secs(2);
 
-/// The script that is known from the field, but for the lines that each host has of its own. Every Sentinel calls it
-/// with the new master's address as the sixth argument.
+/// The commonly used shell script, without its per-host lines. Every Sentinel calls it with the new master's address as
+/// the sixth argument.
 const RECIPE: &str = r#"
 if [ "$6" = "$MY_IP" ]; then
     ip addr add $VIP dev $IFACE
@@ -58,22 +58,22 @@ fi
 exit 0
 "#;
 
-/// What moves the address.
+/// The mechanism that moves the virtual address.
 #[derive(Clone, Debug)]
 pub enum Mover {
-    /// redoubt-vip-hook, of which this is the program: an agent on each host, and the script of each Sentinel.
+    /// redoubt-vip-hook, at this path: an agent on each host, and the script of each Sentinel.
     Agent(PathBuf),
     /// A shell script with `ip` and `arping` for the first address, an IPv4 one: adds it on the new master's host,
     /// removes it elsewhere.
     Recipe,
 }
 
-/// What runs on the hosts.
+/// The programs and settings of the hosts.
 #[derive(Clone, Debug)]
 pub struct Shape {
     /// Nodes and Sentinels.
     pub binaries: Binaries,
-    /// What moves the address.
+    /// The mechanism that moves the virtual address.
     pub mover: Mover,
     /// The virtual addresses; the client knows the first.
     pub addresses: Vec<IpAddr>,
@@ -84,7 +84,7 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// This project's, with one IPv4 address and Sentinels that wait for a second.
+    /// The default shape: Redoubt's programs, one IPv4 address, and a down-after of one second.
     pub fn usual() -> Result<Shape> {
         Ok(Shape {
             binaries: Binaries::locate(None, None)?,
@@ -119,13 +119,13 @@ struct Running {
 /// The whole deployment.
 pub struct Site {
     running: Vec<Running>,
-    /// Of each address, from the near side first.
+    /// The probers of each address, the near side's first.
     probers: Vec<(IpAddr, Prober)>,
-    /// Writes through the first address.
+    /// The client, which writes through the first address.
     pub writer: Writer,
     shape: Shape,
     dirs: Vec<PathBuf>,
-    /// Its network.
+    /// The deployment's network.
     pub net: Net,
     _scratch: Scratch,
 }
@@ -148,7 +148,7 @@ impl Site {
         let running = (0..SERVERS).map(|_| Running::default()).collect();
         let mut site = Site { running, probers, writer, shape, dirs, net, _scratch: scratch };
         if let Mover::Recipe = site.shape.mover {
-            // It does nothing at boot.
+            // The shell script does nothing at boot, so add the address by hand.
             site.net.host(0).ip(&["address", "add", &site.prefixed(), "dev", INTERFACE])?;
         }
         for host in 0..SERVERS {
@@ -165,7 +165,7 @@ impl Site {
         format!("{}/32", self.shape.addresses[0])
     }
 
-    /// Makes Sentinels of this project correct a master that returns sooner. Not a matter of what is measured.
+    /// Makes Redoubt's Sentinels correct a returning master sooner. This does not affect the measurement.
     async fn hasten(&self) -> Result<()> {
         let periods = ["SENTINEL", "DEBUG", "publish-period", "250", "info-period", "1000"];
         for host in (0..SERVERS).filter(|_| is_ours(&self.shape.binaries.sentinel)) {
@@ -234,7 +234,7 @@ impl Site {
         Ok(())
     }
 
-    /// The same for its agent, where there are agents.
+    /// Starts the agent of a host, if the deployment has agents.
     pub fn start_agent(&mut self, host: usize) -> Result<()> {
         if let Mover::Agent(hook) = &self.shape.mover {
             self.running[host].agent = Some(self.spawn(host, "agent", hook, &["agent"])?);
@@ -259,7 +259,7 @@ impl Site {
     /// A host's node.
     ///
     /// # Panics
-    /// If it was not started.
+    /// If the node was not started.
     pub fn node(&mut self, host: usize) -> &mut Process {
         self.running[host].node.as_mut().expect("the node was started")
     }
@@ -267,7 +267,7 @@ impl Site {
     /// A host's agent.
     ///
     /// # Panics
-    /// If there are none.
+    /// If the deployment has no agents.
     pub fn agent(&mut self, host: usize) -> &mut Process {
         self.running[host].agent.as_mut().expect("the agent was started")
     }
@@ -278,8 +278,8 @@ impl Site {
         std::fs::read_to_string(&path).map_err(LabError::file("read", &path))
     }
 
-    /// Waits until all is well and the master has served for longer than it takes to notice that one does not (a
-    /// master that fails sooner is taken for one that flaps), breaks its host, waits for another, and mends it.
+    /// Waits until all is well and the master has served for longer than down-after (a master that fails sooner is
+    /// considered flapping), injects the fault into its host, waits for another master, and heals the fault.
     pub async fn round(&mut self, fault: Fault) -> Result<Cost> {
         let from = self.settled().await?;
         tokio::time::sleep(Duration::from_millis(self.shape.down_after_ms + 200)).await;
@@ -320,7 +320,7 @@ impl Site {
         }
     }
 
-    /// What a server on a host answers to somebody on the same host.
+    /// Sends a command to a server from its own host, and returns the reply.
     fn ask<T: FromRedisValue + Send>(&self, host: usize, port: u16, words: &[&str]) -> Result<T> {
         let host = self.net.host(host);
         let addr = SocketAddr::from((host.address, port));
@@ -335,7 +335,7 @@ impl Site {
         wait::until("a failover can be asked for", LIMIT, ask).await.map(|_| ())
     }
 
-    /// Which host the Sentinels name, if all agree and see all nodes well.
+    /// The host that the Sentinels name as master, if all agree and see all nodes healthy.
     fn agreed(&self) -> Result<usize> {
         let mut named = None;
         for host in 0..SERVERS {
@@ -391,7 +391,7 @@ impl Site {
         .await
     }
 
-    /// Waits for a holder other than `old` whose writes are acknowledged, and for those who come late with an answer.
+    /// Waits for a holder other than `old` whose writes are acknowledged, and then for late answers to probes.
     pub async fn taken_over(&self, start: Instant, old: Option<usize>) -> Result<usize> {
         let holder = wait::until("another host answers, and writes go through", LIMIT, async || {
             let last = self.probers[0].1.last().filter(|heard| heard.at > start).ok_or("nobody answers")?;
@@ -406,7 +406,7 @@ impl Site {
         Ok(holder)
     }
 
-    /// Who answered since then, seen from both sides of a cut.
+    /// The hosts that have answered probes since `since`, seen from both sides of a cut.
     pub fn holders(&self, since: Instant) -> Holders {
         Holders::new(self.answers(since).collect())
     }
@@ -418,7 +418,7 @@ impl Site {
         })
     }
 
-    /// What the client's neighbour table says, as a host.
+    /// The host that the client's neighbour table has for the virtual address.
     pub fn neighbour(&self) -> Result<Option<usize>> {
         let mac = self.net.host(CLIENT).neighbour(self.shape.addresses[0])?;
         Ok(mac.and_then(|mac| self.host_of(mac)))

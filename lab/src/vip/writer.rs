@@ -1,4 +1,4 @@
-//! A client that knows one address: writes one after the other, and remembers when each was acknowledged.
+//! A client that knows one address: sends writes one after the other, and records when each was acknowledged.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use crate::client;
 use crate::netns::Host;
 
-/// After so long without an answer the connection is given up, as a client with a deadline would.
+/// The reply timeout, after which the connection is given up, as a client with a deadline would.
 const TIMEOUT: Duration = Duration::from_millis(50);
 
 /// A thread of the client's host, which ends when this is dropped.
@@ -39,7 +39,7 @@ impl Writer {
         self.acks.lock().unwrap().last().copied()
     }
 
-    /// The first one after some time.
+    /// The time of the first acknowledgement after `start`.
     pub fn first_ack_after(&self, start: Instant) -> Option<Instant> {
         let acks = self.acks.lock().unwrap();
         acks.get(acks.partition_point(|at| *at <= start)).copied()

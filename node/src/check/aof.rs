@@ -1,7 +1,7 @@
 //! Reads an append-only file to its end, all parts of it, and cuts the last one back if that is asked for.
 //!
-//! Only the last part that is not empty was being written when a node ended, so only that one may be cut: what the others have lost,
-//! the later ones build upon.
+//! Only the last part that is not empty was being written when a node ended, so only that one may be cut: later parts
+//! build on whatever the others have lost.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -15,16 +15,16 @@ use super::{Failed, Terminal, rdb};
 use crate::persistence::restore;
 use crate::replication::insync;
 
-/// What may be changed.
+/// The changes that the check may make to the file.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Order {
-    /// Cut off what stands behind the last whole unit.
+    /// Cut off everything after the last whole unit.
     pub(super) fix: bool,
-    /// Cut off what was written after this Unix time, in seconds.
+    /// Cut off everything written after this Unix time, in seconds.
     pub(super) until: Option<i64>,
 }
 
-/// What became of one part.
+/// The outcome of checking one part.
 enum Found {
     Valid,
     Empty,
@@ -32,7 +32,7 @@ enum Found {
     CutToTime(i64),
 }
 
-/// Checks the file, and the others with it if it is a manifest.
+/// Checks the file; if it is a manifest, all files that it names.
 pub(super) fn check(terminal: &mut Terminal<'_>, order: Order, path: &Path) -> Result<(), Failed> {
     super::manifest::check(terminal, path, order.fix)?;
     let beginning = beginning(path).map_err(|error| {
@@ -93,10 +93,10 @@ fn is_snapshot(beginning: &[u8]) -> bool {
     beginning.starts_with(b"REDIS") || beginning.starts_with(b"VALKEY")
 }
 
-/// One file.
+/// One part of the append-only file.
 struct Part<'a> {
     path: &'a Path,
-    /// As it is shown.
+    /// The part's name, as it is printed.
     name: &'a str,
     is_last: bool,
 }
@@ -106,7 +106,8 @@ struct Extent {
     ending: Result<Ending, Damage>,
     whole: u64,
     lines: u64,
-    /// An annotation of a later time than was asked for, and up to where the file is whole before it.
+    /// If a time annotation later than the requested time was found: the offset up to which the file is whole before
+    /// it.
     later: Option<u64>,
 }
 
@@ -216,7 +217,8 @@ impl Part<'_> {
         Ok(Found::CutToTime(time))
     }
 
-    /// Going back to a `time` is a restore. A repair is none: the replicas may still have what it cuts off.
+    /// Truncates the part to `size`. Going back to a `time` is a restore. A repair is not: the replicas may still have
+    /// what it cuts off.
     fn cut(&self, terminal: &mut Terminal<'_>, size: u64, time: Option<i64>) -> Result<(), Failed> {
         let cut = File::options().write(true).open(self.path).and_then(lock).and_then(|file| {
             insync::end_claims(self.path)?;
@@ -245,7 +247,7 @@ fn read(file: &mut File, start: u64, until: Option<i64>) -> io::Result<Extent> {
     let ending = loop {
         let whole = scanner.whole();
         match scanner.next() {
-            // A line for the count, and two for each argument.
+            // A command has a line for its count, and two for each argument.
             Ok(Step::Command) => lines += 1 + 2 * scanner.args().len() as u64,
             Ok(Step::Annotation(Annotation::Time(time))) if until.is_some_and(|until| time > until) => {
                 return Ok(Extent { ending: Ok(Ending::Whole), whole, lines, later: Some(whole) });

@@ -11,8 +11,8 @@ use redoubt_persist::aof::{Folder, FolderError, Kind, Manifest, Part, lock};
 
 use super::{Failed, Terminal};
 
-/// Makes sure that the manifest at `path` can be read and names all files that count; with `fix`, by writing it anew. One that is not
-/// named as a node names it is left to the caller.
+/// Makes sure that the manifest at `path` can be read and names all files that count; with `fix`, by writing it anew. A
+/// manifest whose name is not of a node's form is left to the caller.
 pub(super) fn check(terminal: &mut Terminal<'_>, path: &Path, fix: bool) -> Result<(), Failed> {
     let Some(stem) = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".manifest")) else {
         return Ok(());
@@ -63,7 +63,7 @@ pub(super) fn check(terminal: &mut Terminal<'_>, path: &Path, fix: bool) -> Resu
     Ok(())
 }
 
-/// The manifest of these files, which are sorted, or the doubt that stands against it.
+/// The manifest for these sorted files, or the doubt that prevents writing one.
 fn of_files(stem: &str, files: Vec<(Kind, OsString, u64)>) -> Result<Manifest, String> {
     let (mut bases, mut increments) = (Vec::new(), Vec::new());
     for (kind, name, _) in files {
@@ -88,7 +88,7 @@ fn of_files(stem: &str, files: Vec<(Kind, OsString, u64)>) -> Result<Manifest, S
             older.name.display(),
             newer.name.display()
         )),
-        // Each rewrite counts both up by one, unless the append-only file was off.
+        // Each rewrite raises the numbers of both base and increment by one, unless the append-only file was off.
         ([base], Some(first)) if first < base.seq && increments.len() > 1 => Err(format!(
             "{} may be older than the base {}. If it was last written before the base was, move it away; else write the manifest by hand",
             increments[0].name.display(),
@@ -101,7 +101,7 @@ fn of_files(stem: &str, files: Vec<(Kind, OsString, u64)>) -> Result<Manifest, S
 fn write(folder: &mut Folder, manifest: Manifest) -> Result<(), Box<dyn std::error::Error>> {
     let last = manifest.parts().last().map(|part| folder.path_of(part)).unwrap_or_default();
     let _locked = File::open(&last).and_then(lock)?;
-    // Nobody can tell whether a last increment was lost with the manifest.
+    // End the in-sync claims: nobody can tell whether a last increment was lost with the manifest.
     crate::replication::insync::end_claims(&last)?;
     let path = folder.manifest_path();
     if path.metadata().is_ok_and(|old| old.len() > 0) {

@@ -1,4 +1,5 @@
-//! `redoubt-node check-rdb` and `redoubt-node check-aof`: look at files of a node that is not running, and mend what a crash left.
+//! `redoubt-node check-rdb` and `redoubt-node check-aof`: check the files of a node that is not running, and fix what a
+//! crash left.
 //!
 //! They do what redis-check-rdb and redis-check-aof do, in their words, since scripts match on those, and they answer to these names as
 //! well, where a package links them to this program.
@@ -32,18 +33,18 @@ const AOF_USAGE: &str = "usage: redoubt-node check-aof [--fix] [--truncate-to-ti
 
     The exit code is 0 if the file is whole in the end, else 1.";
 
-/// What is said and asked on the terminal.
+/// The terminal on which a check prints messages and asks questions.
 struct Terminal<'a> {
     out: &'a mut dyn Write,
     input: &'a mut dyn BufRead,
 }
 
-/// The file is not as it should be, or cannot be read. Why was said.
+/// The file is invalid, or cannot be read. The reason has been printed.
 #[derive(Debug, PartialEq, Eq)]
 struct Failed;
 
 impl Terminal<'_> {
-    /// Prints a line. A reader that has gone, as `head` goes, misses nothing.
+    /// Prints a line. Errors are ignored: the reader may have closed the pipe, as `head` does.
     fn say(&mut self, line: impl std::fmt::Display) {
         let _ = writeln!(self.out, "{line}");
     }
@@ -58,10 +59,10 @@ impl Terminal<'_> {
     }
 }
 
-/// One of the two, with the words behind its name.
+/// One of the two check programs, which takes the arguments after its name.
 type Check = fn(&mut Terminal<'_>, &[OsString]) -> Result<(), Failed>;
 
-/// Runs one of the two, if the command line (the program's name first) asks for it.
+/// Runs one of the two check programs, if the command line (the program's name first) asks for it.
 pub fn run(args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     let args: Vec<OsString> = args.collect();
     let program = args.first().and_then(|path| Path::new(path).file_name()).unwrap_or_default();
@@ -81,7 +82,7 @@ pub fn run(args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     })
 }
 
-/// Whether help or the version was asked for, and given.
+/// Prints the help or the version if asked for, and returns whether it did.
 fn is_informed(terminal: &mut Terminal<'_>, args: &[OsString], usage: &str) -> bool {
     match args.first().and_then(|arg| arg.to_str()) {
         Some("-h" | "--help") => terminal.say(usage),

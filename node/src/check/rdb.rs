@@ -1,4 +1,4 @@
-//! Reads an RDB file to its end, and says what it finds on the way.
+//! Reads an RDB file to its end, and prints what it finds on the way.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -14,7 +14,7 @@ use super::{Failed, Terminal};
 
 const CHUNK_BYTES: u64 = 1 << 20;
 
-/// What was read so far.
+/// Counts of what was read so far.
 #[derive(Default)]
 struct Figures {
     keys: u64,
@@ -40,7 +40,7 @@ pub(super) fn check(terminal: &mut Terminal<'_>, path: &Path) -> Result<u64, Fai
             return Err(Failed);
         }
     };
-    // In which form values are built makes no difference, but they have to be built to be checked.
+    // The encoding limits make no difference, but values have to be built to be checked.
     let limits = Engine::new(Config::default(), 0, || 0).settings.value_limits();
     let mut reader = RdbReader::new(&ReadOptions::with_limits(limits));
     let mut figures = Figures::default();
@@ -111,7 +111,7 @@ fn read(
     }
 }
 
-/// What redis-check-rdb says of the fault, and what it says it was doing.
+/// redis-check-rdb's text for the fault, and its name for the step that failed.
 fn describe(error: &RdbError) -> (String, &'static str) {
     match error {
         RdbError::Signature | RdbError::Version(_) => (error.to_string(), "start"),

@@ -1,4 +1,4 @@
-//! What scripts see of the two programs: lines, answers to questions, exit codes.
+//! Tests of what scripts see of the two check programs: lines, answers to questions, exit codes.
 
 use std::fs;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ impl Disk {
         path
     }
 
-    /// A manifest and its base and increment.
+    /// Writes a manifest with its base and increment.
     fn parts(&self, base: &[u8], increment: &[u8]) -> PathBuf {
         self.put("a.1.base.aof", base);
         self.put("a.1.incr.aof", increment);
@@ -28,7 +28,7 @@ impl Disk {
     }
 }
 
-/// Runs a check with this answer to its question: whether it succeeds, and what it says.
+/// Runs a check with this answer to its question; returns whether it succeeds, and its output.
 fn run(check: Check, args: &[&str], answer: &str) -> (bool, String) {
     let args: Vec<OsString> = args.iter().map(OsString::from).collect();
     let mut out = Vec::new();
@@ -36,7 +36,7 @@ fn run(check: Check, args: &[&str], answer: &str) -> (bool, String) {
     (result.is_ok(), String::from_utf8(out).unwrap())
 }
 
-/// The lines that contain these texts are there, in this order.
+/// Asserts that the output has lines with these texts, in this order.
 fn assert_says(said: &str, texts: &[&str]) {
     let mut rest = said;
     for text in texts {
@@ -218,7 +218,7 @@ fn a_snapshot_is_checked_to_its_end() {
     bytes[last] ^= 1;
     let damaged = disk.put("damaged.rdb", &bytes);
     assert!(run(check_rdb, &[damaged.to_str().unwrap()], "").1.contains("RDB CRC error"));
-    // As the base of an append-only file.
+    // The same RDB is valid as the base of an append-only file.
     let preamble = disk.put("appendonly.aof", &[fs::read(&stored).unwrap(), commands(&["SET a 1"])].concat());
     let (ok, said) = run(check_aof, &[preamble.to_str().unwrap()], "");
     assert!(ok, "{said}");

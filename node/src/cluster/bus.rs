@@ -26,7 +26,8 @@ use super::settings::Settings;
 use crate::clock;
 use crate::fault::Vital;
 
-/// While so many bytes of other nodes' PUBLISH wait for a busy engine, a connection that brings more is not read.
+/// The limit on other nodes' PUBLISH bytes that wait for a busy engine; above it, a connection that brings more is not
+/// read.
 const MOST_UNDELIVERED: usize = 64 << 20;
 
 /// The cluster's state machine with all that it is connected to.
@@ -36,20 +37,21 @@ pub struct ClusterBus {
     me: Weak<ClusterBus>,
     runtime: Handle,
     disk: mpsc::Sender<(u64, String)>,
-    /// The number of the last write of `nodes.conf`, and how it ended.
+    /// The sequence number of the last write of `nodes.conf`, and its result.
     written: watch::Sender<(u64, Result<(), String>)>,
-    /// From when on the engine has to ask for orders: 0 if there are some, else when the timers are long overdue. So a master that
-    /// was stopped learns of that before it takes a write, whichever of its threads wakes first.
+    /// The time from which the engine has to ask for orders: 0 if there are some, else when the timers are long
+    /// overdue. So a master that was stopped learns of that before it takes a write, whichever of its threads wakes
+    /// first.
     ask_at: AtomicU64,
     offset: AtomicU64,
     master_heard_at: AtomicU64,
-    /// A manual failover waits for the offset, so each new one is handed in at once.
+    /// A manual failover waits for the replication offset, so each new offset is passed in at once.
     awaits_offset: AtomicBool,
-    /// There are orders for the engine.
+    /// Notified when there are orders for the engine.
     pub(super) ordered: Notify,
-    /// The engine has taken its orders.
+    /// Notified when the engine has taken its orders.
     obeyed: Notify,
-    /// The next timer is due sooner than [`ClusterBus::tick`] said.
+    /// Notified when the next timer is due sooner than [`ClusterBus::tick`] said.
     pub(super) due_sooner: Notify,
 }
 
@@ -103,7 +105,7 @@ impl ClusterBus {
         })
     }
 
-    /// Waits until all that was done so far is in `nodes.conf`, or the write has failed.
+    /// Waits until all changes so far are in `nodes.conf`, or the write has failed.
     pub async fn saved(&self) -> Result<(), String> {
         let Some(wanted) = self.turn(|state, _| state.machine.unsaved()) else { return Ok(()) };
         let mut written = self.written.subscribe();
@@ -111,12 +113,12 @@ impl ClusterBus {
         last.map_err(|error| error.to_string())?.1.clone()
     }
 
-    /// DEBUG SLEEP: the bus stands still until the result is dropped.
+    /// DEBUG SLEEP: stops the bus until the result is dropped.
     pub fn freeze(&self) -> impl Sized {
         self.state.lock()
     }
 
-    /// Does what is due, and says when to call again.
+    /// Runs the timers that are due, and returns when to call again.
     pub(super) fn tick(&self) -> Ms {
         self.turn(|state, now| {
             if state.machine.poll_timeout() <= now.ms {
@@ -154,7 +156,7 @@ impl ClusterBus {
         self.state.lock().settings.longest_message
     }
 
-    /// Hands in a message of `len` bytes. Returns when the connection may be read on.
+    /// Passes a message of `len` bytes to the state machine. Returns when the connection may be read again.
     pub(super) async fn received(&self, conn: ConnId, message: Message, len: usize) {
         let obeyed = self.obeyed.notified();
         let is_publish = matches!(message.body, Body::Publish { .. });
@@ -171,7 +173,7 @@ impl ClusterBus {
         }
     }
 
-    /// Brings the machine up to date, lets `act` work on it, and passes its outputs on.
+    /// Brings the state machine up to date, calls `act` with it, and passes its outputs on.
     fn turn<R>(&self, act: impl FnOnce(&mut State, Now) -> R) -> R {
         let state = &mut *self.state.lock();
         let _vital = Vital::new("a change under the cluster's lock");
@@ -192,7 +194,7 @@ impl ClusterBus {
     }
 
     fn pass_on(&self, state: &mut State, now: Now) {
-        // A message for many is encoded once.
+        // A message for many nodes is encoded once.
         let mut last: Option<(Arc<Message>, Frame)> = None;
         while let Some(output) = state.machine.poll_output() {
             match output {
@@ -210,7 +212,7 @@ impl ClusterBus {
                     });
                     state.send(now, conn, frame.clone());
                 }
-                // The thread that writes lives as long as the process.
+                // The send cannot fail: the writer thread lives as long as the process.
                 Output::Persist { seq, text } => drop(self.disk.send((seq, text))),
                 Output::Log(line) => line.write(),
                 order => {

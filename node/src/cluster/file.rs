@@ -13,7 +13,7 @@ use redoubt_wire::replace::{recover, refuse_devices, replace};
 #[derive(Debug)]
 pub(super) struct NodesFile {
     path: PathBuf,
-    /// A file beside it: a lock on `nodes.conf` itself would go with the first replacement.
+    /// The lock is on a separate file: one on `nodes.conf` itself would be lost with the first replacement.
     _lock: File,
 }
 
@@ -26,7 +26,7 @@ impl NodesFile {
                 named.display()
             )
         };
-        // What is replaced is the file behind a link. A link that leads nowhere may be a volume that is not mounted.
+        // Replace the target of a symbolic link, not the link. A dangling link may be a volume that is not mounted.
         let path =
             if named.is_symlink() { fs::canonicalize(named).map_err(unreadable)? } else { named.into() };
         refuse_devices(&path).map_err(unreadable)?;
@@ -48,7 +48,7 @@ impl NodesFile {
         Ok((NodesFile { path, _lock: lock }, conf))
     }
 
-    /// Replaces the text; it is on disk when this returns.
+    /// Replaces the text of `nodes.conf`; it is on disk when this returns.
     pub fn write(&self, text: &str) -> Result<(), String> {
         replace(&self.path, text.as_bytes())
             .map(drop)

@@ -1,4 +1,4 @@
-//! One connection of the bus: a task that hands in the messages that arrive, and writes those that wait.
+//! One connection of the bus: a task that passes incoming messages to the state machine, and writes the queued ones.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::sync::Arc;
@@ -19,16 +19,17 @@ use tokio::task::JoinHandle;
 use super::bus::ClusterBus;
 use crate::connection::workspace::KEEP_BYTES;
 
-/// The least room that a read offers: a heartbeat of a small cluster fits.
+/// The minimum buffer space for a read: a heartbeat of a small cluster fits.
 const READ_BYTES: usize = 4096;
-/// So many messages leave in one write.
+/// The maximum number of messages in one write.
 const PER_WRITE: usize = 64;
-/// Nodes speak as soon as they have connected. Something else does not keep its connection for longer than this.
+/// The timeout for a connection's first message. Nodes speak as soon as they have connected, so only other programs
+/// reach it.
 const FIRST_MESSAGE: Duration = Duration::from_secs(30);
-/// The kernel finds out after so long that the host of a silent peer is gone.
+/// The TCP keepalive time, after which the kernel finds out that the host of a silent peer is gone.
 const KEEPALIVE_S: u64 = 30;
 
-/// An encoded message, which all connections share that send it.
+/// An encoded message, shared by all connections that send it.
 pub(super) type Frame = Arc<Vec<u8>>;
 
 /// A connection, seen from the state machine's side. Dropping it closes the connection.
@@ -42,7 +43,7 @@ pub(super) struct Link {
 #[derive(Debug, Default)]
 struct Backlog {
     bytes: AtomicUsize,
-    /// The socket takes no more.
+    /// The socket takes no more bytes.
     stalled: AtomicBool,
 }
 
@@ -80,7 +81,7 @@ impl Link {
 
     pub fn send(&self, frame: Frame) {
         self.backlog.bytes.fetch_add(frame.len(), Relaxed);
-        // A task that has ended is about to say so.
+        // Ignore a failed send: the task has ended, and is about to report that.
         let _ = self.frames.send(frame);
     }
 
@@ -89,7 +90,7 @@ impl Link {
         self.backlog.bytes.load(Relaxed)
     }
 
-    /// Whether they wait for the peer, and not for our own thread.
+    /// Whether the unsent bytes wait for the peer, and not for our own thread.
     pub fn is_stalled(&self) -> bool {
         self.backlog.stalled.load(Relaxed)
     }

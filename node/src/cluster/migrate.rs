@@ -1,4 +1,4 @@
-//! The outside of MIGRATE: sends keys to another server, over connections that are kept for the next call.
+//! The driver's side of MIGRATE: sends keys to another server, over connections that are kept for the next call.
 //!
 //! A connection is used again only with the same login, so that nobody gets the rights of an earlier caller.
 
@@ -21,7 +21,7 @@ use crate::shared::Shared;
 const KEPT: usize = 64;
 const KEPT_FOR: Duration = Duration::from_secs(10);
 
-/// The connections that nobody uses at the moment, the oldest first.
+/// The idle cached connections, the oldest first.
 #[derive(Debug, Default)]
 pub struct Connections(Mutex<Vec<Connection>>);
 
@@ -48,10 +48,10 @@ impl Shared {
             {
                 let mut core = self.lock();
                 core.engine.running.now_ms = clock::unix_ms();
-                // A failover counts on the stream standing still.
+                // Delete the keys only outside of a pause: a failover relies on the stream not advancing.
                 if core.engine.clients.pauses.holds(core.engine.running.now_ms).is_none() {
                     core.engine.end_migrate(client, &parcel, receipt, reply);
-                    // The parcel may be the last to hold a large value.
+                    // The parcel may hold the last reference to a large value.
                     for object in Arc::into_inner(parcel).into_iter().flat_map(|parcel| parcel.objects) {
                         core.engine.free_object(object);
                     }
@@ -83,7 +83,7 @@ impl Courier for Connections {
                 self.keep(connection);
                 return receipt;
             };
-            // The other side may have closed a kept connection long ago: a new one is tried once.
+            // The other side may have closed a cached connection long ago, so retry once with a new one.
             let answered = !receipt.confirmed.is_empty() || receipt.error.is_some();
             if !was_kept || answered || error.kind() == ErrorKind::TimedOut {
                 receipt.error.get_or_insert(format!("IOERR error or timeout {doing} to target instance"));
@@ -133,7 +133,7 @@ impl Connection {
         let (reading, writing) = (|error| ("reading", error), |error| ("writing", error));
         let refusal = |text| format!("ERR Target instance replied with error: {text}");
         self.peer.set_timeout(timeout).map_err(writing)?;
-        // No key leaves before these two have worked: it would arrive in the wrong database.
+        // Send no key before AUTH and SELECT have succeeded: it would arrive in the wrong database.
         let mut ready = self.peer.log_in(&parcel.to.login).map_err(reading)?;
         if ready.is_ok() && self.db != parcel.to_db {
             ready = self.peer.call(&[b"SELECT", parcel.to_db.to_string().as_bytes()]).map_err(reading)?;

@@ -26,13 +26,13 @@ use super::shared::Shared;
 use crate::clock;
 use crate::fault::Vital;
 
-/// How often the keys of lost slots ask whether the pause that keeps them is over.
+/// The interval at which the deletion of lost slots' keys checks whether a pause is over.
 const WHILE_PAUSED: Duration = Duration::from_millis(100);
 
-/// A bus that listens, and neither accepts nor connects yet.
+/// A bus that listens, but neither accepts nor connects yet.
 #[derive(Debug)]
 pub struct Opened {
-    /// The bus.
+    /// The cluster bus.
     pub bus: Arc<ClusterBus>,
     go: mpsc::Sender<Arc<ClusterBus>>,
 }
@@ -73,8 +73,8 @@ pub async fn open(config: &mut Config) -> Result<Opened, String> {
 }
 
 impl Opened {
-    /// Makes the engine a member, before it loads its files. A replica speaks to the others at once. A master stays silent until it
-    /// has loaded, so that a replica takes over if that lasts.
+    /// Makes the engine a member, before it loads its files. A replica contacts the other nodes at once. A master stays
+    /// silent until it has loaded, so that a replica takes over if that takes long.
     pub fn join(&self, shared: &Arc<Shared>) {
         let engine = &mut shared.lock().engine;
         engine.join_cluster(self.bus.clone());
@@ -84,7 +84,7 @@ impl Opened {
         tokio::spawn(bring_orders(shared.clone(), self.bus.clone()));
     }
 
-    /// The node has loaded its files.
+    /// Reports to the cluster that the node has loaded its files.
     pub fn data_loaded(self, shared: &Shared) {
         let mut core = shared.lock();
         core.engine.tell_cluster_of_keys();
@@ -93,13 +93,13 @@ impl Opened {
         self.begin();
     }
 
-    /// A second call does nothing.
+    /// Starts the bus. A second call does nothing.
     fn begin(&self) {
         let _ = self.go.send(self.bus.clone());
     }
 }
 
-/// Has the engine obey the orders of the bus as they come, for ever.
+/// Makes the engine carry out the orders of the bus as they come, for ever.
 async fn bring_orders(shared: Arc<Shared>, bus: Arc<ClusterBus>) {
     let _vital = Vital::new("what brings the cluster's orders");
     tokio::spawn(crate::cluster::resharding::drive_all(shared.clone()));
@@ -151,7 +151,7 @@ fn listen_on(
     Ok((runtime, listeners))
 }
 
-/// Accepts peers and keeps the timers, for ever.
+/// Accepts peers and runs the timers, for ever.
 async fn serve(bus: Arc<ClusterBus>, listeners: Vec<tokio::net::TcpListener>) {
     for listener in listeners {
         let bus = bus.clone();
@@ -164,7 +164,7 @@ async fn serve(bus: Arc<ClusterBus>, listeners: Vec<tokio::net::TcpListener>) {
     loop {
         let wait = Duration::from_millis(bus.tick().saturating_sub(clock::monotonic_ms()));
         let _ = tokio::time::timeout(wait, bus.due_sooner.notified()).await;
-        // The connections go first: a message that has arrived is never taken for missing.
+        // Serve the connections before the timers, so that a message that has arrived is never taken for missing.
         tokio::task::yield_now().await;
     }
 }

@@ -13,15 +13,15 @@ use redoubt_wire::resp::value::{Value, ValueLimits, encode_command};
 /// Every expected reply is one line: a status or an error.
 const LIMITS: Limits =
     Limits::of_parts(ValueLimits { max_blob_len: 0, max_line_len: 64 * 1024, max_elements: 0, max_depth: 0 });
-/// Commands are sent when so many bytes have gathered.
+/// Commands are sent when this many bytes are buffered.
 const SEND_BYTES: usize = 32 * 1024;
-/// So much room is kept for the next commands.
+/// The buffer capacity that is kept for the next commands.
 const KEPT_BYTES: usize = 1024 * 1024;
 
 /// A reply: a status, or the text of an error.
 pub type Line = Result<String, String>;
 
-/// The connection.
+/// A blocking connection to another server.
 #[derive(Debug)]
 pub struct Peer {
     connection: Connection,
@@ -36,7 +36,7 @@ impl Peer {
         Ok(Peer { connection, timeout, output: Vec::new() })
     }
 
-    /// Sets how long the other side may take or send nothing.
+    /// Sets the timeout for the other side to accept or send anything.
     pub fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
         if std::mem::replace(&mut self.timeout, timeout) != timeout {
             self.connection.set_timeouts(timeout, timeout)?;
@@ -66,12 +66,12 @@ impl Peer {
         if self.output.len() < SEND_BYTES { Ok(()) } else { self.flush() }
     }
 
-    /// Gathers a command for [`Peer::flush`].
+    /// Buffers a command for [`Peer::flush`].
     pub fn push(&mut self, args: &[&[u8]]) {
         encode_command(&mut self.output, args);
     }
 
-    /// Sends what has gathered. After a timeout another call goes on where this one ended.
+    /// Sends the buffered commands. After a timeout another call continues where this one ended.
     pub fn flush(&mut self) -> io::Result<()> {
         while !self.output.is_empty() {
             match self.connection.write(&self.output) {

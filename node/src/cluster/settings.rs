@@ -8,7 +8,7 @@ use redoubt_cluster::codec::HEADER_LEN;
 use redoubt_cluster::nodes_conf::BUS_PORT_OFFSET;
 use redoubt_engine::config::Config;
 
-/// Timers take times within these bounds: shorter ones would spin, and multiples of longer ones would overflow.
+/// The bounds on timer durations: shorter ones would spin, and multiples of longer ones would overflow.
 const TIMES_MS: std::ops::RangeInclusive<Ms> = 20..=u32::MAX as Ms;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -17,7 +17,7 @@ pub(super) struct Settings {
     pub source: Option<IpAddr>,
     /// `cluster-link-sendbuf-limit`; 0 for none.
     pub most_waiting: usize,
-    /// The longest message: a PUBLISH with two of the longest arguments, or gossip about the most nodes.
+    /// The maximum message size: a PUBLISH with two of the longest arguments, or gossip about the most nodes.
     pub longest_message: usize,
 }
 

@@ -1,18 +1,20 @@
-//! The lobby: where connections reach the engine while a script holds its lock for longer than `busy-reply-threshold`.
+//! A busy script: how connections reach the engine while a script holds its lock for longer than
+//! `busy-reply-threshold`.
 //!
-//! The lock stays taken, so the timer, snapshots and the master's stream never see half a script. Every few milliseconds the script
-//! moves the engine into a second [`Core`] with a lock of its own, and takes it back when those who waited there have had a turn.
+//! The lock stays taken, so the timer, snapshots and the master's stream never see half a script. Every few
+//! milliseconds the script moves the engine into a second [`Core`] with a lock of its own, and takes it back when the
+//! connections that waited there have run a batch.
 //!
 //! ```text
 //! script's thread                            another connection
-//! Outside::lend   engine -> lobby            Shared::visit   the lock is taken and the lobby open: waits there
+//! Outside::lend   engine -> the room         Shared::visit   the lock is taken and the room open: waits there
 //!                 its worker's event loop                    a batch as any other; the engine answers BUSY, or notes SCRIPT KILL
 //!                 moves to a new thread      Shared::deliver nothing leaves: outputs stay in the engine
-//!                 lobby -> engine
-//! Shared::deliver the lobby closes; clients that came or went there are entered in the real core
+//!                 the room -> engine
+//! Shared::deliver the room closes; clients that came or went there are entered in the real core
 //! ```
 //!
-//! All of this begins behind a failed try of the lock, so it costs nothing while no script is slow.
+//! All of this begins only after a failed try of the lock, so it costs nothing while no script is slow.
 
 use std::mem::{swap, take};
 use std::sync::atomic::Ordering::SeqCst;
@@ -34,21 +36,21 @@ use super::worker;
 use crate::clock;
 use crate::shared::{Core, Shared};
 
-/// Who waits for the lock looks so often whether the lobby has opened.
+/// The interval at which a thread that waits for the lock checks whether a script has become busy.
 const GLANCE: Duration = Duration::from_millis(10);
-/// The script waits so long at most for the others to take their turn.
+/// The longest time that the script waits for other connections to run their batches.
 const TURN: Duration = Duration::from_millis(20);
 
-/// The second place of the engine.
+/// The second core, into which a busy script moves the engine for other connections.
 #[derive(Debug, Default)]
 pub struct BusyScript {
     is_open: AtomicBool,
     /// Holds an empty engine while the script has the real one.
     room: OnceLock<Box<Mutex<Core>>>,
-    /// The engine has come, or the lobby has closed.
+    /// Notified when the engine has been moved here, or the script is no longer busy.
     changed: Condvar,
     waiting: AtomicUsize,
-    /// Clients whose connections have ended here.
+    /// Clients whose connections ended while the script was busy.
     pub(crate) gone: Mutex<Vec<ClientId>>,
 }
 
@@ -58,7 +60,7 @@ impl BusyScript {
         self.is_open.load(SeqCst)
     }
 
-    /// Waits for `core`, which is taken. A worker that has to wait for a script lets its other connections go on.
+    /// Waits for the lock of `core`. A worker that has to wait for a script lets its other connections continue.
     #[cold]
     pub(crate) fn wait_outside<'c>(&self, core: &'c Mutex<Core>) -> MutexGuard<'c, Core> {
         while !self.is_open() {
@@ -69,7 +71,7 @@ impl BusyScript {
         worker::step_aside(|| core.lock())
     }
 
-    /// Waits for `core`, which is taken, or for the engine to come here.
+    /// Waits for the lock of `core`, or for a busy script to lend the engine.
     #[cold]
     pub(crate) fn wait_inside<'c>(&'c self, core: &'c Mutex<Core>) -> MutexGuard<'c, Core> {
         loop {
@@ -77,7 +79,7 @@ impl BusyScript {
             if is_open {
                 self.waiting.fetch_add(1, SeqCst);
                 let mut room = self.room();
-                // The replay of a file delivers nothing, so it leaves the lobby open for the next batch to close.
+                // The replay of a file delivers nothing, so it leaves the busy state for the next batch to end.
                 let is_empty = |room: &mut Core| self.is_open() && !room.engine.scripts.is_busy();
                 self.changed.wait_while_for(&mut room, is_empty, GLANCE);
                 self.waiting.fetch_sub(1, SeqCst);
@@ -96,7 +98,7 @@ impl BusyScript {
         self.room.get_or_init(|| Box::new(Mutex::new(Core::new(empty())))).lock()
     }
 
-    /// Returns when the script's worker has gone round once, and nobody waits here.
+    /// Returns when the script's worker has run its event loop once, and no connection waits for the engine.
     fn let_others_in(&self) {
         let end = Instant::now() + TURN;
         self.changed.notify_all();
@@ -104,7 +106,7 @@ impl BusyScript {
             let (went_round, round) = mpsc::channel();
             worker::step_aside(|| {
                 worker.spawn(async move { went_round.send(()) });
-                // A worker with much to do goes on at the next turn.
+                // A worker with much to do continues the next time the script lends the engine.
                 let _ = round.recv_timeout(TURN);
             });
         }
@@ -131,7 +133,8 @@ impl Shared {
         self.flush_replicas();
     }
 
-    /// The batch of the slow script is over.
+    /// Ends the busy state after the slow script's batch, and applies the connects and disconnects that happened
+    /// meanwhile.
     pub(crate) fn end_busy_script(&self, core: &mut Core) {
         let mut room = self.busy_script.room();
         room.outboxes.retain(|client, _| core.engine.clients.sessions.get(*client).is_some());
@@ -145,7 +148,7 @@ impl Shared {
     }
 }
 
-/// The node as a running script reaches it.
+/// The node's services for a running script.
 #[derive(Debug)]
 pub(crate) struct ScriptHost(pub Weak<Shared>);
 

@@ -1,7 +1,9 @@
-//! `maxmemory-clients`: when all clients together hold more, those that hold most are closed, so that they cost no keys.
+//! `maxmemory-clients`: when all clients together hold more, those that hold most are closed, so that they cause no
+//! evictions of keys.
 //!
-//! A client is weighed wherever its buffers grow: after its turn, when its socket takes no more, and when others send to it. Nobody
-//! tells when they shrink, so the sum is an upper bound. All clients are weighed again before any is closed.
+//! A client is measured wherever its buffers grow: after its batch, when its socket takes no more, and when others send
+//! to it. Nothing reports when they shrink, so the sum is an upper bound. All clients are measured again before any is
+//! closed.
 
 use std::collections::HashMap;
 
@@ -13,7 +15,7 @@ use super::outbox::Close;
 use crate::clock;
 use crate::shared::Core;
 
-/// The last weights of the clients that hold anything.
+/// The last measured memory of the clients that hold any.
 #[derive(Debug, Default)]
 pub struct ClientMemory {
     weights: HashMap<ClientId, usize, ahash::RandomState>,
@@ -23,7 +25,7 @@ pub struct ClientMemory {
 }
 
 impl ClientMemory {
-    /// The client holds so many bytes now.
+    /// Records that the client now holds `bytes` bytes.
     pub(crate) fn set(&mut self, id: ClientId, bytes: usize) {
         let before = if bytes > 0 { self.weights.insert(id, bytes) } else { self.weights.remove(&id) };
         self.total = self.total - before.unwrap_or(0) + bytes;
@@ -31,7 +33,7 @@ impl ClientMemory {
 }
 
 impl Core {
-    /// The buffers of a client may have grown.
+    /// Measures a client whose buffers may have grown.
     #[inline]
     pub(crate) fn weigh_client(&mut self, id: ClientId) {
         let Some(limit) = self.room_for_clients() else { return };
@@ -42,9 +44,9 @@ impl Core {
         }
     }
 
-    /// Weighs all clients, and closes the heaviest until the rest is within the limit.
+    /// Measures all clients, and closes the largest until the rest is within the limit.
     pub(crate) fn evict_clients(&mut self) {
-        // Amid a script the outboxes are out of reach.
+        // During a busy script the outboxes are out of reach.
         if self.engine.scripts.is_busy() {
             return;
         }
@@ -87,8 +89,8 @@ impl Core {
         self.client_memory = kept;
     }
 
-    /// A client's bytes that count. Replicas, our master, the source of a slot migration, and clients with NO-EVICT are never
-    /// closed, and do not count.
+    /// The bytes of a client that count against the limit. Replicas, our master, the source of a slot migration, and
+    /// clients with NO-EVICT are never closed, and do not count.
     fn weight(&self, session: &Session) -> usize {
         let hands_over = session.last_command.is_some_and(|command| command.spec.name == "handover");
         if session.no_evict || hands_over || matches!(session.class, Class::Master | Class::Replica) {
@@ -114,7 +116,7 @@ mod tests {
     async fn client(stage: &Stage, text: &str) -> UnixStream {
         let (mut connection, _, mut client) = stage.connect();
         tokio::spawn(async move { connection.serve().await });
-        // The node may close it meanwhile.
+        // Ignore errors: the node may close the client meanwhile.
         let _ = client.write_all(text.as_bytes()).await;
         let _ = client.read(&mut [0]).await;
         client

@@ -1,4 +1,4 @@
-//! A connection's input: what has arrived and is not executed yet, and the room for the next read.
+//! A connection's input: the bytes that have arrived and are not executed yet, and the room for the next read.
 //!
 //! Most reads bring a few bytes, and many connections may hold theirs at once. So a read goes to the thread's scratch buffer, and only
 //! what came is kept. A few new or busy connections *own* their buffer instead: they read straight into it, and one that sends large values
@@ -24,31 +24,31 @@ thread_local! {
 /// Input that arrived and is not executed yet.
 #[derive(Debug, Default)]
 pub struct Input {
-    /// What arrived, and behind it the room for reads. All of it is initialised once, when it is taken.
+    /// The received bytes, followed by the room for reads. All of it is initialised once, when it is allocated.
     bytes: Vec<u8>,
-    /// Everything before is executed.
+    /// The offset up to which the input is executed.
     start: usize,
-    /// Everything before has arrived.
+    /// The offset up to which input has arrived.
     end: usize,
-    /// The right to own the buffer.
+    /// The permit to own the buffer.
     ownership: Option<OwnedSemaphorePermit>,
     /// Bytes that have arrived since [`Input::rest`] was last called.
     arrived: usize,
 }
 
 impl Input {
-    /// What is not executed.
+    /// The input that is not executed yet.
     #[inline]
     pub fn pending(&self) -> &[u8] {
         &self.bytes[self.start..self.end]
     }
 
-    /// Bytes that fit behind it.
+    /// The free bytes after the pending input.
     pub fn free(&self) -> usize {
         self.bytes.len() - self.end
     }
 
-    /// Bytes of its allocation.
+    /// The size of the buffer's allocation, in bytes.
     pub fn capacity(&self) -> usize {
         self.bytes.capacity()
     }
@@ -59,7 +59,7 @@ impl Input {
         self.ownership.is_some()
     }
 
-    /// The connection owns the buffer from now on, or not.
+    /// Gives the connection ownership of the buffer, or takes it away.
     pub fn set_ownership(&mut self, ownership: Option<OwnedSemaphorePermit>) {
         self.ownership = ownership;
         if self.end == 0 {
@@ -67,13 +67,13 @@ impl Input {
         }
     }
 
-    /// Whether it holds memory that a slow client should not have.
+    /// Whether the buffer holds spare memory that a slow client should not have.
     #[inline]
     pub fn has_spare_room(&self) -> bool {
         self.is_owned() || self.free() > KEEP_BYTES
     }
 
-    /// Gives that memory up if less than one read's room has arrived since the last call. Returns whether it did.
+    /// Frees the spare memory if less than one read's room has arrived since the last call. Returns whether it did.
     pub fn rest(&mut self) -> bool {
         if std::mem::take(&mut self.arrived) >= READ_BYTES {
             return false;
@@ -86,7 +86,7 @@ impl Input {
         true
     }
 
-    /// The first `n` bytes are executed.
+    /// Marks the first `n` bytes as executed.
     #[inline]
     pub fn consume(&mut self, n: usize) {
         self.start += n;

@@ -17,10 +17,10 @@ use crate::fault::Vital;
 use crate::process::open_files;
 use crate::shared::Shared;
 
-/// The end of the process waits so long at most for the listeners to close.
+/// The timeout for closing the listeners at exit, in ms.
 const CLOSING_MS: u64 = 200;
 
-/// Binds what `config` names.
+/// Binds the addresses that `config` names.
 pub fn bind(config: &Config) -> Result<Listeners, ListenError> {
     let Config { bind, port, tcp_backlog, unixsocket, unixsocketperm, .. } = config;
     Addresses {
@@ -33,7 +33,7 @@ pub fn bind(config: &Config) -> Result<Listeners, ListenError> {
     .listen()
 }
 
-/// Accepts until the process ends.
+/// Accepts connections until the process ends.
 pub async fn accept(listeners: Listeners, shared: Arc<Shared>, workers: Arc<Workers>) {
     let _vital = Vital::new("what accepts connections");
     let maxclients = shared.visit().engine.settings.config.maxclients;
@@ -90,7 +90,7 @@ async fn accept_unix(listener: UnixListener, address: String, shared: Arc<Shared
     }
 }
 
-/// Registers the client and starts its connection, or tells it why not.
+/// Registers the client and starts its connection, or sends it the reason for refusing it.
 fn admit<S: Socket>(
     shared: &Arc<Shared>,
     workers: &Workers,
@@ -117,7 +117,8 @@ fn admit<S: Socket>(
     let client = ClientHandle { shared: shared.clone(), id };
     workers.spawn(async move {
         if let Ok(socket) = register() {
-            // A task of its own is as small as the connection, since it does not keep what registering took.
+            // Spawn a separate task, which is as small as the connection: it does not keep the memory that registering
+            // needed.
             let mut connection = Connection::new(client, socket, outbox);
             tokio::spawn(async move { in_order(std::pin::pin!(connection.serve())).await });
         }

@@ -1,16 +1,15 @@
 //! One client's connection: a read, every complete command under one lock, a write.
 //!
-//! The loop waits for three things at once: bytes from the client, room for bytes to it, and
-//! its outbox. A turn is bounded in commands, so that no pipeline holds the others up. When a
-//! command leaves a hole in its replies, nothing behind the hole is sent and nothing more is
-//! executed until the task behind it is done.
+//! The loop waits for three things at once: bytes from the client, room for bytes to it, and its outbox. A batch is
+//! bounded in commands, so that no pipeline holds the others up. When a command leaves a hole in its replies, nothing
+//! after the hole is sent and nothing more is executed until the hole's task is done.
 //!
 //! Replies that have to wait for the disk (`appendfsync always`) or for the in-sync set hold up nobody: the connection goes on with the client's next
 //! commands, until [`HELD_BYTES`] of replies wait.
 //!
-//! What a client has sent is carried out also if it does not stay to read the answers: the end of its input comes behind
-//! its last command, and a socket that takes no more bytes ends the writing, not the reading. Only who waits in WAIT, for a key or
-//! for the end of a pause is forgotten when it goes, as in Redis.
+//! A client's commands are carried out even if it does not stay to read the answers: the end of its input comes after
+//! its last command, and a socket that takes no more bytes ends the writing, not the reading. Only a client that waits
+//! in WAIT, for a key or for the end of a pause is forgotten when it disconnects, as in Redis.
 
 pub(crate) mod busy_script;
 pub(crate) mod client_memory;
@@ -52,13 +51,13 @@ use crate::connection::outbox::{Close, Mail, Outbox, Overrun, Verdict};
 use crate::connection::traffic::Traffic;
 use crate::connection::workspace::{READ_BYTES, Workspace};
 
-/// A turn ends after this many commands, so that others get theirs.
+/// A batch ends after this many commands, so that other clients get to run.
 const COMMANDS_PER_TURN: usize = 256;
-/// So much input is taken in while a client waits for anything but keys; what exceeds it waits in the socket.
+/// The maximum input that is read while a client waits for anything but keys; the rest waits in the socket.
 const AHEAD_BYTES: usize = 1024 * 1024;
-/// So many bytes of replies wait for the disk at most: then the client's next commands do as well.
+/// The maximum bytes of replies that wait for the disk; beyond that the client's next commands wait as well.
 const HELD_BYTES: usize = 1024 * 1024;
-/// More than this never waits for a client that has yet to authenticate.
+/// The maximum pending output for a client that has yet to authenticate.
 const UNAUTHENTICATED_BYTES: usize = 64 * 1024;
 
 /// A socket of any kind.
@@ -80,48 +79,48 @@ impl Drop for ClientHandle {
     }
 }
 
-/// Why the loop woke up.
+/// The event that woke a connection's loop.
 enum Event {
     /// Bytes arrived.
     Read,
-    /// The outbox had bytes, or output went out.
+    /// The outbox had bytes, or output was sent.
     Progress,
-    /// The client sends nothing more.
+    /// The client has ended its input.
     InputEnded,
-    /// CLIENT UNBLOCK.
+    /// CLIENT UNBLOCK has ended the client's wait.
     Unblock(Unblock),
-    /// The reply has come that ends a wait for keys.
+    /// The reply that ends a wait for keys has arrived.
     Answer,
-    /// The outbox says so.
+    /// The outbox orders the connection to close.
     Close(Close),
 }
 
-/// How a turn ended.
+/// How a connection's batch ended.
 enum TurnEnd {
-    /// All that was complete is executed. The next read needs so much room.
+    /// All complete requests are executed. The next read needs this much room.
     Idle(usize),
-    /// There is more to execute; others go first.
+    /// There is more to execute, after other clients have run.
     More,
-    /// These holes have to be filled first. In a box, since the task of every connection has room for a turn.
+    /// These holes have to be filled first. Boxed, since every connection's task has room for a `Turn`.
     Holes(Box<Holes>),
     /// A pause holds the next command back.
     Paused,
     /// The last command waits for keys, up to this Unix time in ms if it has a limit.
     Waits(Option<i64>),
-    /// Close when the replies are out.
+    /// Close the connection when the replies are sent.
     Close,
-    /// Close without them.
+    /// Close the connection without sending the replies.
     Kill,
 }
 
 /// The holes that one command left.
 struct Holes {
     list: Vec<Hole>,
-    /// The command's reply has begun before the first one.
+    /// The command's reply has begun before the first hole.
     in_reply: bool,
-    /// The command is not answered: the tasks are carried out, and that is all.
+    /// The command gets no reply; its tasks are still carried out.
     silent: bool,
-    /// What the tasks find out about keys waits for the in-sync set.
+    /// The tasks' results reveal keys, so they wait for the in-sync set.
     is_held: bool,
 }
 
@@ -131,25 +130,25 @@ pub struct Connection<S> {
     client: ClientHandle,
     socket: S,
     outbox: Arc<Outbox>,
-    /// Absent while there is nothing to do.
+    /// The connection's buffers; absent while there is nothing to do.
     work: Option<Box<Workspace>>,
     traffic: Traffic,
-    /// What may wait for the client, as of its last turn.
+    /// The client's output buffer limit, as of its last batch.
     limit: OutputLimit,
     overrun: Overrun,
-    /// Runs out when too much has waited for too long.
+    /// The timer that fires when the output has exceeded its limit for too long.
     output_timeout: Option<Pin<Box<Sleep>>>,
-    /// What the outbox was told of bytes that the socket does not take.
+    /// The count of bytes that the socket has not taken, as last reported to the outbox.
     unsent: usize,
-    /// Since SYNC or PSYNC: what the client is sent now, instead of replies.
+    /// After SYNC or PSYNC: the writer whose output the client gets instead of replies.
     replica: Option<Arc<ReplicaWriter>>,
-    /// The client sends nothing more.
+    /// The client has ended its input.
     input_ended: bool,
-    /// The socket takes nothing more.
+    /// The socket takes no more output.
     output_ended: bool,
-    /// To be closed when the replies are out.
+    /// The connection is to be closed when the replies are sent.
     closing: bool,
-    /// It has given up room for input that it did not use, and owns no buffer again until much comes at once.
+    /// The connection has freed input room that it did not use, and owns no buffer again until much arrives at once.
     is_slow: bool,
 }
 
@@ -193,7 +192,7 @@ impl<S: Socket> Connection<S> {
                     let Some(missing) = self.execute().await else { return };
                     wanted = missing;
                     if input >= READ_BYTES {
-                        // The next read may not have to wait either, nor a hundred after it: others go first.
+                        // Yield to other clients: the next read may not have to wait either, nor a hundred after it.
                         tokio::task::yield_now().await;
                     }
                 }
@@ -205,8 +204,8 @@ impl<S: Socket> Connection<S> {
         Box::pin(self.finish()).await;
     }
 
-    /// Executes all that has arrived, in turns. Returns how much room the next read needs, and `None` if the connection is to
-    /// end at once.
+    /// Executes all input that has arrived, in batches. Returns how much room the next read needs, and `None` if the
+    /// connection is to end at once.
     async fn execute(&mut self) -> Option<usize> {
         loop {
             while self.behind_barrier() > HELD_BYTES {
@@ -220,8 +219,8 @@ impl<S: Socket> Connection<S> {
             }
             let (turn, fed) = self.turn();
             if fed {
-                // Others that are ready execute first, so that one write to each replica
-                // serves all; what is acknowledged below is in the replicas' sockets by then.
+                // Let other ready connections execute first, so that one write to each replica serves all; the writes
+                // acknowledged below are in the replicas' sockets by then.
                 tokio::task::yield_now().await;
                 self.client.shared.flush_replicas();
                 if let (Some(delay), None) = (self.client.shared.write_delay(self.client.id), &self.replica) {
@@ -312,14 +311,16 @@ impl<S: Socket> Connection<S> {
             }
             Poll::Ready(Mail::Answer) => {
                 self.outbox.bar(&mut work.replies, end, 1, self.client.shared.on_disk.reached());
-                // As any other reply, it leaves when the replicas have been sent what it tells of.
+                // Like any other reply, this one is sent only after the replicas have been sent the changes that it
+                // reports.
                 self.client.shared.flush_replicas();
                 return Poll::Ready(Event::Answer);
             }
             Poll::Ready(Mail::Unblock(how)) => return Poll::Ready(Event::Unblock(how)),
             Poll::Ready(Mail::Close(close)) => {
                 if work.replies.is_barred() {
-                    // A Sentinel closes all clients as it demotes the node. They still learn what became of their commands.
+                    // A Sentinel closes all clients as it demotes the node. They still learn the outcome of their
+                    // commands.
                     self.send();
                 }
                 return Poll::Ready(Event::Close(close));
@@ -333,7 +334,8 @@ impl<S: Socket> Connection<S> {
         }
         self.poll_barriers(cx);
         if self.has_failed() {
-            // One attempt: a client that does not take the errors learns the same from the end of its connection.
+            // Try to send only once: a client that does not take the errors learns the same from the end of its
+            // connection.
             self.send();
             return Poll::Ready(Event::Close(Close::Now));
         }
@@ -358,7 +360,7 @@ impl<S: Socket> Connection<S> {
             return Poll::Pending;
         }
         if self.input_ended {
-            // Whoever begins to wait now has to know as well.
+            // Report the end again, for a caller that begins to wait only now.
             return Poll::Ready(Event::InputEnded);
         }
         match work.input.poll_read(wanted, &mut self.socket, cx) {
@@ -366,7 +368,7 @@ impl<S: Socket> Connection<S> {
                 self.traffic.read(n);
                 Poll::Ready(Event::Read)
             }
-            // Nobody is left to send more, if nobody reads.
+            // Keep waiting for input only while the client reads: one that reads nothing more will send nothing more.
             Poll::Pending if !self.output_ended => Poll::Pending,
             Poll::Ready(_) | Poll::Pending => {
                 self.input_ended = true;
@@ -375,11 +377,11 @@ impl<S: Socket> Connection<S> {
         }
     }
 
-    /// Executes what is complete, under one lock. Returns whether the stream of the replicas has become longer, too.
+    /// Executes the complete requests under one lock. Also returns whether the replication stream has grown.
     fn turn(&mut self) -> (TurnEnd, bool) {
         let Workspace { input, pipeline, replies, .. } = &mut **self.work.get_or_insert_with(Workspace::take);
         let mut core = self.client.shared.visit();
-        // Only now: the wait for the lock may have been long.
+        // Read the clock only now: the wait for the lock may have been long.
         let now_us = clock::unix_us();
         let now_ms = now_us / 1000;
         self.traffic.count(&mut core.engine.figures.stats);
@@ -387,10 +389,10 @@ impl<S: Socket> Connection<S> {
         let config = &core.engine.settings.config;
         let max_bulk_len = config.proto_max_bulk_len as usize;
         let most_input = config.client_query_buffer_limit;
-        // One turn must not take what all clients may.
+        // One batch must not use up the memory limit of all clients.
         let most_output = config.clients_limit().map_or(usize::MAX, |limit| limit / 8);
         self.is_slow &= input.pending().len() < READ_BYTES;
-        // Where memory is limited, none is spent on speed.
+        // If memory is limited, none is spent on owned buffers for speed.
         let may_own = !self.is_slow && config.maxmemory == 0 && config.clients_limit().is_none();
         let owners = &self.client.shared.owners;
         if may_own != input.is_owned() && (!may_own || owners.available_permits() > 0) {
@@ -418,7 +420,7 @@ impl<S: Socket> Connection<S> {
         while done < COMMANDS_PER_TURN {
             if pipeline.is_empty() {
                 limits.authenticated = batch.may_command();
-                // What a client may send can change when it authenticates.
+                // Parse one request at a time before login: the limits can change when the client authenticates.
                 let most = if limits.authenticated { LOOK_AHEAD.min(COMMANDS_PER_TURN - done) } else { 1 };
                 let missing = match pipeline.fill(input.pending(), &limits, most) {
                     Ok(wanted) => wanted,
@@ -452,7 +454,7 @@ impl<S: Socket> Connection<S> {
                 break;
             }
             answered += usize::from(replies.position() > start);
-            // A client that is to be closed still gets what its last command answers.
+            // A client that is to be closed still gets the reply to its last command.
             if batch.engine.has_holes() {
                 let list = batch.engine.take_holes();
                 let in_reply = list.first().is_some_and(|hole| hole.at > start);
@@ -483,9 +485,9 @@ impl<S: Socket> Connection<S> {
         let buffers = &mut batch.session().buffers;
         buffers.input = input.pending().len();
         buffers.input_free = match turn {
-            // The workspace goes to others unless there is more to do.
+            // The workspace is given back unless there is more to do.
             _ if buffers.input == 0 && !input.is_owned() => 0,
-            // The next read takes its room at once.
+            // The next read allocates its room at once.
             TurnEnd::Idle(missing) => input.free().max(missing).max(READ_BYTES),
             _ => input.free(),
         };
@@ -509,12 +511,12 @@ impl<S: Socket> Connection<S> {
         (turn, delivered.fed)
     }
 
-    /// What the feed puts out for this connection goes to its socket from now on.
+    /// Connects this replica's socket to its writer, which sends the feed's output from now on.
     fn join_replicas(&self) -> io::Result<()> {
         let Some(writer) = &self.replica else { return Err(io::ErrorKind::NotConnected.into()) };
         let shared = &self.client.shared;
         if shared.visit().engine.settings.config.repl_disable_tcp_nodelay {
-            // It fails on a socket that is not TCP, where there is nothing to gather.
+            // This fails on a socket that is not TCP, which has no packets to combine anyway.
             let _ = SockRef::from(&self.socket.as_fd()).set_tcp_nodelay(false);
         }
         writer.join(self.socket.as_fd().try_clone_to_owned()?);
@@ -522,7 +524,8 @@ impl<S: Socket> Connection<S> {
         Ok(())
     }
 
-    /// A replica is sent the stream and nothing else: a reply in it would be taken for a command.
+    /// Logs that a replica's command produced a reply. A replica is sent only the stream, where a reply would be taken
+    /// for a command.
     fn replica_was_answered(&self) {
         let core = self.client.shared.visit();
         let Some(session) = core.engine.clients.sessions.get(self.client.id) else { return };
@@ -540,7 +543,7 @@ impl<S: Socket> Connection<S> {
     }
 }
 
-/// Logs that a client is closed since too much of its `input` waits.
+/// Logs that a client is closed because too much of its `input` is pending.
 fn warn_of_input(session: &Session, input: &[u8]) {
     let client = client::line(session, clock::unix_ms());
     let start = quote_always(&input[..64.min(input.len())]);

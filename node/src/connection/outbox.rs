@@ -1,8 +1,8 @@
 //! A connection's outbox: bytes that others send to its client, and the order to close.
 //!
-//! Publishers, MONITOR and CLIENT KILL run on other connections' turns. They append here and
-//! wake the connection, which alone writes to its socket. What a slow reader lets pile up is
-//! held against `client-output-buffer-limit` here, where it piles up.
+//! Publishers, MONITOR and CLIENT KILL run in other connections' batches. They append here and wake the connection,
+//! which alone writes to its socket. The output that a slow reader lets pile up is checked against
+//! `client-output-buffer-limit` here, where it piles up.
 
 use std::task::{Context, Poll, Waker};
 
@@ -13,10 +13,11 @@ use redoubt_engine::request::{EndOfWait, Unblock};
 use super::replies::Replies;
 use crate::replication::insync::Hold;
 
-/// An empty outbox keeps no more memory. What the messages about evicted keys left behind would have more keys evicted.
+/// The maximum capacity of an empty outbox. Otherwise the memory left by messages about evicted keys would cause more
+/// evictions.
 const KEEP_BYTES: usize = 1024;
 
-/// Shared between the connection and those who send to it.
+/// A connection's outbox, shared between the connection and those that send to it.
 #[derive(Debug, Default)]
 pub struct Outbox {
     state: Mutex<State>,
@@ -25,33 +26,34 @@ pub struct Outbox {
 #[derive(Debug, Default)]
 struct State {
     bytes: Vec<u8>,
-    /// What the connection has taken from here and not written yet.
+    /// The bytes that the connection has taken from the outbox and not written yet.
     unsent: usize,
     overrun: Overrun,
     unblock: Option<Unblock>,
-    /// Among the bytes is the reply that ends a wait for keys.
+    /// The bytes include the reply that ends a wait for keys.
     answered: bool,
-    /// What the newest bytes about keys wait for. It stays until it is kept, since it is set before they are appended.
+    /// The in-sync hold that the newest bytes about keys wait for. It stays until it is confirmed, since it is set
+    /// before they are appended.
     hold: Option<Hold>,
-    /// The place in the stream that the append-only file has to reach before the newest bytes may leave.
+    /// The stream position that the append-only file has to reach before the newest bytes may be sent.
     on_disk_at: u64,
     close: Option<Close>,
     waker: Option<Waker>,
 }
 
-/// Whether a client reads what it is sent.
+/// Whether a client's pending output is within its limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Within the limit.
+    /// The pending output is within the limit.
     Fine,
-    /// Beyond the hard limit, or beyond the soft one for too long: the client has to go.
+    /// The output is beyond the hard limit, or beyond the soft one for too long: the client must be closed.
     TooMuch,
 }
 
-/// Holds what waits for a client against an output buffer limit.
+/// Checks a client's pending output against an output buffer limit.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Overrun {
-    /// Since when more waits than the soft limit allows, in Unix ms.
+    /// The Unix time in ms since which the output has exceeded the soft limit.
     over_soft_since_ms: Option<i64>,
 }
 
@@ -67,7 +69,7 @@ impl Overrun {
         if too_much || too_long { Verdict::TooMuch } else { Verdict::Fine }
     }
 
-    /// For how many ms more than the soft limit may go on to wait, if it does.
+    /// The ms for which the output may keep exceeding the soft limit, if it does now.
     pub fn left_ms(&self, limit: &OutputLimit, now_ms: i64) -> Option<i64> {
         Some(limit.soft_secs as i64 * 1000 - (now_ms - self.over_soft_since_ms?))
     }
@@ -76,28 +78,28 @@ impl Overrun {
 /// How a connection is to be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Close {
-    /// At once.
+    /// Close the connection at once.
     Now,
-    /// When everything it was sent is out.
+    /// Close the connection when all its pending output is sent.
     AfterReplies,
 }
 
-/// What the connection finds in its outbox.
+/// The result of polling an outbox.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Mail {
-    /// Bytes were appended to the buffer it passed.
+    /// Bytes were appended to the buffer that the connection passed.
     Bytes,
-    /// As `Bytes`, and among them is the reply that ends its wait for keys.
+    /// Like `Bytes`, and they include the reply that ends the client's wait for keys.
     Answer,
-    /// It need not wait any longer.
+    /// CLIENT UNBLOCK has ended the client's wait.
     Unblock(Unblock),
-    /// It has to close.
+    /// The connection has to close.
     Close(Close),
 }
 
 impl Outbox {
-    /// Appends bytes for the client at Unix time `now_ms`, and says whether what waits now, here
-    /// and with the connection, exceeds `limit`.
+    /// Appends bytes for the client at Unix time `now_ms`, and returns whether its pending output, here and in the
+    /// connection, exceeds `limit`.
     pub fn push(&self, bytes: &[u8], limit: &OutputLimit, now_ms: i64) -> Verdict {
         let mut state = self.state.lock();
         if state.close == Some(Close::Now) {
@@ -110,7 +112,7 @@ impl Outbox {
         verdict
     }
 
-    /// What is appended next tells of keys, and waits for the in-sync set.
+    /// Makes the bytes that are appended next wait for the in-sync set, since they reveal keys.
     pub fn hold_next(&self, hold: &Hold) {
         let mut state = self.state.lock();
         if state.hold.as_ref().and_then(Hold::outcome) != Some(false) {
@@ -118,13 +120,13 @@ impl Outbox {
         }
     }
 
-    /// What is appended next waits until the append-only file has reached `place`.
+    /// Makes the bytes that are appended next wait until the append-only file has reached `place`.
     pub fn hold_until(&self, place: u64) {
         self.state.lock().on_disk_at = place;
     }
 
-    /// The bytes that were just taken stand behind position `from`, with `count` replies among them. Holds them back until what they
-    /// tell of is safe; the append-only file has reached `on_disk`.
+    /// Holds back the bytes that were just taken, from position `from` on and with `count` replies among them, until
+    /// the changes that they report are safe. The append-only file has reached `on_disk`.
     pub fn bar(&self, replies: &mut Replies, from: usize, count: usize, on_disk: u64) {
         let mut state = self.state.lock();
         state.hold.take_if(|hold| hold.outcome() == Some(true));
@@ -134,18 +136,18 @@ impl Outbox {
         }
     }
 
-    /// The connection says how many bytes it holds that its socket has not taken yet.
+    /// Records how many bytes the connection holds that its socket has not taken yet.
     pub fn set_unsent(&self, bytes: usize) {
         self.state.lock().unsent = bytes;
     }
 
-    /// Bytes of memory that what waits here takes.
+    /// The memory of the outbox's pending bytes.
     pub fn memory_usage(&self) -> usize {
         let state = self.state.lock();
         if state.bytes.is_empty() { 0 } else { state.bytes.capacity() }
     }
 
-    /// Ends the client's wait for others. An answer stands in its place among the bytes that others send.
+    /// Ends a blocked client's wait. An answer keeps its order among the bytes that others send.
     pub fn unblock(&self, how: EndOfWait) {
         let mut state = self.state.lock();
         match how {
@@ -158,7 +160,7 @@ impl Outbox {
         wake(state);
     }
 
-    /// The wait is over: an order to end it that came too late must not end the next.
+    /// Clears an unblock order when the wait is over: one that came too late must not end the next wait.
     pub fn forget_unblock(&self) {
         self.state.lock().unblock = None;
     }
@@ -175,7 +177,7 @@ impl Outbox {
         wake(state);
     }
 
-    /// Moves what waits to the end of `into`; pending until there is something.
+    /// Moves the queued bytes to the end of `into`; pending until there is something.
     pub fn poll(&self, cx: &mut Context<'_>, into: &mut Vec<u8>) -> Poll<Mail> {
         let mut state = self.state.lock();
         if state.close == Some(Close::Now) {
@@ -219,7 +221,7 @@ impl State {
     }
 }
 
-/// Wakes the connection, with the outbox free again.
+/// Releases the outbox's lock, and wakes the connection.
 fn wake(mut state: MutexGuard<'_, State>) {
     let waker = state.waker.take();
     drop(state);

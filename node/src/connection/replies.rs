@@ -1,7 +1,8 @@
-//! A connection's output: replies in their order, and between them what others send to its client.
+//! A connection's output: replies in their order, and between them the pushes that others send to its client.
 //!
-//! [`Replies::sendable`] is the only way from here to the socket, so what may leave is decided in one place. A reply that lacks a
-//! part (a *hole*, see `engine/request.rs`) holds back all that stands behind that part. Pushes go in between whole replies only.
+//! [`Replies::sendable`] is the only way from here to the socket, so what may be sent is decided in one place. A reply
+//! that lacks a part (a *hole*, see `crates/engine/src/request.rs`) holds back everything after that part. Pushes go in
+//! between whole replies only.
 //!
 //! The reply of an EXEC whose second command has to wait for a file goes through these steps:
 //!
@@ -12,14 +13,14 @@
 //! release()           *2 +OK -ERR … +AFTER     sendable; pushes() is Some again
 //! ```
 //!
-//! What was sent is dropped while the rest still waits, so the memory follows what waits, however long a client keeps its
-//! pipeline full.
+//! Sent bytes are dropped while the rest still waits, so memory follows the pending output, however long a client keeps
+//! its pipeline full.
 //!
 //! # Barriers
 //!
-//! A *barrier* holds back whole replies that are known, until what they tell of is on disk. It is a place in the stream of changes
-//! that the append-only file has to reach first. Unlike behind a hole, the client's next commands run meanwhile, so that one fsync
-//! serves all replies that wait for it:
+//! A *barrier* holds back complete replies until the changes that they report are on disk. It is a position in the
+//! stream of changes that the append-only file has to reach first. Unlike with a hole, the client's next commands run
+//! meanwhile, so that one fsync serves all replies that wait for it:
 //!
 //! ```text
 //! hold_until(0, 70)     | +OK              the file is to reach 70 first: nothing is sendable
@@ -28,9 +29,9 @@
 //! lift(90)              +OK :2             all is
 //! ```
 //!
-//! A barrier may also wait for the in-sync set (`insync/`), and that wait can fail. Each reply behind the barrier then becomes the
-//! error UNCOMMITTED, messages are dropped, and the connection ends: its client has to ask again who the master is. After a
-//! handover the connection just ends.
+//! A barrier may also wait for the in-sync set (`replication/insync/`), and that wait can fail. Each reply behind the
+//! barrier then becomes the error UNCOMMITTED, messages are dropped, and the connection ends: its client has to ask
+//! again who the master is. After a handover the connection just ends.
 
 use std::collections::VecDeque;
 
@@ -45,32 +46,33 @@ const UNCOMMITTED: &str = "UNCOMMITTED The command was executed, but the in-sync
 /// The output of one connection.
 #[derive(Debug)]
 pub struct Replies {
-    /// All of its bytes may be sent.
+    /// The output that no hole holds back.
     reply: Reply,
-    /// How many of them are.
+    /// The number of bytes of `reply` that are already sent.
     sent: usize,
     held: Option<Held>,
-    /// In the order of their positions.
+    /// The barriers, in the order of their positions.
     barriers: VecDeque<Barrier>,
-    /// What stands before this position and is not sent was let go by a barrier, all at once.
+    /// Unsent bytes before this position were released by a barrier, all at once.
     lifted: usize,
-    /// The in-sync set has not confirmed a reply. So many bytes are still to be sent, and nothing behind them.
+    /// Set when the in-sync set has failed to confirm a reply: this many bytes are still to be sent, and nothing after
+    /// them.
     last_bytes: Option<usize>,
 }
 
-/// Replies that wait.
+/// A barrier: the replies from a position on wait for the disk or the in-sync set.
 #[derive(Debug)]
 struct Barrier {
-    /// Where in the buffer they begin.
+    /// The offset in the buffer at which the held replies begin.
     from: usize,
     until: Until,
 }
 
 #[derive(Debug)]
 enum Until {
-    /// The append-only file has reached this place in the stream.
+    /// Wait until the append-only file has reached this position in the stream.
     OnDisk(u64),
-    /// The in-sync set has what so many replies tell of.
+    /// Wait until the in-sync set has the changes that this many replies report.
     Kept(Hold, usize),
 }
 
@@ -80,15 +82,15 @@ impl Barrier {
     }
 }
 
-/// What stands behind a hole.
+/// The output that follows a hole.
 #[derive(Debug)]
 struct Held {
     bytes: Vec<u8>,
-    /// Where the bytes began in the buffer that the engine wrote.
+    /// The offset at which the bytes began in the buffer that the engine wrote.
     start: usize,
-    /// How many of them are released.
+    /// The number of these bytes that are already released.
     released: usize,
-    /// The hole is in the midst of a reply, as in one of EXEC.
+    /// The hole is in the middle of a reply, as in one of EXEC.
     in_reply: bool,
 }
 
@@ -106,7 +108,7 @@ impl Default for Replies {
 }
 
 impl Replies {
-    /// Where the engine writes replies.
+    /// The buffer into which the engine writes replies.
     #[inline]
     pub fn writer(&mut self) -> &mut Reply {
         debug_assert!(self.held.is_none(), "no command runs before the holes are filled");
@@ -118,7 +120,7 @@ impl Replies {
         self.reply.protocol
     }
 
-    /// The place in the writer's buffer at which the next reply begins.
+    /// The offset in the writer's buffer at which the next reply begins.
     #[inline]
     pub fn position(&self) -> usize {
         self.reply.buf.len()
@@ -131,27 +133,27 @@ impl Replies {
         self.reply.buf.len() - self.sent + held
     }
 
-    /// Bytes among them that a barrier holds back.
+    /// The pending bytes that a barrier holds back.
     #[inline]
     pub fn behind_barrier(&self) -> usize {
         self.barriers.front().map_or(0, |barrier| self.sent + self.waiting() - barrier.from)
     }
 
-    /// Bytes that wait since the client does not take them. That the disk was slow is not held against it, neither while it is nor
-    /// when it lets go much at once.
+    /// The bytes that wait because the client does not read them. Bytes delayed by a slow disk do not count, neither
+    /// while they are held nor when many are released at once.
     #[inline]
     pub fn charged(&self) -> usize {
         self.waiting() - self.behind_barrier() - self.lifted.saturating_sub(self.sent)
     }
 
-    /// Its part of a session's figures, if the socket has left so many bytes `unsent`.
+    /// The output figures for a session, given the bytes that the socket has left `unsent`.
     #[inline]
     pub fn buffers(&self, unsent: usize) -> Buffers {
         let unsent_capacity = if unsent > 0 { self.capacity() } else { 0 };
         Buffers { output: self.waiting(), unsent, unsent_capacity, ..Buffers::default() }
     }
 
-    /// Whether nothing waits.
+    /// Whether no output is pending.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.sent == self.reply.buf.len()
@@ -165,14 +167,14 @@ impl Replies {
         self.reply.buf.capacity()
     }
 
-    /// The bytes that may leave now.
+    /// The bytes that may be sent now.
     #[inline]
     pub fn sendable(&self) -> &[u8] {
         let end = self.barriers.front().map_or(self.reply.buf.len(), |barrier| barrier.from);
         &self.reply.buf[self.sent..self.last_bytes.map_or(end, |left| self.sent + left)]
     }
 
-    /// The socket has taken the first `n` sendable bytes.
+    /// Records that the socket has taken the first `n` sendable bytes.
     #[inline]
     pub fn advance(&mut self, n: usize) {
         self.sent += n;
@@ -188,7 +190,7 @@ impl Replies {
                 *buf = Vec::new();
             }
         } else if self.sent >= KEEP_BYTES && self.sent >= buf.len() / 2 {
-            // What moves is no more than what was sent since the last time.
+            // This moves no more bytes than were sent since the last compaction.
             buf.drain(..self.sent);
             self.barriers.iter_mut().for_each(|barrier| barrier.from -= self.sent);
             self.lifted = self.lifted.saturating_sub(self.sent);
@@ -197,21 +199,22 @@ impl Replies {
         }
     }
 
-    /// Nobody will read what waits.
+    /// Discards the pending output, which nobody will read.
     pub fn discard(&mut self) {
         self.barriers.clear();
         let n = self.sendable().len();
         self.advance(n);
     }
 
-    /// Where pushes are appended, if no reply is in the midst of being sent.
+    /// The buffer for appending pushes, unless a reply is only partly written.
     #[inline]
     pub fn pushes(&mut self) -> Option<&mut Vec<u8>> {
         let is_whole = self.held.as_ref().is_none_or(|held| !held.in_reply);
         is_whole.then_some(&mut self.reply.buf)
     }
 
-    /// What stands behind position `from`, and all that will, waits until the append-only file has reached `place`.
+    /// Holds back all output from position `from` on, including later output, until the append-only file has reached
+    /// `place`.
     pub fn hold_until(&mut self, from: usize, place: u64) {
         debug_assert!(self.sent <= from, "what was sent cannot be held back");
         if !matches!(self.barriers.back(), Some(Barrier { until: Until::OnDisk(last), .. }) if *last >= place)
@@ -220,7 +223,8 @@ impl Replies {
         }
     }
 
-    /// Behind position `from` stand `count` replies, and perhaps messages. They wait for the in-sync set if there is a `hold`.
+    /// Records `count` replies, and perhaps messages, from position `from` on. They wait for the in-sync set if there
+    /// is a `hold`.
     #[inline]
     pub fn hold_until_kept(&mut self, from: usize, hold: Option<Hold>, count: usize) {
         if let Some(hold) = hold {
@@ -230,19 +234,20 @@ impl Replies {
         }
     }
 
-    /// Whether a barrier stands.
+    /// Whether any barrier holds output back.
     #[inline]
     pub fn is_barred(&self) -> bool {
         !self.barriers.is_empty()
     }
 
-    /// The place that the append-only file has to reach before more may leave, if the first barrier waits for that.
+    /// The stream position that the append-only file has to reach before more may be sent, if the first barrier waits
+    /// for that.
     #[inline]
     pub fn barrier(&self) -> Option<u64> {
         if let Until::OnDisk(place) = self.barriers.front()?.until { Some(place) } else { None }
     }
 
-    /// What the first barrier waits for otherwise.
+    /// The in-sync hold that the first barrier waits for, if any.
     pub fn hold(&mut self) -> Option<&mut Hold> {
         if let Until::Kept(hold, _) = &mut self.barriers.front_mut()?.until { Some(hold) } else { None }
     }
@@ -269,7 +274,7 @@ impl Replies {
         }
     }
 
-    /// Puts errors in the place of the replies behind position `from`.
+    /// Replaces the replies from position `from` on by errors.
     fn fail(&mut self, from: usize) {
         let count: usize = self.barriers.iter_mut().filter_map(Barrier::count).map(|count| *count).sum();
         let is_handed_over = self.hold().is_some_and(|hold| hold.is_handed_over());
@@ -281,7 +286,7 @@ impl Replies {
         self.last_bytes.get_or_insert(self.reply.buf.len() - self.sent);
     }
 
-    /// Something is missing at place `at` of the writer's buffer: what stands behind it waits. `in_reply` says whether the reply
+    /// Opens a hole at offset `at` of the writer's buffer: the bytes after it wait. `in_reply` says whether the reply
     /// has begun before it.
     pub fn hold_back(&mut self, at: usize, in_reply: bool) {
         let bytes = self.reply.buf[at..].to_vec();
@@ -289,7 +294,7 @@ impl Replies {
         self.held = Some(Held { bytes, start: at, released: 0, in_reply });
     }
 
-    /// Lets go what stands before the next hole, at place `at` of the buffer as the engine wrote it.
+    /// Releases the bytes before the next hole, which is at offset `at` of the buffer as the engine wrote it.
     pub fn release_until(&mut self, at: usize) {
         if let Some(held) = &mut self.held {
             let end = at - held.start;
@@ -303,7 +308,7 @@ impl Replies {
         self.reply.buf.extend_from_slice(bytes);
     }
 
-    /// All holes are filled.
+    /// Releases all remaining output, once all holes are filled.
     pub fn release(&mut self) {
         if let Some(held) = self.held.take() {
             self.reply.buf.extend_from_slice(&held.bytes[held.released..]);

@@ -8,11 +8,11 @@ use tokio::time::sleep;
 
 use super::{Connection, Socket};
 
-/// So often a connection with spare room looks how much its client has sent.
+/// The interval at which a connection with spare room checks how much its client has sent.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 impl<S: Socket> Connection<S> {
-    /// The connection is about to wait.
+    /// Gives back unneeded memory when the connection is about to wait.
     pub(super) fn poll_rest(&mut self, cx: &mut Context<'_>) {
         let Some(work) = &mut self.work else { return };
         while work.input.has_spare_room() {

@@ -1,4 +1,5 @@
-//! A connection's way to its socket: barriers are lifted, what may leave is written, and a client that does not read is judged.
+//! A connection's sending side: lifts barriers, writes the sendable output, and checks a client that does not read
+//! against its limit.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -12,11 +13,11 @@ use crate::clock;
 use crate::connection::outbox::{Close, Overrun, Verdict};
 use crate::connection::workspace::READ_BYTES;
 
-/// A client that is to be closed may take so long for the next bytes of its last replies.
+/// The timeout for a closing client to read the next bytes of its last replies.
 const LAST_REPLIES: Duration = Duration::from_secs(10);
 
 impl<S: Socket> Connection<S> {
-    /// Lets go the replies whose writes are safe, and asks to be woken for the next.
+    /// Releases the replies whose writes are safe, and asks to be woken for the next.
     pub(super) fn poll_barriers(&mut self, cx: &mut Context<'_>) {
         let Some(work) = &mut self.work else { return };
         let on_disk = &self.client.shared.on_disk;
@@ -37,7 +38,7 @@ impl<S: Socket> Connection<S> {
         self.work.as_ref().is_some_and(|work| work.replies.has_failed())
     }
 
-    /// Sends what is left, for as long as the client goes on taking it.
+    /// Sends the remaining output, for as long as the client keeps reading it.
     pub(super) async fn finish(&mut self) {
         self.closing = true;
         self.input_ended = true;
@@ -56,23 +57,23 @@ impl<S: Socket> Connection<S> {
         self.work.as_ref().map_or(0, |work| work.replies.waiting())
     }
 
-    /// Bytes among them that a barrier holds back.
+    /// The pending bytes that a barrier holds back.
     pub(super) fn behind_barrier(&self) -> usize {
         self.work.as_ref().map_or(0, |work| work.replies.behind_barrier())
     }
 
-    /// Whether there are bytes that may leave now.
+    /// Whether there are bytes that may be sent now.
     pub(super) fn has_output(&self) -> bool {
         self.work.as_ref().is_some_and(|work| !work.replies.sendable().is_empty())
     }
 
-    /// Writes what it can without waiting.
+    /// Writes as much output as it can without waiting.
     pub(super) fn send(&mut self) {
         // `wait` polls again with the task's own waker.
         let _ = self.poll_write(&mut Context::from_waker(std::task::Waker::noop()));
     }
 
-    /// Writes what may leave; pending while there is more of it than the socket takes.
+    /// Writes the sendable output; pending while there is more of it than the socket takes.
     pub(super) fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(work) = &mut self.work else { return Poll::Ready(()) };
         let replies = &mut work.replies;
@@ -105,7 +106,8 @@ impl<S: Socket> Connection<S> {
         if unsent != self.unsent {
             self.unsent = unsent;
             self.outbox.set_unsent(unsent);
-            // CLIENT LIST and INFO would show the old figure until the client's next command.
+            // Update the session now, or CLIENT LIST and INFO would show the old figure until the client's next
+            // command.
             let mut core = self.client.shared.visit();
             if let Some(session) = core.engine.clients.sessions.get_mut(self.client.id) {
                 let Buffers { input, input_free, .. } = session.buffers;
@@ -116,7 +118,7 @@ impl<S: Socket> Connection<S> {
         result
     }
 
-    /// Ready when more has waited, or for longer, than `client-output-buffer-limit` allows.
+    /// Ready when the pending output is larger, or has waited for longer, than `client-output-buffer-limit` allows.
     pub(super) fn poll_output_timeout(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let now_ms = clock::unix_ms();
         if self.overrun.judge(self.unsent, &self.limit, now_ms) == Verdict::TooMuch {

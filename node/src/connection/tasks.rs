@@ -1,4 +1,4 @@
-//! Carries out what a command asked of the outside, and answers in its place.
+//! Carries out the tasks that commands have requested of the driver, and writes their replies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,8 +24,8 @@ impl Shared {
                 reply.error(&format!("ERR SIGSEGV did not end the process: {outcome:?}"));
             }
             Task::Freeze { us } => {
-                // Everything stands still: the lock keeps the commands away, and the control
-                // thread waits for the lock as soon as it looks at the engine.
+                // The whole node stops: the lock keeps the commands away, and the control thread waits for the lock as
+                // soon as it needs the engine.
                 let _core = self.lock();
                 let _bus = self.cluster.as_ref().map(|bus| bus.freeze());
                 std::thread::sleep(Duration::from_micros(us));
@@ -38,7 +38,7 @@ impl Shared {
             },
             Task::SaveFlushed => {
                 let shared = self.clone();
-                // If this one fails, or finds a cut in progress, the save stays scheduled.
+                // If this save fails, or finds a snapshot in progress, it stays scheduled.
                 let _ = blocking(move || shared.save(true)).await;
             }
             Task::Bgsave { schedule } => match self.background_save() {
@@ -132,7 +132,7 @@ impl Shared {
         blocking(move || shared.save(false)).await
     }
 
-    /// Waits until a pause or a hold ends: the command of `client` may be let through then.
+    /// Waits until a pause or a hold ends, after which the command of `client` may be able to run.
     pub async fn pause_over(&self, client: ClientId) {
         let ended = self.unpaused.notified();
         let now_ms = clock::unix_ms();
@@ -146,12 +146,12 @@ impl Shared {
         };
         let Some(end_ms) = end_ms else { return };
         let left = Duration::from_millis((end_ms - now_ms) as u64);
-        // A pause without end is ended by somebody.
+        // A pause without an end time is ended explicitly, which wakes this wait.
         let _ = tokio::time::timeout(left, ended).await;
     }
 }
 
-/// Carries out on a thread of the pool what may block.
+/// Runs blocking work on a thread of the pool.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result,

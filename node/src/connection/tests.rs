@@ -15,7 +15,7 @@ use super::*;
 use crate::shared::MOST_OWNERS;
 use crate::testing::Stage;
 
-/// No test waits for longer.
+/// The timeout for any wait in these tests.
 const LIMIT: Duration = Duration::from_secs(20);
 
 /// A node whose ACL LOAD lasts until the test lets it go on: its file is a pipe.
@@ -51,7 +51,7 @@ async fn ends(served: JoinHandle<()>) {
     within(served).await.expect("no panic");
 }
 
-/// Reads until `text` has come, and nothing else.
+/// Reads until `text` has come, and asserts that nothing else has.
 async fn reads(client: &mut UnixStream, text: &str) {
     let mut seen = vec![0; text.len()];
     within(client.read_exact(&mut seen)).await.expect("the connection stands");
@@ -190,7 +190,7 @@ async fn more_replies_at_once_than_the_limit_end_a_normal_client() {
     stage.run(&format!("SET k {}", "x".repeat(60_000)));
     client.write_all(b"GET k\r\n").await.unwrap();
     reads(&mut client, "$60000\r\n").await;
-    // Together they are too much, although one is not.
+    // These replies together exceed the limit, although one alone does not.
     let _ = client.write_all(&b"GET k\r\n".repeat(50)).await;
     ends(served).await;
 }
@@ -293,7 +293,7 @@ async fn an_idle_connection_holds_no_buffers() {
     assert!(bytes <= 288, "the task of a connection takes {bytes} bytes");
 }
 
-/// Executes what the client has sent, whose replies then wait for `place` to be on disk.
+/// Executes the client's input, whose replies then wait for `place` to be on disk.
 async fn execute_until_on_disk(connection: &mut Connection<UnixStream>, place: u64) {
     assert!(matches!(connection.wait(READ_BYTES, usize::MAX).await, Event::Read));
     let first = connection.work.as_ref().expect("there is input").replies.position();
@@ -419,7 +419,7 @@ async fn answers_events_and_invalidations_wait_for_the_disk_as_replies_do() {
         ),
         ("HELLO 3\r\nCLIENT TRACKING on BCAST", "SET k v", ">2\r\n$10\r\ninvalidate\r\n"),
     ] {
-        // No thread syncs the file: the test is the disk.
+        // No thread syncs the file: the test plays the disk.
         let dir = tempfile::tempdir().expect("a folder");
         let config = Config { dir: dir.path().into(), appendonly: true, ..Config::default() };
         let stage = Stage::new(config);
@@ -488,7 +488,7 @@ async fn the_limit_of_input_holds_in_a_wait_for_keys() {
     ends(served).await;
 }
 
-/// The bytes that CLIENT LIST shows as a client's buffer for input.
+/// The size of a client's input buffer, as CLIENT LIST shows it.
 fn input_buffer(stage: &Stage, id: u64) -> usize {
     let buffers = stage.shared.visit().engine.clients.sessions.get(id).expect("it is connected").buffers;
     buffers.input + buffers.input_free

@@ -7,7 +7,7 @@ use super::worker::others_ready;
 /// With fewer other connections ready, going through the queue twice costs more than it spares.
 const LEAST_OTHERS: usize = 3;
 
-/// A connection has executed. Returns whether it is to let the others execute before it writes.
+/// Called after a connection has executed. Returns whether it should let the others execute before it writes.
 pub fn answers_later() -> bool {
     others_ready() >= LEAST_OTHERS
 }

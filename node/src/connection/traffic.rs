@@ -1,11 +1,11 @@
-//! What a connection has read and written since it last had the engine's lock.
+//! The bytes that a connection has read and written since it last had the engine's lock.
 //!
 //! INFO's counters are the engine's. Each connection adds to them when it takes the lock for its commands anyway, so that
 //! counting costs a request neither a lock nor an atomic operation.
 
 use redoubt_engine::stats::Stats;
 
-/// A subscriber runs no commands: it takes the lock for this alone, once it was sent so much.
+/// A subscriber runs no commands, so it takes the lock just to update the counters once it was sent this many bytes.
 const UNCOUNTED_BYTES: u64 = 64 * 1024;
 
 /// One connection's traffic that is not counted yet.
@@ -18,26 +18,26 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// A read brought `n` bytes.
+    /// Counts a read of `n` bytes.
     #[inline]
     pub fn read(&mut self, n: usize) {
         self.input_bytes += n as u64;
         self.reads += 1;
     }
 
-    /// A write took `n` bytes.
+    /// Counts a write of `n` bytes.
     #[inline]
     pub fn written(&mut self, n: usize) {
         self.output_bytes += n as u64;
         self.writes += 1;
     }
 
-    /// Whether so much has been sent that the counters should know.
+    /// Whether enough has been sent that INFO's counters should be updated.
     pub fn is_overdue(&self) -> bool {
         self.output_bytes >= UNCOUNTED_BYTES
     }
 
-    /// Adds it to the counters.
+    /// Adds the uncounted traffic to INFO's counters.
     #[inline]
     pub fn count(&mut self, stats: &mut Stats) {
         stats.net_input_bytes += self.input_bytes;

@@ -10,7 +10,7 @@ use crate::clock;
 use crate::shared::Shared;
 
 impl Shared {
-    /// Replies when what was written is where it is to be, or the time is over.
+    /// Replies when the client's writes have been acknowledged as requested, or at the timeout.
     pub async fn wait_for_replicas(&self, wait: Wait, reply: &mut Reply) {
         let start_ms = clock::monotonic_ms();
         loop {

@@ -1,7 +1,8 @@
-//! What a connection waits for besides its client: tasks that fill holes in replies, the end of a pause, keys, the disk.
+//! A connection's waits for things other than its client: tasks that fill holes in replies, the end of a pause, keys,
+//! the disk.
 //!
-//! All of it goes through `while_waiting`: meanwhile the connection takes what the client sends, sends what it is to get, and
-//! notices its end.
+//! All of them go through `while_waiting`: meanwhile the connection reads the client's input, sends its output, and
+//! notices a disconnect.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -18,19 +19,19 @@ use crate::clock;
 use crate::connection::outbox::Close;
 use crate::connection::workspace::READ_BYTES;
 
-/// What ended the wait for something else than the client.
+/// The event that interrupted a connection's wait for something other than its client.
 enum Interrupt {
-    /// The client is gone, or sends nothing more.
+    /// The client is gone, or has ended its input.
     InputEnded,
-    /// CLIENT KILL and the like.
+    /// The client was closed by CLIENT KILL or the like.
     Killed,
-    /// CLIENT UNBLOCK.
+    /// CLIENT UNBLOCK has ended the wait.
     Unblock(Unblock),
-    /// The reply has come that ends a wait for keys.
+    /// The reply that ends a wait for keys has arrived.
     Answer,
 }
 
-/// Lets so many ms pass, or never ends.
+/// Sleeps for `ms` milliseconds, or for ever if it is `None`.
 async fn pass(ms: Option<u64>) {
     match ms {
         Some(ms) => sleep(Duration::from_millis(ms)).await,
@@ -39,8 +40,8 @@ async fn pass(ms: Option<u64>) {
 }
 
 impl<S: Socket> Connection<S> {
-    /// Carries the tasks out in order, and puts what they answer into their places. What stands
-    /// before a hole is final and goes out first. Returns whether the connection goes on.
+    /// Carries the tasks out in order, and fills their holes with the results. Output before a hole is final and is
+    /// sent first. Returns whether the connection stays open.
     pub(super) async fn fill(&mut self, holes: Holes) -> bool {
         let Holes { list, in_reply, silent, is_held } = holes;
         let mut killed = false;
@@ -62,7 +63,7 @@ impl<S: Socket> Connection<S> {
             let bytes = match (self.while_waiting(done.as_mut(), AHEAD_BYTES).await, ends_early) {
                 (Ok(bytes), _) => bytes,
                 (Err(Interrupt::Unblock(Unblock::Timeout)), Some(wait)) => {
-                    // Its time is over in the next moment.
+                    // Repeat the wait with a timeout that expires at once.
                     let task = Task::Wait(Wait { timeout_ms: 1, ..wait });
                     shared.perform(self.client.id, task, protocol).await
                 }
@@ -75,7 +76,7 @@ impl<S: Socket> Connection<S> {
                 (Err(interrupt), None) => {
                     if matches!(interrupt, Interrupt::Killed) && !killed {
                         killed = true;
-                        // The client sees its end now, although the work goes on.
+                        // Close the socket now, although the task keeps running.
                         let _ = SockRef::from(&self.socket.as_fd()).shutdown(std::net::Shutdown::Both);
                     }
                     done.await
@@ -95,7 +96,8 @@ impl<S: Socket> Connection<S> {
         !killed && self.wait_is_over()
     }
 
-    /// Waits until what holds the client's next command back may let it go. Returns whether the client is still there.
+    /// Waits until the pause or hold on the client's next command may have ended. Returns whether the client is still
+    /// there.
     pub(super) async fn sit_out_pause(&mut self) -> bool {
         let shared = self.client.shared.clone();
         let client = self.client.id;
@@ -112,21 +114,22 @@ impl<S: Socket> Connection<S> {
         }
     }
 
-    /// Waits until the engine has answered a command that waits for keys: since there was something for it, its time was over, or
-    /// somebody ended its wait. Returns whether the client is still there.
+    /// Waits until the engine has answered a command that is blocked on keys: it was served, timed out, or was
+    /// unblocked. Returns whether the client is still there.
     pub(super) async fn wait_for_answer(&mut self, deadline_ms: Option<i64>) -> bool {
         let left_ms = deadline_ms.map(|deadline_ms| (deadline_ms - clock::unix_ms()).max(0) as u64);
         let mut over = Box::pin(pass(left_ms));
         loop {
-            // The client's end comes behind all that it has sent. Unless that is noticed, an element goes to nobody.
+            // Read without limit: a disconnect shows only after all of the client's input, and if it goes unnoticed a
+            // popped element is lost.
             match self.while_waiting(over.as_mut(), usize::MAX).await {
-                // The script may still push to the key.
+                // Do not time out during a busy script, which may still push to the key.
                 Ok(()) if self.client.shared.busy_script.is_open() => over.set(pass(Some(100))),
                 Ok(()) => {
                     let mut core = self.client.shared.lock();
                     core.engine.end_wait(self.client.id, Unblock::Timeout);
                     let _ = self.client.shared.deliver(&mut core);
-                    // Its answer is on the way now, whoever was first.
+                    // The command's reply is on its way now, whether it timed out or was served first.
                     over.set(pass(None));
                 }
                 Err(Interrupt::Answer) => return self.wait_is_over(),
@@ -136,7 +139,7 @@ impl<S: Socket> Connection<S> {
         }
     }
 
-    /// Waits until the first barrier may be lifted. Returns whether the connection goes on.
+    /// Waits until the first barrier may be lifted. Returns whether the connection stays open.
     pub(super) async fn wait_for_barrier(&mut self) -> bool {
         let Some(work) = &mut self.work else { return true };
         let shared = self.client.shared.clone();
@@ -151,7 +154,7 @@ impl<S: Socket> Connection<S> {
                 Ok(()) => return true,
                 Err(Interrupt::Unblock(_) | Interrupt::Answer) => {}
                 Err(Interrupt::Killed) => return false,
-                // What was sent is carried out all the same, when there is room for its replies.
+                // The client's commands are still carried out, once there is room for their replies.
                 Err(Interrupt::InputEnded) => {
                     over.await;
                     return true;
@@ -160,7 +163,8 @@ impl<S: Socket> Connection<S> {
         }
     }
 
-    /// Waits for something else than this client, and meanwhile takes what it sends, sends what it is to get, and notices its end.
+    /// Waits for something other than this client, and meanwhile reads its input, sends its output, and notices a
+    /// disconnect.
     async fn while_waiting<T>(
         &mut self,
         mut what: Pin<&mut impl Future<Output = T>>,
@@ -168,7 +172,7 @@ impl<S: Socket> Connection<S> {
     ) -> Result<T, Interrupt> {
         loop {
             tokio::select! {
-                // What was asked for begins in any case.
+                // Poll the awaited work first, so that it begins in any case.
                 biased;
                 value = &mut what => return Ok(value),
                 event = self.wait(READ_BYTES, ahead_bytes) => match event {
@@ -198,7 +202,7 @@ impl<S: Socket> Connection<S> {
         is_over
     }
 
-    /// The client waits no longer, and is not idle since it did. Returns whether it still has its place.
+    /// Marks the client as no longer blocked, and resets its idle time. Returns whether it is still registered.
     fn wait_is_over(&mut self) -> bool {
         let mut core = self.client.shared.visit();
         let Some(session) = core.engine.clients.sessions.get_mut(self.client.id) else { return false };

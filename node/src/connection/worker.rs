@@ -24,7 +24,7 @@ pub struct Workers {
 }
 
 impl Workers {
-    /// Starts `count` threads. What goes wrong on any thread is in the log from then on.
+    /// Starts `count` threads. From then on, panics on any thread are logged.
     pub fn start(count: usize) -> io::Result<Workers> {
         fault::log_panics();
         let mut handles = Vec::with_capacity(count);
@@ -60,7 +60,7 @@ pub fn current() -> Option<Handle> {
     Handle::try_current().ok().filter(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
 }
 
-/// Does what may take long. On a worker, its other connections go on meanwhile on another thread.
+/// Runs work that may take long. On a worker, its other connections continue meanwhile on another thread.
 pub fn step_aside<T>(work: impl FnOnce() -> T) -> T {
     if current().is_some() { tokio::task::block_in_place(work) } else { work() }
 }
@@ -72,7 +72,7 @@ thread_local! {
     static READY: Cell<usize> = const { Cell::new(0) };
 }
 
-/// A task's waker that notes its use.
+/// A task's waker that records when it is used.
 struct Noting(Waker);
 
 impl Wake for Noting {
@@ -87,8 +87,9 @@ impl Wake for Noting {
     }
 }
 
-/// Has the whole `work` of a task run in the order in which tasks are woken, so that commands of different clients run as they
-/// arrived. A multi-thread runtime lets the task that was woken last go first; that task goes to the end of the queue here.
+/// Makes the whole `work` of a task run in the order in which tasks are woken, so that commands of different clients
+/// run as they arrived. A multi-thread runtime lets the task that was woken last go first; that task goes to the end of
+/// the queue here.
 pub fn in_order<F: Future>(mut work: Pin<&mut F>) -> impl Future<Output = F::Output> {
     let mut own = None;
     poll_fn(move |cx| {
@@ -110,7 +111,7 @@ pub fn others_ready() -> usize {
     READY.get()
 }
 
-/// Lets the tasks go first that are ready now. Unlike `yield_now` it does not ask the kernel for more.
+/// Yields to the tasks that are ready now. Unlike `yield_now` it does not ask the kernel for more.
 pub async fn queue_again() {
     let mut has_queued = false;
     poll_fn(|cx| {

@@ -1,4 +1,4 @@
-//! What a connection works with while it has something to do: input, the parser, and output.
+//! A connection's working state while it has something to do: input, the parser, and output.
 //!
 //! Thousands of connections are idle most of the time. Each takes a workspace when it looks for something to do, and gives
 //! it back when there is nothing: a worker's connections share a few, whose memory the processor still has in its cache. A
@@ -15,11 +15,11 @@ use super::input::Input;
 use super::replies::Replies;
 use crate::persistence::watermark::Ticket;
 
-/// The least room a read offers.
+/// The minimum buffer space that a read offers.
 pub const READ_BYTES: usize = 16 * 1024;
-/// Buffers above this are given back when they are empty.
+/// Buffers larger than this are freed when they are empty.
 pub const KEEP_BYTES: usize = 64 * 1024;
-/// So many unused workspaces a thread keeps: of any size, and of those that have served little.
+/// The number of unused workspaces that a thread keeps: of any size, and small ones.
 const KEPT: usize = 16;
 const KEPT_SMALL: usize = 128;
 const SMALL_BYTES: usize = 8 * 1024;
@@ -35,7 +35,7 @@ pub fn spare_bytes() -> usize {
 }
 
 thread_local! {
-    // A pool of boxes: what moves between it and the connections is a pointer.
+    // A pool of boxes, so that only a pointer moves between it and the connections.
     #[expect(clippy::vec_box)]
     static UNUSED: RefCell<Vec<Box<Workspace>>> = const { RefCell::new(Vec::new()) };
 }
@@ -43,15 +43,15 @@ thread_local! {
 /// Input, parser and output of one connection.
 #[derive(Debug, Default)]
 pub struct Workspace {
-    /// What arrived and is not executed.
+    /// The input that has arrived and is not executed.
     pub input: Input,
     /// Requests that are parsed and not executed.
     pub pipeline: Pipeline,
-    /// What is to be sent.
+    /// The output that is to be sent.
     pub replies: Replies,
-    /// The connection's place among those who wait for the disk, while replies do.
+    /// The connection's entry among the waiters for the disk, while its replies wait.
     pub disk: Ticket,
-    /// Runs out when it is time to look whether the client still uses its room for input.
+    /// The timer for the next check whether the client still uses its room for input.
     pub rest: Option<Pin<Box<Sleep>>>,
     /// The workspace's share of [`spare_bytes`] while it is unused.
     spare: Option<Spare>,
@@ -75,14 +75,14 @@ impl Drop for Spare {
 }
 
 impl Workspace {
-    /// An empty one, used before if possible.
+    /// Takes an empty workspace, a reused one if possible.
     pub fn take() -> Box<Workspace> {
         let mut workspace = UNUSED.with_borrow_mut(Vec::pop).unwrap_or_default();
         workspace.spare = None;
         workspace
     }
 
-    /// Whether its connection can do without it.
+    /// Whether the connection can do without this workspace.
     pub fn is_idle(&self) -> bool {
         self.input.pending().is_empty()
             && !self.input.is_owned()
@@ -90,7 +90,7 @@ impl Workspace {
             && self.replies.is_empty()
     }
 
-    /// Gives it to the next connection of this thread that needs one.
+    /// Returns the workspace to this thread's pool, for the next connection that needs one.
     pub fn give_back(mut self: Box<Self>) {
         debug_assert!(self.is_idle(), "what is left belongs to its connection");
         let bytes = self.input.capacity() + self.replies.capacity() + self.pipeline.memory_usage();

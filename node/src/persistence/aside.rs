@@ -1,8 +1,9 @@
-//! What is replaced is set aside, since it may be the last copy.
+//! Data and files that are replaced are set aside, since they may be the last copy.
 //!
-//! - *Data in memory* that make way for an unrelated or shorter history, or go with the CLUSTER RESET of a replica, are written to
-//!   `dump.rdb.aside`. The engine hands them over whole ([`Engine::give_up_data`]), so the file has the last state, whatever the node's
-//!   own files hold. Those are not replaced before it is complete. One generation is kept.
+//! - *Data in memory* that make way for an unrelated or shorter history, or are removed by the CLUSTER RESET of a
+//!   replica, are written to `dump.rdb.aside`. The engine hands them over whole ([`Engine::give_up_data`]), so the file
+//!   has the last state, whatever the node's own files hold. Those are not replaced before it is complete. One
+//!   generation is kept.
 //! - *Files* that the node has neither loaded nor written get a second name before they are replaced (`aside/files.rs`).
 //!
 //! A failure here is logged and stops nothing: a replica that cannot follow its master is no help either.
@@ -32,19 +33,20 @@ use crate::clock;
 use crate::fault::Vital;
 use crate::shared::{Core, Shared};
 
-/// How often the node looks whether the file that INFO shows is still there.
+/// How often the node checks whether the set-aside file that INFO shows still exists.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// What the driver knows of data that are being set aside, and of its own files.
+/// The driver's state for data that are being set aside, and its record of its own files.
 #[derive(Debug, Default)]
 pub struct Aside {
     queue: Arc<Queue>,
     known: Mutex<files::Known>,
-    /// The id of the history that the files still hold, after the data in memory went for a snapshot that was not loaded to its end.
+    /// The id of the history that only the files still hold, after the data in memory were dropped for a snapshot that
+    /// was not loaded to its end.
     pub(crate) only_in_files: Mutex<Option<String>>,
 }
 
-/// Datasets are written one after the other, in the order in which they were given up.
+/// The queue of datasets to set aside. They are written one after the other, in the order in which they were given up.
 #[derive(Debug, Default)]
 struct Queue {
     counts: Mutex<Counts>,
@@ -58,7 +60,7 @@ struct Counts {
 }
 
 impl Queue {
-    /// Blocks until so many datasets have been dealt with.
+    /// Blocks until `done` datasets have been dealt with.
     fn wait_for(&self, done: u64) {
         let mut counts = self.counts.lock();
         self.advanced.wait_while(&mut counts, |counts| counts.done < done);
@@ -81,12 +83,12 @@ impl Aside {
     }
 }
 
-/// The name of the file in `dir`.
+/// The name of the set-aside file in `dir`.
 fn file_name(config: &Config) -> String {
     format!("{}.aside", config.dbfilename)
 }
 
-/// Why this node keeps no data that it gives up, if it keeps none.
+/// The reason why this node does not set data aside, if it does not.
 pub(crate) fn why_off(config: &Config) -> Option<&'static str> {
     if !config.set_aside_replaced_data {
         Some("set-aside-replaced-data is no")
@@ -100,7 +102,7 @@ pub(crate) fn why_off(config: &Config) -> Option<&'static str> {
 impl Shared {
     /// Writes data that the engine has given up to disk, in a thread of their own, which frees them as well.
     pub(crate) fn set_aside(&self, core: &mut Core, data: Box<Replaced>) {
-        // A cut in progress has lost the keys that it had not reached.
+        // Call off a snapshot in progress: it has lost the keys that it had not reached.
         core.call_off_save();
         let config = &core.engine.settings.config;
         let figures = core.engine.figures.facts.persistence.aside.clone();
@@ -156,13 +158,13 @@ impl Shared {
     pub(crate) fn prepare_to_replace_files(&self) {
         self.aside.wait();
         let core = self.lock();
-        // A replica that was promoted after a load had failed would save next to nothing over them.
+        // A replica that was promoted after a failed load would save almost nothing over its files, so keep them.
         if core.engine.dataset.loading == Loading::No && self.aside.only_in_files.lock().take().is_some() {
             self.aside.disown_files();
         }
     }
 
-    /// Has INFO show what an earlier run has set aside.
+    /// Makes INFO show the file that an earlier run has set aside.
     pub(crate) fn find_aside(&self) {
         let (figures, path) = {
             let engine = &self.lock().engine;
@@ -175,7 +177,7 @@ impl Shared {
     }
 }
 
-/// A dataset and where it goes.
+/// A dataset to set aside, and its destination.
 struct Job {
     data: Box<Replaced>,
     dir: PathBuf,
@@ -184,12 +186,14 @@ struct Job {
 }
 
 impl Job {
-    /// Returns the size of the file in bytes. After an error the generation before is still there.
+    /// Writes the dataset, and returns the size of the file in bytes. After an error the previous generation is still
+    /// there.
     fn write(self) -> Result<u64, RdbError> {
-        // A save may be under way beside this. What a kill leaves under this name is cleared as well (`leftovers.rs`).
+        // Use a separate name, since a save may be running too. A file that a kill leaves under this name is cleared as
+        // well (`leftovers.rs`).
         let temporary = format!("temp-0.{}.rdb", std::process::id());
         let mut file = RdbFileWriter::create_as(&self.dir, &temporary, &FileOptions::default())?;
-        // Without a place in a history, no node that starts from the file tries to continue one.
+        // Write no replication id and offset, so that no node that starts from the file tries to continue a history.
         self.data.encode(&self.options, &preamble(None, clock::unix_ms()), &mut |chunk| file.write(chunk))?;
         file.finish(&self.name)
     }
@@ -200,17 +204,17 @@ fn look(path: &Path) -> Option<AsideFile> {
     Some(AsideFile { path: path.to_path_buf(), time_s: found.mtime(), bytes: found.len() })
 }
 
-/// Has INFO show the file, if it is there, until somebody removes it.
+/// Makes INFO show the set-aside file, if it exists, until somebody removes it.
 fn show(figures: &Arc<Mutex<AsideFigures>>, path: &Path) {
     let Some(file) = look(path) else { return };
     if figures.lock().file.replace(file).is_none() {
         let figures = Arc::downgrade(figures);
-        // Without a thread INFO goes on showing the file.
+        // If the thread cannot start, INFO just keeps showing the file.
         let _ = std::thread::Builder::new().name("aside-watch".into()).spawn(move || watch(&figures));
     }
 }
 
-/// INFO runs under the engine's lock, and must not wait for a disk itself.
+/// Watches for the file's removal on a thread, since INFO runs under the engine's lock and must not wait for a disk.
 fn watch(figures: &Weak<Mutex<AsideFigures>>) {
     while let Some(figures) = figures.upgrade() {
         let shown = figures.lock().file.clone();

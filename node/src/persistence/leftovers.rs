@@ -1,9 +1,9 @@
 //! Clears what a killed process left behind: snapshots (`temp-<pid>.rdb`, `temp-<seconds>.<pid>.rdb`) and rewritten
-//! configurations (`.rewrite-*.tmp`) that never came to their place.
+//! configurations (`.rewrite-*.tmp`) that were never renamed into place.
 //!
-//! Other nodes and Sentinels may be at work in the same folders, so a file goes only if it is this user's and nobody
-//! writes it any more. A snapshot's name tells whose it is, and its writer has it locked. A rewritten configuration has
-//! neither name nor lock, but is written within moments: one that is a minute old is dead.
+//! Other nodes and Sentinels may be at work in the same folders, so a file is removed only if it is this user's and
+//! nobody writes it any more. A snapshot's name tells whose it is, and its writer has it locked. A rewritten
+//! configuration has neither name nor lock, but is written within moments: one that is a minute old is dead.
 
 use std::fs::{self, DirEntry, File};
 use std::io;
@@ -19,11 +19,11 @@ use redoubt_engine::config::Config;
 use redoubt_persist::rdb::is_being_written;
 use redoubt_wire::notice;
 
-/// A rewritten configuration that is older than this never comes to its place.
+/// A temporary configuration file older than this will never be renamed into place.
 const REWRITE_DEAD: Duration = Duration::from_secs(60);
 
-/// Clears snapshots that never became the RDB file or a base. To be called before this process writes any: a file of its own
-/// number is then a predecessor's, since in a container every start has the same.
+/// Clears snapshots that never became the RDB file or a base. To be called before this process writes any: a file with
+/// its own pid is then a predecessor's, since in a container every start has the same pid.
 pub fn clear_snapshots(config: &Config) {
     for folder in [&config.dir, &config.dir.join(&config.appenddirname)] {
         clear(folder, |entry| {
@@ -33,7 +33,7 @@ pub fn clear_snapshots(config: &Config) {
     }
 }
 
-/// Clears rewritten configurations that never came to their place: now, and once more when those that are too young
+/// Clears rewritten configurations that were never renamed into place: now, and once more when those that are too young
 /// to be called dead are old enough.
 pub async fn clear_rewrites(config: Config, config_file: Option<PathBuf>) {
     for pause in [Duration::ZERO, REWRITE_DEAD + Duration::from_secs(1)] {
@@ -43,7 +43,7 @@ pub async fn clear_rewrites(config: Config, config_file: Option<PathBuf>) {
         folders.extend(
             files.iter().flatten().filter_map(|file| file.parent()).map(|folder| config.dir.join(folder)),
         );
-        // A fault in there is in the log, and harms nobody.
+        // A panic in this task is logged, and harms nobody.
         let _ = tokio::task::spawn_blocking(move || {
             folders.iter().for_each(|folder| clear(folder, is_dead_rewrite));
         })
@@ -56,7 +56,7 @@ fn clear(folder: &Path, is_dead: impl Fn(&DirEntry) -> bool) {
     let is_ours = |entry: &DirEntry| {
         entry.metadata().is_ok_and(|found| found.is_file() && found.uid() == Uid::effective().as_raw())
     };
-    // A folder that cannot be listed is none that this program could write to.
+    // If the folder cannot be listed, this program could not have written to it either.
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         if is_dead(&entry) && is_ours(&entry) && fs::remove_file(entry.path()).is_ok() {
             notice!("Removed {}, which a killed process left behind", entry.path().display());
@@ -71,7 +71,7 @@ fn is_dead_rewrite(entry: &DirEntry) -> bool {
     name.starts_with(b".rewrite-") && name.ends_with(b".tmp") && age().is_ok_and(|age| age > REWRITE_DEAD)
 }
 
-/// The process that writes a snapshot under this name.
+/// The pid of the process that writes a snapshot under this name.
 fn snapshot_writer(name: &str) -> Option<i32> {
     let numbers = name.strip_prefix("temp-")?.strip_suffix(".rdb")?;
     let (seconds, pid) = numbers.split_once('.').unwrap_or(("0", numbers));
@@ -79,7 +79,7 @@ fn snapshot_writer(name: &str) -> Option<i32> {
     if is_number(seconds) && is_number(pid) { pid.parse().ok().filter(|&pid| pid > 0) } else { None }
 }
 
-/// Whether there is no other process of this number.
+/// Whether there is no other process with this pid.
 fn is_gone(pid: i32) -> bool {
     pid == std::process::id() as i32 || kill(Pid::from_raw(pid), None) == Err(Errno::ESRCH)
 }
@@ -103,7 +103,7 @@ mod tests {
     fn only_dead_files_of_our_own_are_cleared() {
         let dir = tempfile::tempdir().unwrap();
         let make = |name: &str| File::create(dir.path().join(name)).unwrap();
-        // No process has a number beyond the system's limit of 2^22.
+        // No process has a pid beyond the system's limit of 2^22.
         let dead = 1 << 23;
         let (ours, parent) = (std::process::id(), nix::unistd::getppid());
         make(&format!("temp-{dead}.rdb"));

@@ -1,8 +1,8 @@
-//! Loading the dataset: what the node starts with, and what a master sends.
+//! Loading the dataset: the node's own files at the start, and a master's snapshot.
 //!
-//! A thread ahead of the engine reads and checks an RDB (`persist/rdb/load.rs`); here its items are put in, a bounded number
-//! under each lock, so that clients are answered meanwhile and INFO shows the progress. `load/aof.rs` does the same with the
-//! commands of an append-only file.
+//! A thread ahead of the engine reads and checks an RDB (`crates/persist/src/rdb/load.rs`); here its items are
+//! inserted, a bounded number under each lock, so that clients are answered meanwhile and INFO shows the progress.
+//! `load/aof.rs` does the same with the commands of an append-only file.
 
 mod aof;
 
@@ -26,15 +26,15 @@ use super::save::rdb_file;
 use crate::clock;
 use crate::shared::{Core, Shared};
 
-/// A file's word on how many keys it has counts as far as it has so many bytes for each.
+/// A file's announced key count is trusted only as far as the file has this many bytes for each key.
 const LEAST_KEY_BYTES: u64 = 8;
-/// Room for so many keys is made in one turn.
+/// The number of keys for which a table grows each time the lock is held.
 const KEYS_PER_TURN: usize = 16 * 1024;
 
-/// How often the log tells how far a long load has come.
+/// How often the progress of a long load is logged.
 const REPORT_EVERY: Duration = Duration::from_secs(5);
 
-/// The directives of reading.
+/// The options for reading an RDB, from the configuration.
 pub fn read_options(core: &Core) -> ReadOptions {
     let config = &core.engine.settings.config;
     ReadOptions {
@@ -44,10 +44,10 @@ pub fn read_options(core: &Core) -> ReadOptions {
     }
 }
 
-/// What a node finds when it is started.
+/// The data files that a node finds at its start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dataset {
-    /// No file: it starts empty.
+    /// No file: the node starts empty.
     None,
     /// The RDB file.
     Snapshot,
@@ -58,7 +58,7 @@ pub enum Dataset {
     SnapshotForAppendOnly,
 }
 
-/// Why a node cannot start with what it finds. The texts stand for themselves.
+/// Why a node cannot start from the files that it finds. The texts are complete messages.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// The RDB file is damaged.
@@ -66,22 +66,22 @@ pub enum LoadError {
         "Fatal error loading the DB from {file}: {error}. Exiting. Mend the file or move it away; it was left as it is."
     )]
     Snapshot {
-        /// Which one.
+        /// The path that was checked.
         file: String,
-        /// What is wrong with it.
+        /// The damage that was found.
         error: RdbError,
     },
-    /// So is the append-only file.
+    /// The append-only file cannot be loaded.
     #[error(transparent)]
     AppendOnly(#[from] AofError),
-    /// Nobody can say whether there is a file.
+    /// It cannot be determined whether a file exists.
     #[error(
         "Fatal error: can't tell whether there is a file {file}: {error}. Exiting. Let this program's user look at it, or move it away."
     )]
     Unseen {
-        /// Which one.
+        /// The path that was checked.
         file: String,
-        /// Why not.
+        /// The operating system's error.
         error: std::io::Error,
     },
 }
@@ -93,11 +93,11 @@ impl From<FolderError> for LoadError {
 }
 
 impl Dataset {
-    /// Looks at the files, and changes none.
+    /// Finds out which data files exist, and changes none.
     ///
     /// # Errors
-    /// A file may be there or not. A node that took that for an absence would serve an empty dataset, give it to its
-    /// replicas, and save it over the file.
+    /// It cannot be determined whether a file exists. A node that took that for an absence would serve an empty
+    /// dataset, give it to its replicas, and save it over the file.
     pub fn find(config: &Config) -> Result<Dataset, LoadError> {
         let is_there = |path: &Path| {
             let unseen = |error| LoadError::Unseen { file: path.display().to_string(), error };
@@ -114,7 +114,7 @@ impl Dataset {
             }
             return Ok(if snapshot { Dataset::Snapshot } else { Dataset::None });
         }
-        // What is wrong with a manifest, or that it was lost, is said when it is loaded.
+        // A damaged or lost manifest is reported when it is loaded.
         let has_files = config
             .aof_folder()
             .and_then(|folder| folder.check_complete().map(|()| !folder.manifest().is_empty()))
@@ -128,8 +128,8 @@ impl Dataset {
 }
 
 impl Shared {
-    /// Loads what the node starts with. Blocks. With `appendonly` the manifest tells afterwards which files hold the dataset; it
-    /// is empty if there were none.
+    /// Loads the node's initial dataset. Blocks. With `appendonly` the manifest tells afterwards which files hold the
+    /// dataset; it is empty if there were none.
     ///
     /// # Errors
     /// A file cannot be read or is damaged: the node must not go on as if it had been empty.
@@ -145,7 +145,7 @@ impl Shared {
             Dataset::None => Ok(()),
             Dataset::Snapshot => self.load_file(true).map_err(damaged),
             Dataset::AppendOnly => {
-                // Loading may cut the last file back, which would make it the newer one.
+                // Check before loading, which may truncate the last file and so make it the newer one.
                 if config.aof_folder().is_ok_and(|folder| !folder.manifest().is_empty()) {
                     self.aside.keep_newer_snapshot(&file, &config.dir.join(&config.appenddirname));
                 }
@@ -166,8 +166,8 @@ impl Shared {
         }
     }
 
-    /// Loads the RDB file, which has to be there. Blocks. `at_start` says that the node goes on in the
-    /// history that the file tells of.
+    /// Loads the RDB file, which has to exist. Blocks. `at_start` says that the node continues the replication history
+    /// that the file records.
     ///
     /// # Errors
     /// The file cannot be read or is damaged: the node must not go on as if it had been empty.
@@ -193,8 +193,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Puts the items of an RDB into the engine, a bounded number a lock, and shows the progress in
-    /// INFO. With `restore` the node goes on in the history that the RDB tells of.
+    /// Inserts the items of an RDB into the engine, a bounded number per lock, and shows the progress in INFO. With
+    /// `restore` the node continues the replication history that the RDB records.
     pub fn load_items(
         &self,
         mut loader: RdbLoader,
@@ -207,7 +207,7 @@ impl Shared {
         figures
     }
 
-    /// A load of so many bytes begins.
+    /// Starts INFO's progress figures for a load of `total_bytes`.
     fn begin_progress(&self, total_bytes: u64) {
         self.lock().engine.figures.facts.persistence.loading =
             Some(LoadProgress { since_ms: clock::unix_ms(), total_bytes, ..LoadProgress::default() });
@@ -217,7 +217,7 @@ impl Shared {
         self.lock().engine.figures.facts.persistence.loading = None;
     }
 
-    /// Lets a database's table grow for `keys` keys, in turns.
+    /// Grows a database's table for `keys` keys, in steps.
     fn make_room(&self, db: usize, keys: usize) {
         for step in 1..=keys.div_ceil(KEYS_PER_TURN) {
             self.background_turn(|core| core.engine.expect_keys(db, keys.min(step * KEYS_PER_TURN)));
@@ -239,7 +239,7 @@ impl Shared {
                 if items.len().is_multiple_of(LOOK_AHEAD) {
                     core.engine.expect_items(items.as_slice());
                 }
-                // All notes stand before the keys; what happens to keys belongs to the history.
+                // All aux fields come before the keys. Restore the history now, since changes to keys belong to it.
                 if restore && !matches!(item, Item::Aux { .. }) {
                     restore = false;
                     figures.restored().inspect(|restored| core.engine.restore_history(restored));
@@ -312,26 +312,26 @@ impl Shared {
     }
 }
 
-/// How the items of an RDB are put in.
+/// The options for inserting the items of an RDB.
 #[derive(Clone, Copy, Debug)]
 struct Put {
     keys: Keys,
-    /// The node goes on in the history that the RDB tells of.
+    /// The node continues the replication history that the RDB records.
     restore: bool,
     /// Bytes of the same load that were read before.
     before: u64,
 }
 
-/// Which keys are put in.
+/// Which keys of an RDB are loaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Keys {
-    /// On a master, those whose time is not over.
+    /// On a master, only keys that have not expired.
     Alive,
-    /// All: commands follow that were written when they were there.
+    /// All keys, even expired ones: the commands that follow were written while they existed.
     Base,
 }
 
-/// Tells of a long load now and then.
+/// Logs the progress of a long load now and then.
 #[derive(Debug)]
 struct Report {
     last: Instant,
@@ -344,7 +344,7 @@ impl Default for Report {
 }
 
 impl Report {
-    /// So many bytes have been read.
+    /// Records that `loaded_bytes` bytes have been read.
     fn progress(&mut self, core: &mut Core, loaded_bytes: u64) {
         let Some(loading) = &mut core.engine.figures.facts.persistence.loading else { return };
         loading.loaded_bytes = loaded_bytes;
@@ -365,12 +365,12 @@ impl Report {
     }
 }
 
-/// What a load found.
+/// The results of a load.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct LoadFigures {
-    /// Keys put in.
+    /// The number of keys loaded.
     pub kept: u64,
-    /// Keys left out since their time was over.
+    /// The number of keys skipped because they had expired.
     pub expired: u64,
     /// `repl-id` of the file.
     pub repl_id: Option<String>,
@@ -381,7 +381,7 @@ pub struct LoadFigures {
 }
 
 impl LoadFigures {
-    /// The place in the history of writes that the file tells of.
+    /// The position in the replication history that the file records.
     pub fn restored(&self) -> Option<Restored> {
         let replid = ReplId::parse(self.repl_id.as_ref()?.as_bytes())?;
         let offset = u64::try_from(self.repl_offset?).ok()?;
@@ -413,7 +413,7 @@ mod tests {
 
     #[tokio::test]
     async fn room_is_made_for_as_many_keys_as_a_file_can_hold_and_the_rest_is_given_back() {
-        // It claims 2³² - 1 keys, and has one.
+        // The file claims 2³² - 1 keys, and has one.
         let head = b"REDIS0010\xfe\x00\xfb\x80\xff\xff\xff\xff\x00\x00\x01k\x80\x00\x01\x00\x00";
         let file = [&head[..], &[b'v'; 1 << 16], b"\xff", &[0; 8]].concat();
         let config = Config { enable_debug_command: ProtectedAction::Yes, ..Config::default() };
@@ -422,7 +422,7 @@ mod tests {
         let loader = RdbLoader::spawn(std::io::Cursor::new(file), size as u64, &options).unwrap();
         stage.shared.lock().engine.dataset.loading = Loading::Exclusive;
         assert_eq!(stage.shared.load_items(loader, false, &Cancel::default()).unwrap().kept, 1);
-        // The first has room for a key for each 8 bytes, at four and a half a bucket.
+        // The first table size has room for one key per 8 bytes of the file, at four and a half keys a bucket.
         for buckets in [1822, 1] {
             stage.shared.lock().engine.rehash_step(usize::MAX);
             stage.shared.lock().engine.dataset.loading = Loading::No;

@@ -1,11 +1,11 @@
-//! Work that goes on for a while outside of the engine's lock: how it is called off, how it gives way to clients, and the delays
-//! a key that tests slow it down with.
+//! Long work outside of the engine's lock: how it is called off, how it yields to clients, and the per-key delays that
+//! tests slow it down with.
 
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-/// Calls off work of another thread, which looks here between its steps.
+/// A cancellation flag for another thread's work, which checks it between its steps.
 #[derive(Debug, Default)]
 pub struct Cancel {
     ordered: Mutex<bool>,
@@ -13,41 +13,41 @@ pub struct Cancel {
 }
 
 impl Cancel {
-    /// The work is to stop.
+    /// Orders the work to stop.
     pub fn order(&self) {
         *self.ordered.lock() = true;
         self.told.notify_all();
     }
 
-    /// Whether the work is to stop.
+    /// Whether the work has been ordered to stop.
     pub fn is_ordered(&self) -> bool {
         *self.ordered.lock()
     }
 
-    /// Sleeps, but no longer than until the work is to stop.
+    /// Sleeps for `time`, or until the work is ordered to stop.
     pub fn sleep(&self, time: Duration) {
         let mut ordered = self.ordered.lock();
         if !*ordered {
-            // Nothing else wakes it, so that an early end means the order.
+            // Nothing else wakes this wait, so an early end means the order to stop.
             let _ = self.told.wait_for(&mut ordered, time);
         }
     }
 }
 
-/// Each command of a client earns so much rest, in ns: the busier the node, the slower the work.
+/// The sleep that background work owes for each client command, in ns: the busier the node, the slower the work.
 const REST_PER_COMMAND_NS: u64 = 100_000;
-/// The longest rest, in ns.
+/// The longest sleep, in ns.
 const MOST_OWED_NS: i64 = 2_000_000;
 
-/// Lets work give way to clients. A thread that never sleeps keeps its processor for milliseconds, also when a worker
-/// wakes up there, and takes the engine's lock again before a waiting worker does.
+/// Makes background work yield to clients. A thread that never sleeps keeps its processor for milliseconds, even when a
+/// worker wakes up there, and takes the engine's lock again before a waiting worker does.
 #[derive(Debug)]
 pub struct Courtesy {
-    /// The work rests at most so many times as long as it works.
+    /// The maximum ratio of sleeping time to working time.
     rest_per_work: u64,
     /// Commands that the node had executed at the last step.
     commands: u64,
-    /// Rest that the work owes, in ns; negative after a rest that took longer.
+    /// The sleep that the work owes, in ns; negative after a sleep that took longer.
     owed_ns: i64,
 }
 
@@ -57,8 +57,8 @@ impl Courtesy {
     /// For work during which writes pile up for another node: it takes a third.
     pub const PRESSED: Courtesy = Courtesy { rest_per_work: 2, commands: 0, owed_ns: 0 };
 
-    /// A step took `worked_ns`, and the node has executed so many `commands` by now. If a rest is due, this calls `rest` with its
-    /// length in ns; that returns how long it really took.
+    /// Called after a step that took `worked_ns`, with the node's total of executed `commands`. If a sleep is due, this
+    /// calls `rest` with its length in ns; that returns how long it really took.
     pub fn after(&mut self, worked_ns: u64, commands: u64, rest: impl FnOnce(u64) -> u64) {
         let served = commands.saturating_sub(std::mem::replace(&mut self.commands, commands));
         let earned_ns = served.saturating_mul(REST_PER_COMMAND_NS).min(worked_ns * self.rest_per_work);
@@ -69,7 +69,7 @@ impl Courtesy {
     }
 }
 
-/// The delay a key of `key-load-delay` or `rdb-key-save-delay`.
+/// The per-key delay of `key-load-delay` or `rdb-key-save-delay`.
 #[derive(Debug, Default)]
 pub struct Delay {
     /// Keys that did not yet add up to a delay.
@@ -77,8 +77,7 @@ pub struct Delay {
 }
 
 impl Delay {
-    /// Waits for what `keys` keys cost: `us` microseconds each or, if it is negative, one
-    /// microsecond for so many keys.
+    /// Waits for `keys` keys: `us` microseconds each or, if it is negative, one microsecond per that many keys.
     pub fn after(&mut self, keys: u64, us: i32, cancel: &Cancel) {
         let each = u64::from(us.unsigned_abs());
         let total_us = match us {

@@ -10,7 +10,7 @@ use crate::clock;
 use crate::shared::Shared;
 
 impl Shared {
-    /// DEBUG RELOAD: saves, empties, loads. Blocks.
+    /// DEBUG RELOAD: saves the dataset, empties it, and loads it again. Blocks.
     pub(crate) fn reload(&self, no_flush: bool, no_save: bool) -> Result<(), String> {
         self.without_writes(|| {
             if !no_save {
@@ -28,7 +28,7 @@ impl Shared {
         })
     }
 
-    /// DEBUG LOADAOF: empties the dataset and loads the append-only file, into which all is written first. Blocks.
+    /// DEBUG LOADAOF: flushes the append-only file, empties the dataset, and loads the file. Blocks.
     pub(crate) fn reload_append_only_file(&self) -> Result<(), String> {
         self.without_writes(|| {
             self.sync_file(false);

@@ -1,8 +1,8 @@
 //! Saving to the RDB file.
 //!
-//! A save takes a cut and writes it from a thread of its own, in short turns under the engine's
-//! lock. One cut at a time (`cuts.rs`): who finds one in progress is told so, or waits. Every way to save
-//! (SAVE, BGSAVE, save points, shutdown) is the same function; they differ in who waits for it.
+//! A save takes a snapshot and writes it from a thread of its own, in short steps under the engine's lock. There is one
+//! snapshot at a time (`snapshot_point.rs`): a caller that finds one in progress gets an error, or waits. Every way to
+//! save (SAVE, BGSAVE, save points, shutdown) is the same function; they differ in who waits for it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::shared::{Core, Shared};
 /// After a failed save, save points wait this long.
 const RETRY_SECS: i64 = 5;
 
-/// A save that is held up looks so often whether it still is to be, in µs.
+/// The interval at which a delayed save checks whether the delay still applies, in µs.
 const DELAY_US: u64 = 50_000;
 
 /// A save was called off.
@@ -42,10 +42,10 @@ impl From<Cancelled> for SaveError {
 /// Why a save did not happen.
 #[derive(Debug, thiserror::Error)]
 pub enum SaveError {
-    /// Another cut is in progress.
+    /// Another snapshot is in progress.
     #[error("Background save already in progress")]
     Busy,
-    /// It was called off: a shutdown, or a dataset that takes the place of this one.
+    /// The save was called off by a shutdown, or by a dataset that replaces this one.
     #[error("The save was called off")]
     Cancelled,
     /// The file could not be written.
@@ -53,13 +53,13 @@ pub enum SaveError {
     File(#[from] RdbError),
 }
 
-/// Where the RDB file is. The path starts with that of `dir`, not with the working directory, which may have been
-/// removed and made again under the same name.
+/// The path of the RDB file. It starts with `dir`, not with the working directory, which may have been removed and made
+/// again under the same name.
 pub fn rdb_file(config: &Config) -> PathBuf {
     config.dir.join(&config.dbfilename)
 }
 
-/// The directives of writing.
+/// The options for writing an RDB, from the configuration.
 pub fn write_options(core: &Core) -> WriteOptions {
     let config = &core.engine.settings.config;
     WriteOptions {
@@ -69,36 +69,36 @@ pub fn write_options(core: &Core) -> WriteOptions {
     }
 }
 
-/// A save that has begun: its cut is made, and INFO tells of it.
+/// A save that has begun: its snapshot point is taken, and INFO shows it.
 struct Save {
     snapshot: Snapshot,
     /// The folder and the name of the RDB file.
     dir: PathBuf,
     name: String,
     options: FileOptions,
-    /// How many changes the dataset had counted at the cut.
+    /// The dataset's count of changes at the snapshot point.
     dirty: u64,
-    /// It is the save that was scheduled.
+    /// This is the save that was scheduled.
     scheduled: bool,
     cancel: Arc<Cancel>,
 }
 
 impl Shared {
-    /// Writes the dataset of this instant to the RDB file. Blocks: call it on a thread that may. A
-    /// failure in the `background` keeps clients from writing; of any other somebody is told.
+    /// Writes the current dataset to the RDB file. Blocks: call it on a thread that may. A failure in the `background`
+    /// keeps clients from writing; any other is reported to the caller.
     ///
     /// # Errors
-    /// Another cut in progress, or a file that cannot be written; the old file stays then.
+    /// Another snapshot is in progress, or the file cannot be written; the old file stays then.
     pub fn save(&self, background: bool) -> Result<(), SaveError> {
         let save = self.lock().begin_save()?;
         self.finish_save(save, background)
     }
 
-    /// Starts to write the dataset of this instant to the RDB file in the background. When this returns, the save is
-    /// under way for everybody who asks.
+    /// Starts to write the current dataset to the RDB file in the background. When this returns, everybody sees the
+    /// save as in progress.
     ///
     /// # Errors
-    /// Another cut in progress.
+    /// Another snapshot is in progress.
     pub fn background_save(self: &Arc<Self>) -> Result<(), SaveError> {
         let save = self.lock().begin_save()?;
         notice!("Background saving started by pid {}", std::process::id());
@@ -111,7 +111,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Writes what was cut.
+    /// Writes the snapshot of a save that has begun.
     fn finish_save(&self, save: Save, background: bool) -> Result<(), SaveError> {
         let started = Instant::now();
         let (dirty, scheduled, dir) = (save.dirty, save.scheduled, save.dir.clone());
@@ -128,7 +128,7 @@ impl Shared {
                 Ok(())
             }
             Err(SaveError::Cancelled) => {
-                // Nothing is wrong with the disk, and the last save that was tried still counts.
+                // Nothing is wrong with the disk, and the result of the last attempted save still counts.
                 warning!("Background saving was called off");
                 Err(SaveError::Cancelled)
             }
@@ -154,18 +154,18 @@ impl Shared {
         Ok(self.replace_snapshot(&dir.join(&name), || file.finish(&name))?)
     }
 
-    /// Walks a cut to its end and passes on what it holds. If that fails or is called off, the rest
-    /// of the walk leaves no mark behind.
+    /// Walks a snapshot to its end and passes on its contents. If that fails or is called off, the rest of the walk
+    /// leaves no mark behind.
     ///
     /// # Errors
-    /// The first error of `write`, or that of having been called off.
+    /// The first error of `write`, or the cancellation.
     pub fn walk<E: From<Cancelled>>(
         &self,
         snapshot: &mut Snapshot,
         cancel: &Cancel,
         write: &mut impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        // After a panic here nobody would ever get the cut again.
+        // After a panic here nobody could ever take a snapshot again.
         let _vital = Vital::new("a snapshot");
         let (mut delay, mut keys) = (Delay::default(), 0);
         let is_for_file = |purpose| self.lock().engine.figures.facts.persistence.cuts_for(purpose);
@@ -205,7 +205,7 @@ impl Shared {
         }
     }
 
-    /// Holds a save up for so long, or until the directive that asks for it is taken back.
+    /// Delays a save by `left_us`, or until the directive that asks for it is reset.
     fn delay_save(&self, mut left_us: u64, cancel: &Cancel) {
         let is_asked_for = || self.lock().engine.settings.config.rdb_key_save_delay_us > 0;
         while left_us > 0 && !cancel.is_ordered() && is_asked_for() {
@@ -215,7 +215,7 @@ impl Shared {
         }
     }
 
-    /// Steps a cut that nobody wants any more to its end.
+    /// Steps an unwanted snapshot to its end.
     pub fn abandon_snapshot(&self) {
         self.lock().engine.abort_snapshot();
         while self.lock().engine.wind_down_snapshot() {}
@@ -244,7 +244,7 @@ impl Shared {
     }
 }
 
-/// Cuts a snapshot of this instant; `None` while there is another.
+/// Begins a snapshot of the current dataset; `None` while there is another.
 pub(crate) fn begin(core: &mut Core, now_ms: i64) -> Option<Snapshot> {
     let options = write_options(core);
     let place = core.stream_position();
@@ -252,7 +252,7 @@ pub(crate) fn begin(core: &mut Core, now_ms: i64) -> Option<Snapshot> {
     Snapshot::begin(&mut core.engine, &options, &preamble)
 }
 
-/// Cuts a snapshot of this instant for the base of an append-only file; `None` while there is another.
+/// Begins a snapshot of the current dataset for the base of an append-only file; `None` while there is another.
 pub(crate) fn begin_base(core: &mut Core, format: BaseFormat, now_ms: i64) -> Option<Snapshot> {
     if format == BaseFormat::Commands {
         return Snapshot::begin_commands(&mut core.engine);
@@ -273,7 +273,7 @@ pub(crate) fn empty_rdb(core: &Core, now_ms: i64, with_functions: bool) -> Vec<u
     writer.finish()
 }
 
-/// The notes at the start of an RDB of this instant.
+/// The aux fields at the start of an RDB of this instant.
 pub(crate) fn preamble(place: Option<&StreamPosition>, now_ms: i64) -> Preamble<'_> {
     let replication = place.map(|p| Replication { stream_db: p.stream_db, id: &p.id, offset: p.offset });
     Preamble {
@@ -286,7 +286,7 @@ pub(crate) fn preamble(place: Option<&StreamPosition>, now_ms: i64) -> Preamble<
 }
 
 impl Core {
-    /// Cuts the dataset of this instant for the RDB file.
+    /// Begins a snapshot of the current dataset for the RDB file.
     fn begin_save(&mut self) -> Result<Save, SaveError> {
         if self.is_cut() {
             return Err(SaveError::Busy);
@@ -294,7 +294,7 @@ impl Core {
         let now_ms = clock::unix_ms();
         let snapshot = begin(self, now_ms).ok_or(SaveError::Busy)?;
         let cancel = self.take_snapshot_point(Purpose::Save, now_ms);
-        // One that is scheduled from now on is to hold what happens after this cut, as a FLUSHALL.
+        // A save that is scheduled from now on must hold changes after this snapshot point, such as a FLUSHALL.
         let scheduled = std::mem::take(&mut self.snapshot_points.save_waits);
         let config = &self.engine.settings.config;
         Ok(Save {
@@ -308,7 +308,8 @@ impl Core {
         })
     }
 
-    /// The RDB file was complete at `now_ms` (Unix time). It holds the dataset as it was with `dirty` changes counted.
+    /// Records that the RDB file was complete at `now_ms` (Unix time). It holds the dataset as it was with `dirty`
+    /// changes counted.
     pub(crate) fn save_succeeded(&mut self, now_ms: i64, dirty: u64) {
         let facts = &mut self.engine.figures.facts.persistence;
         facts.last_save_ms = now_ms;
@@ -318,15 +319,15 @@ impl Core {
         self.engine.figures.facts.process.cannot_exit = false;
     }
 
-    /// Where in the history of writes the dataset stands, for the notes of an RDB.
+    /// The dataset's position in the replication history, for the aux fields of an RDB.
     pub fn stream_position(&self) -> Option<StreamPosition> {
         let replication = &self.engine.replication;
         let lineage = replication.feed.lineage();
         let stream_db = match replication.link() {
-            // A replica goes on where its master's stream was.
+            // A replica continues in the database that its master's stream had selected.
             Some(link) if link.is_resumable() => i64::from(replication.stream_db()),
             Some(_) => return None,
-            // Where no database is selected the next effect selects one, so that any will do.
+            // If no database is selected the next effect selects one, so any will do.
             None => {
                 replication.feed.backlog()?;
                 match lineage.is_unused() {
@@ -350,7 +351,7 @@ pub struct StreamPosition {
     pub stream_db: i64,
     /// The replication id.
     pub id: String,
-    /// The offset.
+    /// The replication offset.
     pub offset: i64,
 }
 
@@ -365,7 +366,7 @@ mod tests {
         let stage = Stage::new(Config { dir: dir.path().to_path_buf(), ..Config::default() });
         stage.run("SET k v");
         let save = stage.shared.lock().begin_save().expect("no other is under way");
-        // The walk is through, and the file is on its way to the disk: calling it off comes too late.
+        // The walk has finished, and the file is on its way to the disk: it is too late to call the save off.
         let (now_ms, dirty) = (clock::unix_ms(), save.dirty);
         stage.run("FLUSHALL");
         stage.shared.lock().save_succeeded(now_ms, dirty);

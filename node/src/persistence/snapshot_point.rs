@@ -1,12 +1,13 @@
-//! The one cut of the dataset that there can be at a time: who has it, and who waits for it.
+//! The one snapshot point that can exist at a time: which job has it, and which wait for it.
 //!
-//! A save, a snapshot for replicas and a rewrite of the append-only file each begin with a cut, and have it until what follows
-//! is written. What INFO tells of it stands in the engine's facts ([`Cut`]); here is what the driver needs besides.
+//! A save, a snapshot for replicas and a rewrite of the append-only file each begin by taking the snapshot point, and
+//! keep it until their output is written. The part that INFO shows is in the engine's facts (`RunningSnapshot`); here
+//! is what the driver needs besides.
 //!
-//! Who waits gets it in this order, as far as each is due:
+//! Waiting jobs get it in this order, as far as each is due:
 //!
 //! ```text
-//! the last save of a shutdown      calls off whatever has the cut
+//! the last save of a shutdown      cancels the snapshot that is running
 //! a rewrite                        asked for while somebody else had it, or due by the file's growth
 //! a save point, BGSAVE SCHEDULE    before replicas if those had the last cut
 //! replicas                         see `replication/schedule.rs`
@@ -19,34 +20,34 @@ use redoubt_engine::facts::{Purpose, RunningSnapshot};
 use super::pace::Cancel;
 use crate::shared::Core;
 
-/// What the driver remembers of cuts.
+/// The driver's state about snapshot points.
 #[derive(Debug, Clone, Default)]
 pub struct SnapshotPoints {
     /// Unix time of the last save that was tried, in ms.
     pub last_save_ms: i64,
-    /// Unix time of the last cut for replicas, in ms; 0 before the first.
+    /// Unix time of the last snapshot for replicas, in ms; 0 before the first.
     pub last_for_replicas_ms: i64,
-    /// A save waits for the cut: BGSAVE SCHEDULE, or FLUSHALL.
+    /// A save waits for the snapshot point: BGSAVE SCHEDULE, or FLUSHALL.
     pub save_waits: bool,
-    /// Calls off what follows the cut.
+    /// The handle that cancels the job that has the snapshot point.
     running: Option<Arc<Cancel>>,
 }
 
 impl SnapshotPoints {
-    /// What calls off what follows the present cut.
+    /// The handle that cancels the job that has the snapshot point now.
     pub(crate) fn cancel(&self) -> Arc<Cancel> {
         self.running.clone().unwrap_or_default()
     }
 }
 
 impl Core {
-    /// Whether somebody has the cut.
+    /// Whether a job has the snapshot point.
     pub fn is_cut(&self) -> bool {
         self.engine.figures.facts.persistence.running_snapshot.is_some()
             || self.engine.keyspace().has_snapshot()
     }
 
-    /// The cut is for `purpose` from now on. What is returned calls off what follows.
+    /// Takes the snapshot point for `purpose`. Returns the handle that cancels the job.
     pub(crate) fn take_snapshot_point(&mut self, purpose: Purpose, now_ms: i64) -> Arc<Cancel> {
         let keys_total = self.engine.keyspace().len() as u64;
         let persistence = &mut self.engine.figures.facts.persistence;
@@ -68,20 +69,21 @@ impl Core {
         cancel
     }
 
-    /// What followed the cut is over.
+    /// Releases the snapshot point after its job has ended.
     pub(crate) fn release_snapshot_point(&mut self) {
         self.engine.figures.facts.persistence.running_snapshot = None;
         self.snapshot_points.running = None;
     }
 
-    /// Calls off what has the cut, since the dataset is about to be replaced or the node ends. Returns whether there was
-    /// anything.
+    /// Calls off the job that has the snapshot point, since the dataset is about to be replaced or the node ends.
+    /// Returns whether there was one.
     pub(crate) fn call_off_save(&mut self) -> bool {
         let running = self.snapshot_points.running.as_ref();
         running.inspect(|cancel| cancel.order()).is_some()
     }
 
-    /// Calls off what has the cut, unless it is a rewrite of the append-only file, which is told of changes.
+    /// Calls off the job that has the snapshot point, unless it is a rewrite of the append-only file, which also
+    /// receives later changes.
     pub(crate) fn call_off_snapshot(&mut self) {
         if !self.engine.figures.facts.persistence.cuts_for(Purpose::Rewrite) {
             self.call_off_save();

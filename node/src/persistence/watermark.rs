@@ -1,8 +1,8 @@
-//! A mark that only rises, and those who wait until it has reached their place.
+//! A mark that only rises, and the waiters for it to reach their positions.
 //!
-//! The append-only file moves one to the place in the stream up to which it is on disk; a connection whose replies must not
-//! leave before their writes are safe waits for it. Waiters are kept in the order of their places, so that moving the mark
-//! wakes those who have waited long enough and nobody else.
+//! The append-only file moves one to the stream position up to which it is on disk; a connection whose replies must not
+//! be sent before their writes are safe waits for it. Waiters are kept in the order of their positions, so that moving
+//! the mark wakes those whose position it has reached and nobody else.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use super::pace::Cancel;
 use crate::connection::worker;
 
-/// So often a worker asks the kernel for the next commands of clients that were let go.
+/// The number of times that a worker polls the kernel for the next commands of clients that were released.
 const GATHER_ROUNDS: usize = 12;
 
 /// The mark and its waiters.
@@ -28,14 +28,14 @@ pub struct Watermark {
 
 #[derive(Debug, Default)]
 struct Waiters {
-    /// By place and by number of the waiter.
+    /// The waiters' wakers, by awaited position and waiter number.
     wakers: BTreeMap<(u64, u64), Waker>,
     next: u64,
-    /// The worker of one of them.
+    /// The worker thread of one of the waiters.
     worker: Option<Handle>,
 }
 
-/// A place in the list of waiters, for as long as it is kept.
+/// An entry in the list of waiters, for as long as this value lives.
 #[derive(Debug)]
 pub struct Waiting<'a> {
     mark: &'a Watermark,
@@ -43,25 +43,25 @@ pub struct Waiting<'a> {
     ticket: Ticket,
 }
 
-/// What somebody who waits has of its place in the list, if it may not borrow the mark. Who waits no longer hands it to
-/// [`Watermark::leave`].
+/// A waiter's handle to its entry in the list, for one that may not borrow the mark. When it stops waiting, it passes
+/// this to [`Watermark::leave`].
 #[derive(Debug, Default)]
 pub struct Ticket(Option<(u64, u64)>);
 
 impl Watermark {
-    /// Where the mark is.
+    /// The mark's current position.
     #[inline]
     pub fn reached(&self) -> u64 {
         self.reached.load(Ordering::Acquire)
     }
 
-    /// Moves the mark up to `place` and wakes those who waited for it. A mark that is further already stays.
+    /// Moves the mark up to `place` and wakes the waiters for it. A mark that is further already stays.
     pub fn raise(&self, place: u64) {
         self.raise_and_gather(place, Duration::ZERO);
     }
 
-    /// As [`Watermark::raise`]; then waits, for `limit` at most, until the waiters' worker has answered them and read what has come
-    /// meanwhile. Without that, clients split into two groups that take turns, and each write waits for two syncs.
+    /// Like [`Watermark::raise`]; then waits, for `limit` at most, until the waiters' worker has answered them and read
+    /// their next input. Without that, clients split into two alternating groups, and each write waits for two syncs.
     pub fn raise_and_gather(&self, place: u64, limit: Duration) {
         if self.reached.fetch_max(place, Ordering::AcqRel) >= place {
             return;
@@ -76,7 +76,7 @@ impl Watermark {
         };
         let waiting = Arc::new(Cancel::default());
         let end = waiting.clone();
-        // One message between threads, and not one for each waiter.
+        // Send one message between threads, not one for each waiter.
         worker.spawn(async move {
             woken.into_values().for_each(Waker::wake);
             for _ in 0..GATHER_ROUNDS {
@@ -84,11 +84,11 @@ impl Watermark {
             }
             end.order();
         });
-        // Not on a channel: that would swallow an `unpark` which is meant for the caller.
+        // Do not wait on a channel: that would swallow an `unpark` which is meant for the caller.
         waiting.sleep(limit);
     }
 
-    /// Somebody who waits until the mark has reached `place`.
+    /// A waiter for the mark to reach `place`.
     pub fn wait_for(&self, place: u64) -> Waiting<'_> {
         Waiting { mark: self, place, ticket: Ticket::default() }
     }
@@ -103,7 +103,8 @@ impl Watermark {
             return Poll::Ready(());
         }
         let mut waiters = self.waiters.lock();
-        // Whoever raises the mark takes the list after it has moved: what is not seen here will see this waiter.
+        // Check again under the lock: a raiser takes the list after it has moved the mark, so a raise that is not seen
+        // here will see this waiter.
         if self.reached() >= place {
             drop(waiters);
             self.leave(ticket);
@@ -120,7 +121,7 @@ impl Watermark {
         Poll::Pending
     }
 
-    /// Who has `ticket` waits no longer.
+    /// Removes the waiter that has `ticket`.
     pub fn leave(&self, ticket: &mut Ticket) {
         if let Some(entry) = ticket.0.take() {
             self.waiters.lock().wakers.remove(&entry);
@@ -129,7 +130,7 @@ impl Watermark {
 }
 
 impl Waiting<'_> {
-    /// Ready when the mark is there; else `cx` is woken then.
+    /// Ready when the mark has reached the awaited position; else `cx` is woken then.
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.mark.poll(self.place, &mut self.ticket, cx)
     }

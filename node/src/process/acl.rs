@@ -1,4 +1,4 @@
-//! Users and the outside: those that a node starts with, the ACL file, and secrets.
+//! The driver's part of ACL: the users that a node starts with, the ACL file, and secrets.
 
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
@@ -29,18 +29,18 @@ impl Shared {
     /// ACL LOAD by `client`.
     ///
     /// # Errors
-    /// Why nothing was loaded.
+    /// The reason why nothing was loaded.
     pub(crate) fn load_users(&self, client: ClientId, file: &Path) -> Result<(), String> {
         let text = file::read(file)?;
         let mut core = self.lock();
         let result = core.engine.load_users(client, &text, &file.to_string_lossy());
-        // The connections of users that are gone are closed by it; nothing is in the stream.
+        // Delivering closes the connections of deleted users; nothing is in the stream.
         let _ = self.deliver(&mut core);
         result
     }
 
-    /// ACL SAVE; why it fails is in the log. One save follows the other, each with the users of its moment, so that the file
-    /// never goes back to an older state.
+    /// ACL SAVE; the reason for a failure is logged. Saves run one after the other, each with the users of its moment,
+    /// so that the file never goes back to an older state.
     pub(crate) fn save_users(&self, file: &Path) -> Result<(), &'static str> {
         static TURN: Mutex<()> = Mutex::new(());
         let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
@@ -52,7 +52,7 @@ impl Shared {
     }
 }
 
-/// ACL GENPASS: so many hexadecimal digits that nobody can guess.
+/// ACL GENPASS: `digits` unguessable hexadecimal digits.
 pub(crate) fn new_password(digits: usize) -> String {
     let mut random = vec![0; digits.div_ceil(2)];
     rand::rng().fill_bytes(&mut random);

@@ -1,5 +1,5 @@
-//! What CONFIG asks of the outside: the file that CONFIG REWRITE writes, and directives that something outside of the
-//! engine has to follow.
+//! The driver's part of CONFIG: the file that CONFIG REWRITE writes, and directives that have to be applied outside of
+//! the engine.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -21,7 +21,8 @@ impl Shared {
         let Some(file) = &self.config_file else {
             return Err("ERR The server is running without a config file".into());
         };
-        // Who reads the configuration later also writes it later: a promotion must not be overwritten by what was before.
+        // Lock before reading, so that a later configuration is also written later: a promotion must not be overwritten
+        // by the earlier state.
         let _turn = self.rewriting.lock();
         let (mut config, lines) = {
             let engine = &self.lock().engine;
@@ -37,13 +38,14 @@ impl Shared {
         Ok(())
     }
 
-    /// Brings the outside into line with directives that have changed.
+    /// Applies changed directives to the parts of the node outside of the engine.
     ///
     /// # Errors
-    /// The directive that the outside could not follow, and why. Nothing outside has changed then.
+    /// The directive that could not be applied, and why. Nothing outside of the engine has changed then.
     pub fn apply_config(&self, changed: &[&'static str]) -> Result<(), (&'static str, String)> {
         let config = self.lock().engine.settings.config.clone();
-        // Those that can fail come first, so that there is nothing outside to take back. More room for files harms nobody.
+        // Apply the directives that can fail first, so that there is nothing to undo. A higher limit of open files
+        // harms nobody.
         if changed.contains(&"maxclients") {
             let possible = open_files::make_room(config.maxclients);
             if possible < config.maxclients {
@@ -75,7 +77,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Takes back the directives `changed`, which had other values in `previous`. What others have changed since stays.
+    /// Restores the directives `changed` to their values in `previous`. Changes that others have made since stay.
     pub fn undo_config(&self, changed: &[&'static str], previous: &Config) {
         let mut core = self.lock();
         let mut config = core.engine.settings.config.clone();
@@ -135,7 +137,7 @@ mod tests {
     async fn a_directive_that_fails_leaves_the_working_directory_where_it_is() {
         let before = std::env::current_dir().expect("it has a name");
         let dir = tempfile::tempdir().expect("a folder");
-        // No system has so many files.
+        // No system allows this many open files.
         let config = Config { dir: dir.path().to_path_buf(), maxclients: u32::MAX, ..Config::default() };
         let (name, _) = Stage::new(config).shared.apply_config(&["dir", "maxclients"]).unwrap_err();
         assert_eq!(name, "maxclients");
@@ -153,7 +155,7 @@ mod tests {
         let other = stage.shared.rewriting.lock();
         let shared = stage.shared.clone();
         let waiting = std::thread::spawn(move || shared.rewrite_config());
-        // Had it not to wait, it would be through by then.
+        // If the rewrite did not have to wait, it would have finished by then.
         std::thread::sleep(Duration::from_millis(50));
         stage.run("REPLICAOF NO ONE");
         drop(other);

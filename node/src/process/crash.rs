@@ -1,7 +1,8 @@
-//! The last line of the log when a signal ends the process: an abort, or a fault of memory in unsafe code or in Lua.
+//! The last line of the log when a signal ends the process: an abort, or a memory fault in unsafe code or in Lua.
 //!
-//! Invariants of the unsafe code here: the handler takes no lock and allocates nothing. It reads what was made before it was
-//! installed, and calls only `open`, `write`, `raise` and the runtime's handler, which tells of an overflown stack.
+//! Invariants of the unsafe code here: the handler takes no lock and allocates nothing. It reads only data prepared
+//! before it was installed, and calls only `open`, `write`, `raise` and the runtime's handler, which reports a stack
+//! overflow.
 
 #![allow(unsafe_code)]
 
@@ -20,13 +21,13 @@ static ENABLED: AtomicBool = AtomicBool::new(true);
 static PREPARED: OnceLock<Prepared> = OnceLock::new();
 
 struct Prepared {
-    /// `None` for standard output.
+    /// The log file; `None` for standard output.
     file: Option<CString>,
-    /// For each signal its line, and who handled it before.
+    /// For each signal its log line, and its previous handler.
     signals: Vec<(c_int, String, SigHandler)>,
 }
 
-/// `crash-log-enabled`.
+/// Applies `crash-log-enabled`.
 pub fn set_enabled(enabled: bool) {
     ENABLED.store(enabled, Ordering::Relaxed);
 }
@@ -39,7 +40,7 @@ pub fn log_signals(logfile: &Path) {
         let (pid, version, number) = (std::process::id(), env!("CARGO_PKG_VERSION"), signal as c_int);
         let line =
             format!("{pid}:signal-handler Redoubt node {version} crashed by signal: {number} ({signal})\n");
-        // SAFETY: the handler does only what may be done in one.
+        // SAFETY: the handler does only what is allowed in a signal handler.
         let before = unsafe { sigaction(signal, &action) }.ok()?;
         Some((number, line, before.handler()))
     };
@@ -70,6 +71,6 @@ extern "C" fn handle(signal: c_int, info: *mut libc::siginfo_t, context: *mut c_
             before(signal, info, context);
         }
     }
-    // The default action is back, and ends the process when this returns.
+    // The signal's default action is restored, and ends the process when this handler returns.
     let _ = Signal::try_from(signal).and_then(nix::sys::signal::raise);
 }

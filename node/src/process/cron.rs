@@ -1,8 +1,7 @@
-//! The timer of the node: what has to happen without a command.
+//! The timer of the node: periodic work that happens without a command.
 //!
-//! It runs on the control thread, `hz` times a second. Everything it does under the engine's
-//! lock comes in turns of a fraction of a millisecond, with the lock free in between, so that
-//! no command waits for more than one turn.
+//! It runs on the control thread, `hz` times a second. Everything it does under the engine's lock comes in time slices
+//! of a fraction of a millisecond, with the lock free in between, so that no command waits for more than one slice.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +14,11 @@ use crate::clock;
 use crate::fault::Vital;
 use crate::shared::{Core, Shared};
 
-/// The longest turn under the lock, in ns.
+/// The longest time slice under the lock, in ns.
 const TURN_NS: u64 = 250_000;
-/// Expired keys in a hundred sampled that make the active cycle go on, less twice the effort.
+/// The active expiry cycle continues while this percentage of sampled keys has expired, less twice the effort.
 const STALE_PERCENT: usize = 10;
-/// Buckets looked at in one step of the active expiry cycle.
+/// The number of buckets checked in one step of the active expiry cycle.
 const BUCKETS_PER_STEP: usize = 64;
 /// Buckets rehashed in one step.
 const REHASH_BUCKETS: usize = 256;
@@ -59,7 +58,7 @@ pub async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Moves tables that are being resized, for at most a hundredth of the time.
+/// Rehashes tables that are being resized, for at most a hundredth of the time.
 async fn rehash(shared: &Shared, hz: u64) {
     let budget_ns = 1_000_000_000 / hz / 100;
     let start = clock::monotonic_ns();
@@ -71,7 +70,7 @@ async fn rehash(shared: &Shared, hz: u64) {
     }
 }
 
-/// One turn of rehashing; whether there is more.
+/// One time slice of rehashing; returns whether there is more.
 fn rehash_turn(shared: &Shared) -> bool {
     let start = clock::monotonic_ns();
     let mut core = shared.lock();
@@ -83,8 +82,8 @@ fn rehash_turn(shared: &Shared) -> bool {
     false
 }
 
-/// The active expiry cycle: goes through the keys that have an expiry, database by database, as
-/// long as many of those it meets are past it, for at most a quarter of the time.
+/// The active expiry cycle: goes through the keys that have an expiry, database by database, as long as many of them
+/// have expired, for at most a quarter of the time.
 async fn expire(shared: &Shared, now_ms: i64, hz: u64) {
     let budget_ns = 1_000_000_000 / hz / 4;
     let start = clock::monotonic_ns();
@@ -102,8 +101,8 @@ async fn expire(shared: &Shared, now_ms: i64, hz: u64) {
     }
 }
 
-/// One turn of the active expiry cycle on `db`; whether so many keys were past their time that
-/// it is worth going on.
+/// One time slice of the active expiry cycle on `db`; returns whether so many keys had expired that it is worth
+/// continuing.
 fn expire_turn(shared: &Shared, db: usize, now_ms: i64) -> bool {
     let mut core = shared.lock();
     let start = clock::monotonic_ns();
@@ -123,7 +122,7 @@ fn expire_turn(shared: &Shared, db: usize, now_ms: i64) -> bool {
     goes_on
 }
 
-/// Evicts what commands had no time for, and what a lower `maxmemory` asks for, for at most half of the time.
+/// Evicts the keys that commands had no time for, or that a lowered `maxmemory` requires, for at most half of the time.
 async fn evict(shared: &Shared, now_ms: i64, hz: u64) {
     let end_ns = clock::monotonic_ns() + 1_000_000_000 / hz / 2;
     let turn = || {
@@ -138,7 +137,7 @@ async fn evict(shared: &Shared, now_ms: i64, hz: u64) {
     }
 }
 
-/// Closes clients that have been silent for longer than `timeout`, but for those who are silent since they listen or wait.
+/// Closes clients that have been idle for longer than `timeout`, except those that listen for messages or are blocked.
 fn close_idle(core: &mut Core, now_ms: i64) {
     let limit_ms = i64::from(core.engine.settings.config.timeout_secs) * 1000;
     if limit_ms == 0 {

@@ -1,4 +1,4 @@
-//! What INFO tells of the process: read from the system here, put into the engine's facts.
+//! INFO's data on the process: read from the system here, and put into the engine's facts.
 
 use std::path::Path;
 use std::sync::OnceLock;
@@ -45,7 +45,7 @@ pub fn process(
     }
 }
 
-/// The memory figures of now.
+/// The current memory figures.
 pub fn memory_now() -> Memory {
     let page = page_size();
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
@@ -73,7 +73,7 @@ fn page_size() -> usize {
     nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE).ok().flatten().map_or(4096, |n| n as usize)
 }
 
-/// The processor time of now.
+/// The current processor time.
 pub fn cpu_now() -> Cpu {
     let us = |t: TimeVal| (t.tv_sec() * 1_000_000 + t.tv_usec()).max(0) as u64;
     let read = |who| getrusage(who).map_or((0, 0), |u| (us(u.system_time()), us(u.user_time())));

@@ -1,14 +1,15 @@
 //! Open files: each client takes one, and the node needs some of its own.
 //!
-//! A node that runs out of them can neither accept nor save, and then refuses writes. So the system's limit is raised to what
-//! `maxclients` needs, as Redis does, and a client whose socket would take one of the last is told that there are too many.
+//! A node that runs out of them can neither accept nor save, and then refuses writes. So the system's limit is raised
+//! to what `maxclients` needs, as Redis does, and a client whose socket would take one of the last is refused as one
+//! too many.
 
 use redoubt_net::open_files::{limit, raise_to};
 use redoubt_wire::{notice, warning};
 
-/// Descriptors beside those of the clients: Redis's number, and what the workers' readiness loops take.
+/// The descriptors needed besides those of the clients: Redis's number, and those of the workers' readiness loops.
 const OWN_FILES: u64 = 32 + 32;
-/// So many of them are for what comes and goes: saves, a master, replicas.
+/// The descriptors reserved for temporary use: saves, a master, replicas.
 const KEPT: u64 = 16;
 
 /// Raises the limit so that `maxclients` clients fit. Returns how many do: fewer where the system does not allow it.
@@ -36,7 +37,7 @@ pub fn is_kept_for_node(fd: i32) -> bool {
 }
 
 fn is_among_last(fd: i32, limit: u64) -> bool {
-    // With a limit as low as this, clients and the node share what there is.
+    // With a very low limit, clients and the node get half each.
     u64::try_from(fd).is_ok_and(|fd| fd >= limit - KEPT.min(limit / 2))
 }
 

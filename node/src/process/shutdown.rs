@@ -8,7 +8,7 @@
 //! SHUTDOWN ABORT, or if it cannot save, unless it was forced: a node that cannot keep its data does
 //! not throw them away.
 //!
-//! One shutdown goes on at a time, on the control thread; who asks for one meanwhile joins it.
+//! One shutdown runs at a time, on the control thread; a request made meanwhile joins it.
 
 mod handover;
 
@@ -30,9 +30,9 @@ use crate::fault::Vital;
 use crate::persistence::save::SaveError;
 use crate::shared::{Control, Core, Shared};
 
-/// What SHUTDOWN answers if the node goes on.
+/// The reply of SHUTDOWN if the node keeps running.
 const FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
-/// How often a shutdown looks whether DEBUG PAUSE-CRON or a save that was called off is over.
+/// How often a shutdown checks whether DEBUG PAUSE-CRON or a save that was called off is over.
 const POLL: Duration = Duration::from_millis(10);
 
 /// Shuts down on SIGTERM and SIGINT; a second SIGINT meanwhile ends the process at once. A lost terminal ends nothing.
@@ -45,7 +45,7 @@ pub fn on_signals(shared: Arc<Shared>) {
 
 async fn obey_signals(shared: Arc<Shared>, watched: [std::io::Result<Signal>; 3]) {
     let _vital = Vital::new("the handling of signals");
-    // SIGHUP is only watched lest it end the process.
+    // SIGHUP is watched only so that it does not end the process.
     let [Ok(mut term), Ok(mut int), Ok(_hangup)] = watched else {
         warning!("Signals cannot be handled: SIGTERM will end this node without a save");
         return;
@@ -95,7 +95,7 @@ pub async fn serve(shared: Arc<Shared>, mut requests: UnboundedReceiver<Control>
 }
 
 impl Shared {
-    /// Asks for a shutdown. What is returned yields the error reply, should the process go on.
+    /// Asks for a shutdown. The returned receiver yields the error reply if the process keeps running.
     fn request_shutdown(&self, options: Shutdown, by_signal: bool) -> oneshot::Receiver<String> {
         self.lock().engine.figures.facts.process.shutdown.get_or_insert(ShutdownPhase::Requested);
         let (answer, over) = oneshot::channel();
@@ -104,12 +104,12 @@ impl Shared {
         over
     }
 
-    /// SHUTDOWN: ends the process with exit code 0, or tells why not.
+    /// SHUTDOWN: ends the process with exit code 0, or returns the reason why it cannot.
     pub async fn shutdown(&self, options: Shutdown) -> String {
         self.request_shutdown(options, false).await.unwrap_or_else(|_| FAILED.into())
     }
 
-    /// Saves, whatever else has the one cut that there can be: that is called off.
+    /// Saves, and calls off any other job that has the snapshot point.
     async fn final_save(self: &Arc<Self>) -> Result<(), SaveError> {
         loop {
             let shared = self.clone();
@@ -118,7 +118,8 @@ impl Shared {
                     self.lock().call_off_save();
                     tokio::time::sleep(POLL).await;
                 }
-                // Who called it off wanted to replace what is saved, and finds that the node ends.
+                // Retry: the job that called this save off wanted to replace the data, and will find that the node is
+                // shutting down.
                 Ok(Err(SaveError::Cancelled)) => tokio::time::sleep(POLL).await,
                 Ok(result) => return result,
                 Err(fault) => std::panic::resume_unwind(fault.into_panic()),
@@ -136,12 +137,12 @@ impl Shared {
         std::process::exit(0);
     }
 
-    /// Removes what must not outlive the process: the pid file, and a snapshot that was not completed.
+    /// Removes the files that must not outlive the process: the pid file, and a snapshot that was not completed.
     pub fn remove_files(&self) {
         if let Some(pidfile) = &self.pidfile {
             pidfile.remove();
         }
-        // There is none, mostly. A save and a snapshot from a master have names of their own.
+        // Usually there is no such file. A save and a snapshot from a master have names of their own.
         let ours = format!("{}.rdb", std::process::id());
         let (save, received) = (format!("temp-{ours}"), format!(".{ours}"));
         let dir = self.visit().engine.settings.config.dir.clone();
@@ -158,11 +159,11 @@ impl Shared {
 struct Attempt<'a> {
     shared: &'a Arc<Shared>,
     requests: &'a mut UnboundedReceiver<Control>,
-    /// Those who asked for it.
+    /// The reply channels of those that asked for the shutdown.
     answers: Vec<oneshot::Sender<String>>,
 }
 
-/// SHUTDOWN ABORT came.
+/// The shutdown was called off by SHUTDOWN ABORT.
 struct Aborted;
 
 impl Attempt<'_> {
@@ -179,11 +180,11 @@ impl Attempt<'_> {
         core.engine.unpause(Reason::Shutdown);
         let _ = shared.deliver(&mut core);
         drop(core);
-        // The link to the master stood still during the save.
+        // The link to the master was suspended during the save.
         shared.replication.notify_one();
         shared.tell_status();
         for answer in self.answers {
-            // Who has gone meanwhile needs no answer.
+            // A requester that has disconnected meanwhile needs no answer.
             let _ = answer.send(FAILED.into());
         }
     }
@@ -197,8 +198,8 @@ impl Attempt<'_> {
         if options.failover {
             self.hand_over(options).await?;
         }
-        // A handover may have led to a full synchronisation, so this comes after it. A plain SHUTDOWN is told that the node cannot
-        // end yet, but nobody would send a signal again.
+        // A handover may have led to a full synchronisation, so this wait comes after it. A plain SHUTDOWN gets an
+        // error that the node cannot exit yet, but nobody would send a signal again.
         if (by_signal || options.failover) && !options.force && first_base_comes(&self.shared.lock()) {
             notice!("Waiting for the first base of the append-only file before shutting down.");
             while first_base_comes(&self.shared.lock()) {
@@ -214,7 +215,7 @@ impl Attempt<'_> {
             if left_ms <= 0 || lagging(&self.shared.lock()).is_empty() {
                 return Ok(());
             }
-            // A replica that goes away, and with it the wait for it, acknowledges nothing.
+            // Check every 100 ms: a replica that disconnects ends the wait for it without any acknowledgement.
             let left = Duration::from_millis(left_ms.min(100) as u64);
             tokio::select! {
                 request = self.requests.recv() => self.take(request)?,
@@ -240,8 +241,8 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Has writes wait if a replica lacks any, and asks it to say how far it is. Returns the Unix time
-    /// in ms until which that is waited for.
+    /// Pauses writes if a replica lacks any, and asks it for its offset. Returns the deadline of that wait, as Unix
+    /// time in ms.
     fn begin_to_wait(&self, options: Shutdown) -> Option<i64> {
         let shared = self.shared;
         let mut core = shared.lock();
@@ -273,7 +274,7 @@ impl Attempt<'_> {
             let mut core = shared.lock();
             core.engine.running.now_ms = clock::unix_ms();
             core.engine.figures.facts.process.shutdown = Some(ShutdownPhase::Saves);
-            // The stream stands still from here on, and a replica tells its master not to wait for it.
+            // The stream does not advance from here on, and a replica tells its master not to wait for it.
             core.engine.replication.feed.insync.stand_down();
             shared.replication.notify_one();
             core.engine.pause(Reason::Shutdown, Pause::WRITES);
@@ -297,7 +298,7 @@ impl Attempt<'_> {
             if core.engine.figures.facts.persistence.file.mode != FileMode::Off {
                 notice!("Calling fsync() on the AOF file.");
             }
-            // What is loaded so far is less than what the file holds.
+            // Do not save during a load: the data loaded so far are less than the file holds.
             core.engine.dataset.loading != Loading::Exclusive
                 && options
                     .save
@@ -326,14 +327,15 @@ impl Attempt<'_> {
     }
 }
 
-/// The node gave its dataset up for one of its master's, which did not arrive whole: the RDB file holds
-/// more than there is to be saved.
+/// Whether the node gave its dataset up for its master's, which did not arrive whole: the RDB file holds more than
+/// there is to be saved.
 fn lost_its_data(core: &Core) -> bool {
     let engine = &core.engine;
     engine.replication.link().is_some_and(|link| !link.is_resumable()) && engine.figures.stats.dirty == 0
 }
 
-/// The node writes a first base that no user asked for, at its start or as a replica, and that has not failed so far.
+/// Whether the node is writing a first base that no user asked for, at its start or as a replica, and that has not
+/// failed so far.
 fn first_base_comes(core: &Core) -> bool {
     let file = &core.engine.figures.facts.persistence.file;
     let unasked = !core.engine.is_master() || core.engine.replication.is_starting();

@@ -1,8 +1,7 @@
 //! From the command line to a running node, and from there to its exit code.
 //!
-//! Whatever is wrong at the start ends the program with exit code 1 and one message that names
-//! it, where it is, and what to do: on standard error before the log is open, in the log (and on
-//! standard error, if the log is a file) from then on.
+//! Any error at the start ends the program with exit code 1 and one message that names it, where it is, and what to do:
+//! on standard error before the log is open, in the log (and on standard error, if the log is a file) from then on.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -81,14 +80,14 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     match start(args) {
         Ok(code) => code,
         Err(message) => {
-            // Whoever started the program may have closed what it would be told on.
+            // Ignore a failed write: the parent may have closed standard error.
             let _ = writeln!(std::io::stderr(), "{message}");
             ExitCode::FAILURE
         }
     }
 }
 
-/// Prints a text that was asked for. A reader that has gone, as `head` goes, misses nothing.
+/// Prints a text that was asked for. Errors are ignored: the reader may have closed the pipe, as `head` does.
 fn say(text: &str) {
     let _ = writeln!(std::io::stdout(), "{text}");
 }
@@ -103,7 +102,7 @@ fn start(mut args: Vec<OsString>) -> Result<ExitCode, String> {
     let restores = args.extract_if(.., |arg| *arg == *restore::OPTION).count() > 0;
     let is_bare = args.is_empty();
     let command_line = CommandLine::parse(args);
-    // A file that is not there is the next line's to complain about.
+    // A missing file is reported later, when the configuration is loaded.
     let config_file = command_line.config_file.as_ref().and_then(|file| std::fs::canonicalize(file).ok());
     let recovered = match &config_file {
         Some(file) => recover(file).map_err(|e| format!("{}: {e}", file.display()))?,
@@ -121,14 +120,15 @@ fn start(mut args: Vec<OsString>) -> Result<ExitCode, String> {
     let users = acl::origin(&config, &loaded.users).users(&CATALOG).map_err(|why| format!("\n{why}"))?;
     open_log(&config, &directives)?;
     let service = Service::start(config.supervised, LOADING);
-    // A supervisor watches the process that it started. Before any thread exists: a daemon is a fork.
+    // A supervisor watches the process that it started, so stay in the foreground under one. Daemonizing forks, so it
+    // must come before any thread exists.
     let background = config.daemonize && !service.is_supervised();
     if background {
         daemonize()?;
     }
     super::crash::set_enabled(config.crash_log_enabled);
     super::crash::log_signals(&config.logfile);
-    // A thread, so it comes after the fork.
+    // This starts a thread, so it comes after the fork.
     let purges = redoubt_values::memory::set_background_purging(true);
     notice!("Redoubt node {} starting, PID: {}", env!("CARGO_PKG_VERSION"), std::process::id());
     match &config_file {
@@ -164,12 +164,13 @@ fn start(mut args: Vec<OsString>) -> Result<ExitCode, String> {
         .map_err(|e| format!("Can't start the runtime: {e}"))?;
     runtime.block_on(run(config, users, config_file, service, background, restores)).or_else(|message| {
         warning!("{message}");
-        // Once is enough where both end on one terminal.
+        // Print the message only once if the log and standard error go to one terminal.
         if log::reaches_stderr() { Ok(ExitCode::FAILURE) } else { Err(message) }
     })
 }
 
-/// The default of `shutdown-on-sigterm` that a service's unit gives. On its command line it would override the user's file.
+/// The default of `shutdown-on-sigterm` that a service's unit gives by environment variable. On the command line it
+/// would override the user's file.
 fn defaults_of_unit() -> Result<Vec<Directive>, String> {
     const NAME: &str = "REDOUBT_SHUTDOWN_ON_SIGTERM";
     let words = std::env::var(NAME).unwrap_or_default();
@@ -182,7 +183,7 @@ fn defaults_of_unit() -> Result<Vec<Directive>, String> {
     checked.map_err(|error| format!("The environment variable {NAME} is wrong: {}", error.brief()))
 }
 
-/// Goes to the working directory; if that fails, the message is that of the directive that named it.
+/// Changes to the working directory; if that fails, the message blames the directive that named it.
 fn enter(dir: &Path, directives: &[Directive]) -> Result<(), String> {
     std::env::set_current_dir(dir).map_err(|e| {
         let why = format!(
@@ -215,19 +216,20 @@ fn blame(name: &str, directives: &[Directive], why: String) -> String {
     }
 }
 
-/// What an earlier run has left to be read.
+/// The files that an earlier run has left to be read.
 struct Stored {
     dataset: Dataset,
     restore: Option<Restore>,
-    /// There is the file that says that others know this node's dataset, where the directive asks for it.
+    /// The lineage file exists, which says that other nodes know this node's dataset; only if the directive asks for
+    /// it.
     lineage: bool,
     insync: insync::Memory,
-    /// The copy of an in-sync set that the files hold.
+    /// The id of the in-sync copy that the files hold.
     copy: Option<redoubt_insync::CopyId>,
 }
 
 impl Stored {
-    /// Changes nothing. `restores` says that the command line declares a restore.
+    /// Inspects the stored files, and changes nothing. `restores` says that the command line declares a restore.
     fn look(config: &Config, restores: bool) -> Result<Stored, String> {
         let usual = Dataset::find(config).map_err(|error| error.to_string())?;
         let restore = Restore::find(config, usual, restores)?;
@@ -238,7 +240,7 @@ impl Stored {
         Ok(Stored { dataset, restore, lineage, insync, copy })
     }
 
-    /// Changes what has to change on disk before the node loads or writes its data.
+    /// Makes the changes on disk that are needed before the node loads or writes its data.
     fn prepare(mut self, config: &Config) -> Result<Stored, String> {
         if self.copy.is_none() {
             self.insync.end_claim(config)?;
@@ -276,7 +278,8 @@ async fn run(
 ) -> Result<ExitCode, String> {
     let workers =
         Workers::start(config.io_threads as usize).map_err(|e| format!("Can't start worker threads: {e}"))?;
-    // A worker accepts: the control thread stands still during a slow script, which a new connection may come to kill.
+    // A worker accepts connections: the control thread is blocked during a slow script, which a new connection may come
+    // to kill.
     let acceptor = workers.first().clone();
     let listeners = {
         let _within = acceptor.enter();
@@ -323,7 +326,7 @@ async fn run(
         engine.dataset.loading = Loading::Exclusive;
         engine.replication.load_from_start();
     } else {
-        // An append-only file of an earlier time holds another dataset.
+        // An append-only file left from earlier holds another dataset.
         engine.figures.facts.persistence.file.stale = true;
     }
     let mut shared = Shared::new(engine, config_file, pidfile, service, control, trash);
@@ -339,7 +342,7 @@ async fn run(
     tokio::spawn(watchdog::run(shared.clone()));
     tokio::spawn(rewrites);
     let shutdowns = tokio::spawn(shutdown::serve(shared.clone(), requests));
-    // With the PID above, what Redis's own tests wait for.
+    // Redis's own tests wait for this line, together with the PID above.
     notice!("Server initialized");
     let config = shared.lock().engine.settings.config.clone();
     let stored = stored.and_then(|stored| stored.prepare(&config)).inspect_err(|_| shared.remove_files())?;
@@ -389,7 +392,7 @@ mod tests {
         let none = Stored::look(&config, false).unwrap();
         assert!(none.dataset == Dataset::None && !none.lineage);
         for name in ["dump.rdb", "dump.rdb.lineage"] {
-            // A link to itself: nobody, root included, can tell what is behind it.
+            // A symbolic link to itself: nobody, root included, can tell whether its target exists.
             let path = dir.path().join(name);
             symlink(&path, &path).unwrap();
             let error = Stored::look(&config, false).map(|_| ()).unwrap_err();
@@ -417,7 +420,7 @@ mod tests {
         std::fs::write(dir.path().join("appendonlydir/appendonly.aof.manifest"), manifest).unwrap();
         let next = Stored::look(&config, false).unwrap();
         assert_eq!((next.dataset, next.copy, next.insync.terms.epoch), (Dataset::AppendOnly, None, 1));
-        // A claim that is true outlives any number of such starts.
+        // A true in-sync claim survives any number of such starts.
         std::fs::write(dir.path().join("dump.rdb.insync"), claim).unwrap();
         Stored::look(&config, false).unwrap().prepare(&config).unwrap();
         assert!(Stored::look(&config, false).unwrap().copy.is_some());

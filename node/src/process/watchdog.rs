@@ -1,4 +1,4 @@
-//! What systemd hears of a node while it starts, runs and ends: its status, and that it is alive.
+//! The watchdog: tells systemd a node's status, and that it is alive, while it starts, runs and ends.
 //!
 //! A node is alive if the control thread comes round and the engine can be had: the sign of life is
 //! given on that thread, after a look at the engine under its lock. So it stays away where either
@@ -17,7 +17,7 @@ use redoubt_wire::service::LOADING;
 use crate::fault::Vital;
 use crate::shared::{Core, Shared};
 
-/// How long systemd is to wait after a node that was busy with its start or its end has been heard of last.
+/// The timeout extension that a node asks of systemd while it is busy starting or stopping.
 const EXTENDED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Keeps systemd informed, if it is there.
@@ -32,7 +32,7 @@ pub async fn run(shared: Arc<Shared>) {
 }
 
 impl Shared {
-    /// Tells systemd what the node is about.
+    /// Sends the node's current status to systemd.
     pub fn tell_status(&self) {
         if self.service.watchdog_interval().is_none() {
             return;
@@ -48,14 +48,14 @@ impl Shared {
     }
 }
 
-/// Whether a start or an end is under way. A node that could not save at its end, and therefore stays, is still
-/// about to end for systemd, which must not take the data from it.
+/// Whether a start or a shutdown is under way. A node that could not save at its shutdown, and therefore stays, still
+/// counts as stopping for systemd, which must not kill it and lose the data.
 fn is_busy(core: &Core) -> bool {
     let process = &core.engine.figures.facts.process;
     core.engine.dataset.loading != Loading::No || process.shutdown.is_some() || process.cannot_exit
 }
 
-/// The status, in Redis's words where it has some.
+/// The status line for systemd, in Redis's words where it has some.
 pub fn status(core: &Core) -> String {
     let engine = &core.engine;
     if engine.dataset.loading == Loading::Exclusive {
@@ -76,7 +76,7 @@ pub fn status(core: &Core) -> String {
     }
 }
 
-/// The role, the link to the master, and a failover under way.
+/// The status of a serving node: its role, the link to the master, and a failover under way.
 fn serving(core: &Core) -> String {
     let engine = &core.engine;
     let replication = &engine.replication;

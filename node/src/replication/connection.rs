@@ -1,7 +1,7 @@
-//! One connection to the master: its socket, and the bytes that wait on either side of it.
+//! One connection to the master: its socket, and its input and output buffers.
 //!
-//! During a full synchronisation on two connections the first is read *ahead*. Those bytes come before the socket's when it is
-//! read again, a piece at a time, so that no turn of the link is longer for them.
+//! During a full synchronisation on two connections the first is read *ahead*. Those bytes come before the socket's
+//! when it is read again, a piece at a time, so that they make no step of the link longer.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -23,27 +23,27 @@ enum Socket {
     Up(TcpStream),
 }
 
-/// What a connection has to tell.
+/// An event on the connection to the master.
 pub(super) enum Event {
     Connected,
     Read,
-    /// It has ended, or could not be made, for this reason.
+    /// The connection has ended, or could not be made, for this reason.
     Lost(String),
-    /// CLIENT KILL of the master's client.
+    /// CLIENT KILL has closed the master's client.
     Killed,
 }
 
-/// By default there is no socket, and nothing ever happens.
+/// A connection to the master. The default has no socket, and never has an event.
 #[derive(Default)]
 pub(super) struct Connection {
     socket: Socket,
-    /// Read and not yet taken by the machine.
+    /// Bytes that were read and not yet taken by the state machine.
     pub(super) input: Vec<u8>,
-    /// To be written to the master.
+    /// Bytes to be written to the master.
     pub(super) output: Vec<u8>,
     ahead: VecDeque<Vec<u8>>,
     ahead_bytes: u64,
-    /// Why it has ended. That is told behind all that arrived before.
+    /// The reason why the connection has ended. It is reported after all bytes that arrived before.
     broken: Option<String>,
 }
 
@@ -53,7 +53,7 @@ impl Connection {
         Connection { socket: Socket::Connecting(Box::pin(dial)), ..Connection::default() }
     }
 
-    /// One more connection to the same address: a name may lead to another host each time.
+    /// One more connection to the same IP address: a name may resolve to another host each time.
     pub(super) fn another(&self, source: Option<IpAddr>) -> Connection {
         match self.stream().and_then(|stream| stream.peer_addr().ok()) {
             Some(peer) => Connection::to(peer.ip().to_string(), peer.port(), source),
@@ -101,7 +101,7 @@ impl Connection {
         }
     }
 
-    /// Reads what is there, until `most` bytes wait. Returns whether there was something.
+    /// Reads the available bytes, until `most` are buffered. Returns whether there were any.
     pub(super) fn read_ahead(&mut self, cx: &mut Context<'_>, most: u64) -> bool {
         let before = self.ahead_bytes;
         while self.ahead_bytes < most && self.broken.is_none() {
@@ -140,7 +140,7 @@ impl Socket {
     /// Adds at most `room` bytes to `into`. The error says why there will be no more.
     fn read(&mut self, cx: &mut Context<'_>, into: &mut Vec<u8>, room: usize) -> Poll<Result<usize, String>> {
         let Socket::Up(stream) = self else { return Poll::Pending };
-        // Making room costs more than asking.
+        // Check readiness first: that is cheaper than growing the buffer.
         ready!(stream.poll_read_ready(cx)).map_err(|error| reason(&error))?;
         let filled = into.len();
         into.resize(filled + room, 0);
@@ -153,7 +153,7 @@ impl Socket {
     }
 }
 
-/// What the system calls the error, without its number.
+/// The system's text for the error, without its number.
 fn reason(error: &io::Error) -> String {
     match error.raw_os_error() {
         Some(code) => nix::errno::Errno::from_raw(code).desc().to_owned(),

@@ -1,7 +1,7 @@
-//! Carries out what the feeding side wants, and keeps the output sides of all replicas.
+//! Carries out the outputs of the replication feed, and keeps the output sides of all replicas.
 //!
-//! All of it happens under the engine's lock and waits for nothing: what takes time becomes a
-//! [`Job`] that the task of the control thread starts.
+//! All of it happens under the engine's lock and waits for nothing: slow work becomes a [`Job`] that the task of the
+//! control thread starts.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -27,11 +27,11 @@ pub struct Feeding {
     replicas: HashMap<ReplicaId, Fed>,
     /// The snapshot for replicas that is under way.
     pub(super) transfer: Option<Arc<Cancel>>,
-    /// The last snapshot that went to a file, for those who are sent it.
+    /// The last snapshot that was written to a file, for the replicas that are sent it.
     pub(super) file: Option<Arc<File>>,
-    /// What is to be started.
+    /// The jobs that are to be started.
     pub(super) jobs: Vec<Job>,
-    /// Whether the machine was last told that something else has the one cut.
+    /// Whether the feed was last told that another job has the snapshot point.
     busy: bool,
 }
 
@@ -44,21 +44,21 @@ struct Fed {
 /// Work for a thread of its own.
 #[derive(Debug)]
 pub(super) enum Job {
-    /// Walk a snapshot that was cut, and send it or write it to a file.
+    /// Walk a snapshot that was begun, and send it or write it to a file.
     Snapshot(Box<snapshot::Job>),
     /// Send a file to a replica.
     SendFile {
-        /// To whom.
+        /// The replica that gets the file.
         replica: ReplicaId,
-        /// The way there.
+        /// The writer for that replica's socket.
         writer: Arc<ReplicaWriter>,
-        /// Positioned reads only: others read it too.
+        /// The file to send. Use positioned reads only: other jobs read it too.
         file: Arc<File>,
     },
 }
 
 impl Feeding {
-    /// A connection has become a replica's.
+    /// Registers a connection that has become a replica's.
     pub fn attach(&mut self, client: ClientId, replica: ReplicaId) {
         self.replicas.insert(replica, Fed { client, writer: Arc::default() });
     }
@@ -68,7 +68,7 @@ impl Feeding {
         self.replicas.get(&replica).map(|fed| fed.writer.clone())
     }
 
-    /// A connection has ended: gives the output side, if it was a replica's. The engine may have
+    /// Unregisters a closed connection, and returns its output side if it was a replica's. The engine may have
     /// forgotten the client already (CLIENT KILL).
     fn detach(&mut self, client: ClientId) -> Option<Arc<ReplicaWriter>> {
         let replica = self.replicas.iter().find(|(_, fed)| fed.client == client).map(|(id, _)| *id)?;
@@ -77,7 +77,7 @@ impl Feeding {
 }
 
 impl Shared {
-    /// Gives the stream what was written, and carries out what the feeding side then wants.
+    /// Moves the batch's effects into the stream, and carries out the feed's resulting outputs.
     pub(in super::super) fn feed_replicas(&self, core: &mut Core) -> Delivered {
         let mut fed = !core.engine.effects.is_empty();
         core.engine.settle_stream();
@@ -107,7 +107,8 @@ impl Shared {
         Delivered { fed, on_disk_at: self.wait_for_disk(core), hold: None }
     }
 
-    /// How long a client that has written is to wait, while a replica is far behind. A Sentinel's PING must not wait behind its hello.
+    /// The delay for a client that has written, while a replica is far behind. A Sentinel's PING must not wait behind
+    /// its hello.
     pub fn write_delay(&self, client: ClientId) -> Option<Duration> {
         let delay_ms = self.write_delay_ms.load(Ordering::Relaxed);
         let is_sentinel = || {
@@ -121,8 +122,9 @@ impl Shared {
         (delay_ms > 0 && !is_sentinel()).then(|| Duration::from_millis(delay_ms))
     }
 
-    /// Writes what is new in the stream to where it has to be before anybody is told of it: to the append-only file, and to all
-    /// replicas' sockets what they take at once; see `writer.rs` for the order in which this stands to replies.
+    /// Writes the stream's new bytes to where they must be before any client learns of them: to the append-only file,
+    /// and to all replicas' sockets as far as they take them at once; see `writer.rs` for the order of this and
+    /// replies.
     pub fn flush_replicas(&self) {
         self.aof.flush();
         for writer in self.writers.read().iter() {
@@ -138,7 +140,7 @@ impl Shared {
         }
     }
 
-    /// Tells of the end of a connection.
+    /// Handles the end of a client's connection.
     pub fn disconnect(&self, client: ClientId) {
         let mut core = self.visit();
         if core.engine.scripts.is_busy() && !core.outboxes.contains_key(&client) {
@@ -151,7 +153,7 @@ impl Shared {
 }
 
 impl Core {
-    /// Tells the feed whether something else has the one cut that there can be at a time, or is to have it next.
+    /// Tells the feed whether another job has the snapshot point, or is to have it next.
     pub(super) fn tell_busy(&mut self) {
         let taken = self.is_cut() && self.feeding.transfer.is_none();
         let busy = taken || self.save_goes_first();
@@ -161,16 +163,16 @@ impl Core {
         }
     }
 
-    /// A shutdown needs the cut for the last save. A save point that is due goes before the next snapshot for
-    /// replicas if the last cut was for replicas as well: the two take turns, so that neither replicas that come back
-    /// for one snapshot after the other nor saves without a pause between them keep the others waiting.
+    /// Whether a save gets the snapshot point before replicas. A shutdown needs it for the last save. A save point that
+    /// is due goes first if the last snapshot was for replicas: the two alternate, so that neither replicas that come
+    /// back for one snapshot after the other nor back-to-back saves keep the others waiting.
     fn save_goes_first(&self) -> bool {
         let engine = &self.engine;
         let turn = self.snapshot_points.last_for_replicas_ms > self.snapshot_points.last_save_ms
             && !engine.settings.debug.cron_paused;
         // A snapshot that goes to a file is a save itself.
         let apart = engine.settings.config.repl_diskless_sync;
-        // A rewrite that has failed may pause for an hour.
+        // A rewrite that has failed may be delayed for an hour, so it does not count.
         let file = &engine.figures.facts.persistence.file;
         engine.figures.facts.process.shutdown == Some(ShutdownPhase::Saves)
             || (file.rewrite_waits && file.rewrite_failures == 0)

@@ -1,11 +1,10 @@
 //! The small file by which a node knows, when it is started, that it took part in replication.
 //!
-//! `master-rejoin-guard` keeps a former master from taking writes before somebody says that it still
-//! is one. An RDB file names the history that a node holds, but a node without save points that was
-//! killed leaves none, or one from before its first replica. This file is there from the moment on
-//! when others may know what the node holds: when it has its first replica, or a master. It goes when
-//! the backlog does, for want of replicas (`repl-backlog-ttl`). Only that it exists counts; its
-//! contents are for people. It is kept only where the directive asks for it.
+//! `master-rejoin-guard` keeps a former master from taking writes before somebody says that it still is one. An RDB
+//! file names the history that a node holds, but a node without save points that was killed leaves none, or one from
+//! before its first replica. This file exists as soon as others may know what the node holds: when it has its first
+//! replica, or a master. It is removed together with the backlog, for lack of replicas (`repl-backlog-ttl`). Only its
+//! existence counts; its contents are for people. It is kept only if the directive asks for it.
 
 use std::path::PathBuf;
 
@@ -19,15 +18,15 @@ const CONSEQUENCES: Consequences = Consequences {
     unremoved: "Remove it, or this node will wait to be confirmed when it is started (master-rejoin-guard).",
 };
 
-/// Where the file is: beside the RDB file.
+/// The path of the lineage file: beside the RDB file.
 fn path(config: &Config) -> PathBuf {
     config.dir.join(format!("{}.lineage", config.dbfilename))
 }
 
-/// Whether the file is there.
+/// Whether the lineage file exists.
 ///
 /// # Errors
-/// That cannot be told. A node that took this for a no could take writes although another is the master.
+/// Its existence cannot be determined. A node that took this for a no could take writes although another is the master.
 pub fn exists(config: &Config) -> Result<bool, String> {
     let path = path(config);
     path.try_exists().map_err(|error| {
@@ -38,11 +37,11 @@ pub fn exists(config: &Config) -> Result<bool, String> {
     })
 }
 
-/// Writes or removes the file, if something has changed. Does not wait.
+/// Writes or removes the lineage file, if something has changed. Does not wait.
 pub(super) fn update(file: &mut SideFile, engine: &Engine) {
     let replication = &engine.replication;
     let known = replication.link().is_some() || replication.feed.backlog().is_some();
-    // While it is not clear whether this node is a master, it has to ask again when it is restarted.
+    // Keep the file while it is unclear whether this node is a master, so that it asks again after a restart.
     let doubted = replication.feed.is_guarded() && file.exists();
     let wanted = (engine.settings.config.master_rejoin_guard && (known || doubted)).then(|| {
         let role = if engine.is_master() { "master" } else { "replica" };

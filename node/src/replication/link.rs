@@ -1,10 +1,9 @@
 //! The task that drives replication by the clock, and holds the link to the master.
 //!
-//! It runs on the control thread, so that the link's liveness waits for no client. A turn holds
-//! the engine's lock for a bounded number of commands: it first carries out what the machine
-//! has decided meanwhile (so that a connection that was given up is not listened to), hands in
-//! what has arrived, and only then lets the timers act. Bytes are read outside of the lock, and
-//! while the machine takes none only as far ahead as it allows.
+//! It runs on the control thread, so that the link's liveness waits for no client. A step holds the engine's lock for a
+//! bounded number of commands: it first carries out what the state machine has decided meanwhile (so that a connection
+//! that was given up is not read), passes in the bytes that have arrived, and only then lets the timers act. Bytes are
+//! read outside of the lock, and while the machine takes none only as far ahead as it allows.
 
 use std::future::poll_fn;
 use std::io;
@@ -36,7 +35,7 @@ use crate::clock;
 use crate::connection::outbox::{Mail, Outbox};
 use crate::fault::Vital;
 
-/// A turn ends after this many commands of the stream, so that clients get theirs.
+/// A step ends after this many commands of the stream, so that clients get to run.
 const COMMANDS_PER_TURN: usize = 256;
 
 /// Drives replication for ever; follows the configured master first of all.
@@ -56,9 +55,9 @@ pub async fn run(shared: Arc<Shared>) {
 struct Driver {
     shared: Arc<Shared>,
     first: Connection,
-    /// For a snapshot, while the stream comes on the first.
+    /// The second connection, which carries a snapshot while the stream comes on the first.
     second: Connection,
-    /// The snapshot is through: the master closes the second connection.
+    /// The snapshot is complete, so the master closes the second connection.
     second_is_spent: bool,
     loader: Option<Loader>,
     /// The beginning of a payload that is not yet known to be readable.
@@ -69,21 +68,21 @@ struct Driver {
     abandoned: Option<Loader>,
     /// The client that the stream's commands run as, while the link is up.
     client: Option<(ClientId, Arc<Outbox>)>,
-    /// What has happened since the last turn.
+    /// The event that has happened since the last step.
     event: Option<Event>,
-    /// Whose bytes the machine takes.
+    /// The connection whose bytes the state machine takes.
     listens_to: Option<Channel>,
-    /// How many bytes of the first connection may wait for it.
+    /// The maximum number of bytes that are read ahead on the first connection.
     reads_ahead: u64,
-    /// There are more commands in the stream that arrived.
+    /// The received stream has more commands to apply.
     more: bool,
     command: Command,
-    /// A pause holds the command back; whether it ends its unit.
+    /// Set while a pause holds the command back: whether that command ends its unit.
     held: Option<bool>,
     reply: Reply,
     lineage_file: SideFile,
     replica_file: ReplicaFile,
-    /// What the log has of the attempts to follow.
+    /// The record of logged attempts to follow the master, which limits repeats.
     told: Told,
 }
 
@@ -136,7 +135,7 @@ impl Driver {
         }
     }
 
-    /// One turn, and the wait for the next.
+    /// Runs one step under the lock, and waits for the next.
     async fn step(&mut self) {
         let (deadline_ms, jobs) = self.turn();
         self.shared.flush_replicas();
@@ -151,7 +150,7 @@ impl Driver {
             return tokio::task::yield_now().await;
         }
         if self.first.ahead_bytes() > 0 {
-            // What was read ahead is always ready.
+            // Yield, since bytes that were read ahead are always ready.
             tokio::task::yield_now().await;
         }
         let wait_ms = deadline_ms.map_or(u64::MAX, |at| at.saturating_sub(clock::monotonic_ms()));
@@ -172,7 +171,7 @@ impl Driver {
         });
     }
 
-    /// What is done under the lock. Returns when the timers want to be looked at next.
+    /// The part of a step that runs under the lock. Returns when the timers are due next.
     fn turn(&mut self) -> (Option<u64>, Vec<Job>) {
         let shared = self.shared.clone();
         let mut core = shared.lock();
@@ -210,7 +209,7 @@ impl Driver {
         (due_ms, std::mem::take(&mut core.feeding.jobs))
     }
 
-    /// When the pause that holds the stream back may let it go on.
+    /// The time at which the pause that holds the stream back may end.
     fn hold_ends_ms(&self, core: &Core, now_ms: u64) -> Option<u64> {
         self.held?;
         let unix_ms = core.engine.running.now_ms;
@@ -218,7 +217,7 @@ impl Driver {
         Some(now_ms.saturating_add((end_ms - unix_ms) as u64))
     }
 
-    /// Does what the link wants done.
+    /// Carries out the link's outputs.
     fn carry_out(&mut self, core: &mut Core) {
         let receipt = core.receipt();
         core.engine.replication.set_receipt(receipt);
@@ -242,7 +241,7 @@ impl Driver {
         }
     }
 
-    /// Nothing of the connection counts any more.
+    /// Closes the connection to the master, and discards its state.
     fn close(&mut self, core: &mut Core) {
         (self.first, self.second, self.second_is_spent) = Default::default();
         self.event = None;
@@ -265,7 +264,7 @@ impl Driver {
             None | Some(Event::Read) => {}
             Some(Event::Connected) => replication.handle(now_ms, Input::Connected),
             Some(Event::Lost(reason)) => {
-                // What arrived before the end counts.
+                // Bytes that arrived before the connection was lost are still applied.
                 self.take_bytes(core, now_ms);
                 while self.more {
                     self.more = self.apply(core, now_ms);
@@ -280,7 +279,7 @@ impl Driver {
         }
     }
 
-    /// Hands in what was read, and applies what it means.
+    /// Passes the received bytes to the state machine, and applies the results.
     fn take_bytes(&mut self, core: &mut Core, now_ms: u64) {
         if saves_to_end(core) {
             return;
@@ -296,7 +295,7 @@ impl Driver {
         self.more = self.apply(core, now_ms);
     }
 
-    /// Hands in the bytes of one connection, for as long as the link listens to it.
+    /// Passes in the bytes of one connection, for as long as the link listens to it.
     fn take_input(&mut self, core: &mut Core, now_ms: u64, channel: Channel) {
         let mut bytes = std::mem::take(self.input_of(channel));
         let mut input = bytes.as_slice();
@@ -331,21 +330,21 @@ impl Driver {
         *self.input_of(channel) = bytes;
     }
 
-    /// Begins to take a payload in once its beginning shows that it can be read; until then nothing is dropped or written
+    /// Starts loading a payload once its beginning shows that it can be read; until then nothing is dropped or written
     /// for it. `whole` says that nothing of it is still to come.
     fn start_loader(&mut self, core: &mut Core, now_ms: u64, whole: bool) {
         let Some(beginning) = self.beginning.take() else { return };
         match check_beginning(core, &beginning) {
             None if !whole => self.beginning = Some(beginning),
             Some(Err(error)) => {
-                // What the link has to say of the snapshot comes first.
+                // Let the link log its lines about the snapshot first.
                 self.carry_out(core);
                 warning!(
                     "The master's snapshot cannot be read: {error}. This node keeps the data that it has. Follow a master whose snapshots it can read, or update this node."
                 );
                 core.engine.replication.handle(now_ms, Input::LoadFailed);
             }
-            // One that is cut short is the loader's to complain about.
+            // A truncated payload is left for the loader to report.
             None | Some(Ok(())) => {
                 if core.engine.replication.doubts_snapshot() {
                     match compare_sizes(core, &beginning) {
@@ -434,7 +433,7 @@ impl Driver {
 
     /// Replies to the master are dropped; an error among them means that the two differ from now on.
     fn check_reply(&mut self, core: &Core, now_ms: u64) {
-        // That of a transaction stands among its other replies.
+        // A transaction's error is among its other replies, so search all lines.
         if let Some(error) =
             String::from_utf8_lossy(&self.reply.buf).lines().find_map(|line| line.strip_prefix('-'))
         {
@@ -455,7 +454,7 @@ impl Driver {
             let text = format!(
                 "== CRITICAL == This replica is sending an error to its master: '{error}' after processing the command '{name}'. {mend}"
             );
-            // The text of an error may hold the command's arguments.
+            // Group errors by their code, since the full text may hold the command's arguments.
             let kind = error.split(' ').next().unwrap_or_default();
             if let Some(text) = self.told.failures.tell(now_ms, 1, &format!("{kind} {name}"), &text) {
                 warning!("{text}");
@@ -470,7 +469,7 @@ impl Driver {
         }
     }
 
-    /// Waits for the connection: to be made, for bytes from it, for room for bytes to it.
+    /// Waits for an event on the connection: it is established, has bytes to read, or has room to write.
     async fn next_event(&mut self) -> Event {
         poll_fn(|cx| self.poll_event(cx)).await
     }
@@ -508,7 +507,7 @@ impl Driver {
     }
 }
 
-/// The node is saving its dataset for the last time: what the master sends must not take its place now.
+/// Whether the node is saving its dataset for the last time: the master's data must not replace it now.
 pub(super) fn saves_to_end(core: &Core) -> bool {
     core.engine.figures.facts.process.shutdown == Some(ShutdownPhase::Saves)
 }
@@ -526,7 +525,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder").path().join("gone");
         let stage = Stage::new(Config { dir, ..Config::default() });
         stage.run("SET kept 1");
-        // Nothing connects: the test is the connection.
+        // No real connection is made: the test plays the master.
         stage.run("REPLICAOF 127.0.0.1 1");
         let mut driver = Driver::new(stage.shared.clone());
         driver.turn();

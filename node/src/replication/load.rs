@@ -1,11 +1,11 @@
-//! Takes a master's snapshot in: a thread that writes it to a file or parses it as it arrives,
-//! and puts its keys into the engine.
+//! Loads a master's snapshot: a thread that writes it to a file or parses it as it arrives, and puts its keys into the
+//! engine.
 //!
-//! The task that reads the socket passes the payload's parts on without waiting, and stops
-//! reading while too much of it is pending here. The old dataset goes when nothing but the new one itself can
-//! be wrong any more: for a payload that is parsed as it arrives that is when its beginning was looked at, and
-//! for one that goes through a file when the file is on disk. From then on until the thread ends, `loading`
-//! keeps clients away. If the snapshot may lack changes that the old dataset has, that is set aside (`aside.rs`).
+//! The task that reads the socket passes the payload's parts on without waiting, and stops reading while too much of it
+//! is pending here. The old dataset is removed when nothing but the new one itself can be wrong any more: for a payload
+//! that is parsed as it arrives that is when its beginning was checked, and for one that goes through a file when the
+//! file is on disk. From then on until the thread ends, `loading` keeps clients away. If the snapshot may lack changes
+//! that the old dataset has, that is set aside (`persistence/aside.rs`).
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -32,10 +32,10 @@ use crate::persistence::save::rdb_file;
 
 /// With more than this much of the payload pending the socket is not read.
 const PENDING_BYTES: usize = 4 << 20;
-/// How often to look whether a save that was called off is over.
+/// How often to check whether a save that was called off is over.
 const POLL: Duration = Duration::from_millis(10);
 
-/// The way to the thread.
+/// The handle to the thread that loads a master's snapshot.
 #[derive(Debug)]
 pub(super) struct Loader {
     parts: Option<Sender<Part>>,
@@ -50,18 +50,18 @@ enum Part {
     End,
 }
 
-/// How a payload takes the place of the dataset.
+/// How a payload replaces the dataset.
 #[derive(Clone, Copy, Debug, Default)]
 struct Plan {
-    /// It is parsed as it arrives.
+    /// The payload is parsed as it arrives.
     direct: bool,
     /// The old dataset stays until the new one is complete.
     swaps: bool,
-    /// It is not known to contain all changes of the old dataset.
+    /// The payload is not known to contain all changes of the old dataset.
     gives_up: bool,
 }
 
-/// Why nothing was loaded.
+/// The reason why a master's snapshot was not loaded.
 #[derive(Debug, thiserror::Error)]
 enum LoadError {
     #[error("{0}")]
@@ -76,15 +76,15 @@ enum LoadError {
     Unwanted,
     #[error("no thread can be started: {0}")]
     Thread(io::Error),
-    /// The log has it. One under the engine's lock ends the process.
+    /// The load panicked, which is logged. A panic under the engine's lock ends the process.
     #[error("a fault of this program")]
     Fault,
 }
 
-/// Looks at the first bytes of a payload, before anything is given up for it. `None` if they are too few to tell.
+/// Checks the first bytes of a payload, before anything is given up for it. `None` if they are too few to tell.
 ///
 /// # Errors
-/// It is no RDB, or one of a version that this node cannot read.
+/// The payload is not an RDB, or has a version that this node cannot read.
 pub(super) fn check_beginning(core: &Core, bytes: &[u8]) -> Option<Result<(), RdbError>> {
     let mut reader = RdbReader::new(&read_options(core));
     reader.feed(bytes.to_vec());
@@ -94,7 +94,7 @@ pub(super) fn check_beginning(core: &Core, bytes: &[u8]) -> Option<Result<(), Rd
     }
 }
 
-/// How far into a payload its first database is looked for, in bytes. Only notes and functions stand before it.
+/// How far into a payload its first database is looked for, in bytes. Only aux fields and functions come before it.
 const FIRST_DATABASE_BYTES: usize = 4 << 20;
 
 /// The keys that the beginning of a payload announces for its first database, and those that this node has up to that database.
@@ -120,7 +120,7 @@ pub(super) fn compare_sizes(core: &Core, bytes: &[u8]) -> Option<(u64, u64)> {
 }
 
 impl Loader {
-    /// Begins to take a payload in. One of the `same_history` is a later state of the dataset.
+    /// Starts loading a payload. One of the `same_history` is a later state of the dataset.
     pub(super) fn start(shared: &Arc<Shared>, core: &mut Core, same_history: bool) -> Loader {
         let plan = Plan {
             direct: core.engine.loads_diskless(),
@@ -153,20 +153,20 @@ impl Loader {
         Loader { parts: Some(sender), pending, cancel, thread }
     }
 
-    /// Passes a part on.
+    /// Passes a part of the payload to the thread.
     pub(super) fn push(&self, bytes: Vec<u8>) {
         self.pending.fetch_add(bytes.len(), Ordering::Relaxed);
         self.send(Part::Bytes(bytes));
     }
 
-    /// The payload is complete.
+    /// Tells the thread that the payload is complete.
     pub(super) fn end(&self) {
         self.send(Part::End);
     }
 
     fn send(&self, part: Part) {
         if let Some(parts) = &self.parts {
-            // A thread that has failed says so itself.
+            // Ignore a failed send: a thread that has failed reports that itself.
             let _ = parts.send(part);
         }
     }
@@ -176,7 +176,7 @@ impl Loader {
         self.pending.load(Ordering::Relaxed) < PENDING_BYTES
     }
 
-    /// The rest will not come: waits for the thread's end.
+    /// Abandons an incomplete payload, and waits for the thread to end.
     pub(super) async fn abandon(mut self) {
         self.parts = None;
         self.cancel.order();
@@ -197,7 +197,7 @@ struct Source {
 }
 
 impl Source {
-    /// The next part; `None` at the end.
+    /// The next part of the payload; `None` at the end.
     fn next(&mut self) -> Result<Option<Vec<u8>>, LoadError> {
         if self.ended {
             return Ok(None);
@@ -253,12 +253,12 @@ fn load(shared: &Shared, plan: Plan, source: Source, cancel: &Cancel) -> Result<
     }
     let received = Received::new(source, target.parent().unwrap_or(Path::new(".")))?;
     give_up_the_old(shared, plan, cancel)?;
-    // The memory is never needed for both datasets.
+    // Wait until the old data are set aside and freed, so that memory is never needed for both datasets.
     shared.aside.wait();
     let figures = load_items(RdbLoader::open(&received.path, &options)?)?;
     let file = target.display();
     if let Err(error) = shared.replace_snapshot(&target, || std::fs::rename(&received.path, &target)) {
-        // The dataset is there all the same, and counts as one that no file holds.
+        // The dataset is loaded all the same, and counts as one that no file holds.
         warning!(
             "Failed trying to rename the temp DB into {file} in MASTER <-> REPLICA synchronization: {error}"
         );
@@ -274,7 +274,7 @@ fn load(shared: &Shared, plan: Plan, source: Source, cancel: &Cancel) -> Result<
     Ok(figures)
 }
 
-/// The new dataset is in a file: the old one goes.
+/// Removes the old dataset, once the new one is in a file.
 fn give_up_the_old(shared: &Shared, plan: Plan, cancel: &Cancel) -> Result<(), LoadError> {
     loop {
         let mut core = shared.lock();
@@ -282,7 +282,7 @@ fn give_up_the_old(shared: &Shared, plan: Plan, cancel: &Cancel) -> Result<(), L
         if !awaited || cancel.is_ordered() || saves_to_end(&core) {
             return Err(LoadError::Unwanted);
         }
-        // What is saved of the old dataset must not take the place of the file of the new one.
+        // A save of the old dataset must not replace the file of the new one.
         if !core.call_off_save() && core.engine.dataset.loading == Loading::No {
             let engine = &mut core.engine;
             if plan.gives_up {
@@ -300,17 +300,18 @@ fn give_up_the_old(shared: &Shared, plan: Plan, cancel: &Cancel) -> Result<(), L
     }
 }
 
-/// The file that a payload is written to. It takes the place of the RDB file only when it is loaded: one that cannot be
-/// loaded would keep the node from starting again. Dropping this removes what is left of it.
+/// The file that a payload is written to. It replaces the RDB file only when it is loaded: one that cannot be loaded
+/// would keep the node from starting again. Dropping this removes what is left of it.
 struct Received {
     path: PathBuf,
-    /// Locked, so that a node that is started in the same folder does not clear it as a dead one's.
+    /// The file is locked, so that a node that is started in the same folder does not clear it as a dead node's
+    /// leftover.
     _locked: Option<File>,
 }
 
 impl Drop for Received {
     fn drop(&mut self) {
-        // It may have its final name by now, and nobody is left to tell if it cannot be removed.
+        // Ignore errors: the file may have its final name by now, and there is nobody left to report to.
         let _ = std::fs::remove_file(&self.path);
     }
 }
@@ -327,7 +328,7 @@ impl Received {
         };
         let mut file = File::create(&received.path)
             .map_err(failed("Opening the temp file needed for MASTER <-> REPLICA synchronization"))?;
-        // A file system without locks has to do without.
+        // Ignore errors: the file system may not support locks.
         let _ = file.try_lock();
         while let Some(part) = source.next()? {
             file.write_all(&part).map_err(failed(
@@ -341,14 +342,15 @@ impl Received {
     }
 }
 
-/// Loads, and tells the link what became of that, whatever happens: it would wait for ever.
+/// Runs the load, and always reports its outcome to the link, which would otherwise wait for ever.
 fn conclude(shared: &Shared, plan: Plan, load: impl FnOnce() -> Result<LoadFigures, LoadError>) {
-    // What the loading leaves half done goes with the link's next attempt, and the engine is looked at by nobody meanwhile.
+    // Catching a panic is safe: half-loaded data are removed by the link's next attempt, and nobody reads the engine
+    // meanwhile.
     let result = catch_unwind(AssertUnwindSafe(load)).unwrap_or(Err(LoadError::Fault));
     finish(shared, plan, result);
 }
 
-/// Tells the link what became of its payload.
+/// Reports the outcome of loading its payload to the link.
 fn finish(shared: &Shared, plan: Plan, result: Result<LoadFigures, LoadError>) {
     let mut core = shared.lock();
     let db = match result {
@@ -367,7 +369,7 @@ fn finish(shared: &Shared, plan: Plan, result: Result<LoadFigures, LoadError>) {
     if core.engine.dataset.loading != Loading::No {
         core.engine.end_loading(db);
     } else {
-        // It ended before anything was put in.
+        // The load ended before any key was inserted.
         let now_ms = core.engine.monotonic_ms();
         core.engine.replication.handle(now_ms, Input::LoadFailed);
     }
@@ -392,7 +394,7 @@ mod tests {
         let shared = Stage::new(config.clone()).shared;
         let source = Source { parts, pending: Arc::default(), shared, rest: Vec::new(), at: 0, ended: false };
         let received = Received::new(source, dir.path()).expect("there is room");
-        // In another container it may have the same number as we.
+        // A receiver in another container may have the same pid as ours.
         clear_snapshots(&config);
         assert!(received.path.exists());
     }
@@ -400,7 +402,7 @@ mod tests {
     async fn a_fault_while_a_snapshot_is_loaded_does_not_leave_the_link_loading() {
         let stage = Stage::new(Config::default());
         stage.run("SET old 1");
-        // Nothing connects: the test is the connection.
+        // No real connection is made: the test plays the master.
         stage.run("REPLICAOF 127.0.0.1 1");
         {
             let mut core = stage.shared.lock();

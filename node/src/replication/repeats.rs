@@ -1,4 +1,4 @@
-//! Lines of the log that would come again and again.
+//! Limits log lines that would repeat again and again.
 //!
 //! A replica whose master is gone tries to reach it every few seconds, perhaps for days, and each attempt has the same to
 //! say. The first attempts are logged as they are. After that a line comes at intervals that double, and says how often
@@ -14,39 +14,40 @@ use std::borrow::Cow;
 use redoubt_replication::info::LinkState;
 use redoubt_wire::log::LogLine;
 
-/// So often a line on an attempt is written as it is.
+/// The number of times that a line about a connection attempt is logged unchanged.
 const ATTEMPTS: u32 = 3;
-/// The first interval between two lines after that, and the longest, in milliseconds.
+/// The first and the longest interval between repeats of a line, in milliseconds.
 const INTERVAL_MS: std::ops::RangeInclusive<u64> = 10_000..=3_600_000;
-/// So many different lines are remembered; the oldest gives way.
+/// The number of different lines that are remembered; the oldest is dropped first.
 const MOST_LINES: usize = 64;
 
-/// After so many links in a row that came up and were lost within `SHORT_MS`, the log says no more of each than of attempts.
+/// After this many links in a row that came up and were lost within `SHORT_MS`, their log lines are limited like those
+/// of attempts.
 const SHORT_LINKS: u32 = 10;
 const SHORT_MS: u64 = 10_000;
 
-/// What the log has of the link, so that it does not say the same for ever.
+/// The record of the link's log lines, so that the log does not repeat them for ever.
 #[derive(Debug, Default)]
 pub(super) struct Told {
-    /// Of the attempts since the link was up last.
+    /// The lines about connection attempts since the link was last up.
     attempts: Repeats,
-    /// Of commands that failed here.
+    /// The lines about the master's commands that failed here.
     pub(super) failures: Repeats,
-    /// Since when the link is up, if it is.
+    /// The time since which the link is up, if it is.
     up_since_ms: Option<u64>,
-    /// Links in a row that were lost soon.
+    /// The number of links in a row that were lost soon after they came up.
     short_links: u32,
 }
 
 impl Told {
-    /// Writes a line of the link, unless that would only repeat what the log has.
+    /// Logs a line of the link, unless it would only repeat earlier ones.
     pub(super) fn log(&mut self, now_ms: u64, line: LogLine) {
         if let Some(text) = self.attempts.tell(now_ms, ATTEMPTS, &line.text, &line.text) {
             redoubt_wire::log::write(line.level, &text);
         }
     }
 
-    /// How the link is now; none on a master.
+    /// Records the link's current state; `None` on a master.
     pub(super) fn settle(&mut self, now_ms: u64, state: Option<LinkState>) {
         let is_up = state == Some(LinkState::Connected);
         match self.up_since_ms {
@@ -68,7 +69,7 @@ impl Told {
     }
 }
 
-/// What was said of one subject.
+/// The lines that were logged about one subject.
 #[derive(Debug, Default)]
 pub(super) struct Repeats {
     lines: Vec<Line>,
@@ -83,8 +84,8 @@ struct Line {
 }
 
 impl Repeats {
-    /// A line is due: what to write, if anything. It is written `as_it_is` so often. Lines with the same `key` count as the
-    /// same.
+    /// The text to log for a line, if any. The first `as_it_is` occurrences are written unchanged. Lines with the same
+    /// `key` count as the same.
     pub(super) fn tell<'t>(
         &mut self,
         now_ms: u64,
@@ -113,7 +114,7 @@ impl Repeats {
         Some(Cow::Owned(format!("{text} ({} times so far)", line.count)))
     }
 
-    /// The next line is the first of its kind.
+    /// Forgets all lines, so that the next one counts as the first of its kind.
     pub(super) fn forget(&mut self) {
         self.lines.clear();
     }
@@ -131,7 +132,7 @@ mod tests {
             if let Some(text) = repeats.tell(second * 1_000, ATTEMPTS, "gone", "gone") {
                 written.push((second, text.into_owned()));
             }
-            // Another line does not wait for it.
+            // A different line is not suppressed along with the repeated one.
             assert_eq!(repeats.tell(0, ATTEMPTS, &second.to_string(), "news").as_deref(), Some("news"));
             if second % 32 == 0 {
                 repeats.lines.retain(|line| line.key == "gone");

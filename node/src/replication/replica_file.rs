@@ -1,4 +1,4 @@
-//! `dump.rdb.replica`: what a replica remembers over a restart, besides its data.
+//! `dump.rdb.replica`: the state that a replica keeps over a restart, besides its data.
 //!
 //! ```text
 //! sentinels                      a redoubt-sentinel watches it
@@ -6,8 +6,9 @@
 //! may-differ                     its files may hold other data than the master had at their offset
 //! ```
 //!
-//! The first two let it hold back against a master that forgot (`replication/hold.rs`). They are kept only beside data files that
-//! the node keeps up to date: the snapshot that a cache got with its last full synchronisation is no copy worth defending.
+//! The first two let it hold back against a master that lost data in a restart (`crates/replication/src/hold.rs`). They
+//! are kept only beside data files that the node keeps up to date: the snapshot that a cache got with its last full
+//! synchronisation is no copy worth defending.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -34,7 +35,7 @@ fn keeps_files(config: &Config) -> bool {
     config.appendonly || !config.save.is_empty()
 }
 
-/// What the file says. The default stands for no file.
+/// The contents of `dump.rdb.replica`. The default stands for no file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Record {
     has_sentinels: bool,
@@ -43,7 +44,7 @@ struct Record {
 }
 
 impl Record {
-    /// Lines that a later version adds are skipped.
+    /// Parses the file. Lines that a later version adds are skipped.
     fn parse(text: &str) -> Record {
         let mut record = Record::default();
         for line in text.trim_start_matches('\u{feff}').lines() {
@@ -76,7 +77,7 @@ impl Record {
     }
 }
 
-/// Tells a node that starts what its file says. To be called when it knows its master, and before it loads its data.
+/// Restores a starting node's state from its file. To be called when it knows its master, and before it loads its data.
 pub fn recall(engine: &mut Engine) {
     let path = path(&engine.settings.config);
     let record = match std::fs::read_to_string(&path) {
@@ -101,14 +102,14 @@ pub fn recall(engine: &mut Engine) {
     }
 }
 
-/// Keeps the file in step with the node.
+/// Keeps `dump.rdb.replica` in step with the node.
 #[derive(Debug)]
 pub(super) struct ReplicaFile {
     file: SideFile,
     /// The record that was last handed to `file`, and the directives `dir` and `dbfilename` that its path was made of.
     wanted: (Record, PathBuf, String),
     contents: Option<Contents>,
-    /// While the data files may differ: the count of saves when the data in memory last did.
+    /// Set while the data files may differ from the master's: the count of saves when the data in memory last differed.
     differed_at_saves: Option<u64>,
 }
 
@@ -125,7 +126,7 @@ impl ReplicaFile {
         }
     }
 
-    /// Writes or removes the file, if something has changed. Does not wait.
+    /// Writes or removes `dump.rdb.replica`, if something has changed. Does not wait.
     pub(super) fn update(&mut self, engine: &Engine) {
         let (config, replication) = (&engine.settings.config, &engine.replication);
         let is_kept = !engine.is_master() && keeps_files(config);
@@ -145,7 +146,8 @@ impl ReplicaFile {
         self.file.update(engine.monotonic_ms(), self.contents.as_ref(), CONSEQUENCES);
     }
 
-    /// A new copy ends the difference in memory at once, but in the files only when they hold that copy.
+    /// Whether the data files may differ from the master's. A new copy ends the difference in memory at once, but in
+    /// the files only when they hold that copy.
     fn files_differ(&mut self, engine: &Engine) -> bool {
         let (config, facts) = (&engine.settings.config, &engine.figures.facts.persistence);
         let state = engine.replication.link().map(|link| link.state());

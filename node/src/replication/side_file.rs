@@ -10,14 +10,14 @@ use redoubt_wire::replace::replace;
 use redoubt_wire::warning;
 use tokio::task::JoinHandle;
 
-/// Where a file is, and what it says.
+/// A side file's path and text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Contents {
     pub(super) path: PathBuf,
     pub(super) text: String,
 }
 
-/// What it means for the user that a file could not be written, or not be removed.
+/// The consequences for the user if the file could not be written, or not be removed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Consequences {
     pub(super) unwritten: &'static str,
@@ -32,7 +32,7 @@ pub(super) struct SideFile {
     /// The last write failed.
     failed: Arc<AtomicBool>,
     failures: u32,
-    /// Monotonic time before which it is not tried again, in ms.
+    /// Monotonic time before which a failed write is not retried, in ms.
     not_before: u64,
 }
 
@@ -43,7 +43,7 @@ impl SideFile {
         SideFile { written: text.ok().map(|text| Contents { path, text }), ..SideFile::default() }
     }
 
-    /// Whether the file is there, or on its way.
+    /// Whether the file exists, or is being written.
     pub(super) fn exists(&self) -> bool {
         self.written.is_some()
     }

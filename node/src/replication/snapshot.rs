@@ -1,9 +1,8 @@
-//! Snapshots for replicas: cut under the engine's lock, walked and sent by a thread.
+//! Snapshots for replicas: begun under the engine's lock, walked and sent by a thread.
 //!
-//! To sockets, every chunk goes to all replicas that take part before the next one is made, so
-//! that memory stays bounded by the slowest; the feed drops one that has stood still for
-//! `repl-timeout`. To a file, the file takes the place of the RDB file, as in Redis, and is sent
-//! with its length announced.
+//! To sockets, every chunk goes to all replicas that take part before the next one is made, so that memory stays
+//! bounded by the slowest; the feed drops one that has stalled for `repl-timeout`. To a file, the file replaces the RDB
+//! file, as in Redis, and is sent with its length announced.
 
 use std::fs::File;
 use std::io;
@@ -26,32 +25,32 @@ use crate::persistence::pace::Cancel;
 use crate::persistence::save;
 use crate::persistence::save::Cancelled;
 
-/// How long a chunk waits for a replica before the feed is told that it stands still.
+/// How long a chunk waits for a replica before the feed is told that the replica has stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// A snapshot that was cut.
+/// A snapshot for replicas that has begun.
 pub(super) struct Job {
     snapshot: Payload,
     target: SnapshotTarget,
     takers: Vec<Taker>,
-    /// The count of changes that the dataset had at the cut.
+    /// The dataset's count of changes at the snapshot point.
     dirty: u64,
     cancel: Arc<Cancel>,
 }
 
-/// What the snapshot consists of.
+/// The contents of a snapshot for replicas.
 enum Payload {
-    /// The dataset.
+    /// A snapshot of the dataset.
     Keys(Box<Snapshot>),
-    /// A whole RDB without keys, for those who want none.
+    /// A whole RDB without keys, for replicas that want none.
     Empty(Vec<u8>),
 }
 
 struct Taker {
     replica: ReplicaId,
     writer: Arc<ReplicaWriter>,
-    /// The feed was told that it stands still.
+    /// The feed was told that this replica has stalled.
     stuck: bool,
 }
 
@@ -64,7 +63,7 @@ impl std::fmt::Debug for Job {
 /// Why a snapshot was not completed.
 #[derive(Debug, thiserror::Error)]
 enum Failed {
-    /// Nobody takes it any more, or the node ends.
+    /// No replica takes the snapshot any more, or the node is shutting down.
     #[error("no replica is left to take it")]
     Unwanted,
     /// The file could not be written.
@@ -81,7 +80,7 @@ impl From<Cancelled> for Failed {
     }
 }
 
-/// Cuts the snapshot that the feed asked for.
+/// Begins the snapshot that the feed asked for.
 pub(super) fn cut(core: &mut Core, filter: RdbFilter) {
     let now_ms = core.engine.monotonic_ms();
     let unix_ms = clock::unix_ms();
@@ -126,7 +125,7 @@ impl Job {
         core.feeding.transfer = None;
         core.release_snapshot_point();
         if self.target == SnapshotTarget::Disk {
-            // The file takes the place of the RDB file, so that it is a save like any other.
+            // The file replaces the RDB file, so this counts as a save like any other.
             match result {
                 Ok(_) => core.save_succeeded(clock::unix_ms(), self.dirty),
                 Err(Failed::Unwanted) => {}
@@ -149,7 +148,7 @@ impl Job {
         let now_ms = core.engine.monotonic_ms();
         core.engine.replication.feed.snapshot_finished(now_ms, succeeded);
         let _ = shared.deliver(&mut core);
-        // Those who are sent the file hold it themselves.
+        // The jobs that send the file hold their own references to it.
         core.feeding.file = None;
         drop(core);
         shared.flush_replicas();
@@ -168,7 +167,7 @@ impl Job {
         let begun = send(&head);
         cut.walk(shared, cancel, begun, &mut send)?;
         send(mark)?;
-        // Who wants no stream is closed next, and what is still queued then is lost.
+        // Wait until all is written: a replica that wants no stream is closed next, and any queued bytes would be lost.
         broadcast(shared, takers, cancel, |to| to.wait_written(STALL_TIMEOUT))
     }
 
@@ -207,8 +206,8 @@ impl Job {
 }
 
 impl Payload {
-    /// Walks the cut to its end and passes on what it holds; after an error (one before the walk
-    /// counts too) only so that no mark is left behind.
+    /// Walks the snapshot to its end and passes on its contents; after an error (one before the walk counts too) only
+    /// so that no mark is left behind.
     fn walk(
         self,
         shared: &Shared,
@@ -234,7 +233,7 @@ impl Payload {
     }
 }
 
-/// Repeats `step` with everybody who still takes part, until it has succeeded.
+/// Repeats `step` with every replica that still takes part, until it has succeeded.
 fn broadcast(
     shared: &Shared,
     takers: &mut Vec<Taker>,
@@ -279,7 +278,7 @@ pub(super) fn send_file(shared: &Shared, replica: ReplicaId, writer: &Arc<Replic
             drop(core);
             shared.flush_replicas();
         }
-        // Its connection tells the feed of its end.
+        // The replica's connection reports its own end to the feed.
         Ok(false) => {}
         Err(error) => {
             warning!("Read error sending DB to replica: {error}");
@@ -288,7 +287,7 @@ pub(super) fn send_file(shared: &Shared, replica: ReplicaId, writer: &Arc<Replic
     }
 }
 
-/// Whether all of it was written.
+/// Copies the file to a replica; returns whether all of it was written.
 fn copy(shared: &Shared, taker: Taker, file: &File) -> io::Result<bool> {
     let length = file.metadata()?.len();
     taker.writer.push(format!("${length}\r\n").into_bytes());

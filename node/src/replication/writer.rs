@@ -1,17 +1,16 @@
 //! What is written to one replica's socket, and by whom.
 //!
-//! Three sources follow one another: lines of the protocol, a payload, the stream. Whoever adds
-//! something writes it at once, as far as the socket takes it without waiting: a connection that
-//! is about to acknowledge a write has then put it into every replica's socket first, on
-//! whichever thread it and the replica live. So a SIGKILL between the two loses nothing that a
-//! client was told is written, unless a replica's socket was full. Only then does the task that
-//! owns the socket take over, since it alone can wait for room. It also takes over from who has written
-//! [`TURN_BYTES`], lest a client, or all who wait for the engine's lock, wait for a replica to catch up. A queue between threads, or a
-//! wake-up of the replica's task with a pause in the hope that it runs in time, would give no
-//! such order.
+//! Three sources follow one another: lines of the protocol, a payload, the stream. The thread that adds something
+//! writes it at once, as far as the socket takes it without waiting: a connection that is about to acknowledge a write
+//! has then put it into every replica's socket first, on whichever thread it and the replica live. So a SIGKILL between
+//! the two loses no acknowledged write, unless a replica's socket was full. Only then does the task that owns the
+//! socket take over, since it alone can wait for room. It also takes over from a thread that has written
+//! [`TURN_BYTES`], so that neither a client nor the waiters for the engine's lock wait for a replica to catch up. A
+//! queue between threads, or a wake-up of the replica's task with a pause in the hope that it runs in time, would give
+//! no such order.
 //!
-//! Several batches of one turn of a worker's loop share one write: each first lets the other
-//! ready connections execute, and whoever comes first afterwards writes for all.
+//! Several batches in one round of a worker's loop share one write: each first lets the other ready connections
+//! execute, and the first to continue afterwards writes for all.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -26,9 +25,9 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use redoubt_replication::backlog::{Reader, Slice};
 use tokio::io::AsyncWrite;
 
-/// How much of the stream one write takes at most.
+/// The maximum number of stream bytes in one write.
 const SLICE_BYTES: usize = 256 * 1024;
-/// So much is written in one go; then the replica's own task goes on, in turns of the same size.
+/// The maximum bytes written in one go; then the replica's own task continues, in steps of the same size.
 const TURN_BYTES: u64 = 1 << 20;
 /// A payload's chunks wait for room when this much is queued.
 const QUEUE_BYTES: usize = 512 * 1024;
@@ -37,7 +36,7 @@ const QUEUE_BYTES: usize = 512 * 1024;
 #[derive(Debug, Default)]
 pub struct ReplicaWriter {
     state: Mutex<State>,
-    /// Told when the queue has become shorter, or the replica is gone.
+    /// Notified when the queue has become shorter, or the replica is gone.
     room: Condvar,
 }
 
@@ -48,9 +47,9 @@ struct State {
     queue: VecDeque<Vec<u8>>,
     queued: usize,
     stream: Option<Reader>,
-    /// What is being written, and how much of it is out.
+    /// The piece being written, and how many of its bytes are sent.
     current: Option<(Piece, usize)>,
-    /// There was more than the socket or a turn took: its own task writes until there is nothing more.
+    /// There was more to write than the socket or one step took: the replica's own task writes until nothing is left.
     stuck: bool,
     closed: bool,
     waker: Option<Waker>,
@@ -75,12 +74,12 @@ impl Deref for Piece {
     }
 }
 
-/// What [`ReplicaWriter::push_chunk`] found.
+/// The result of [`ReplicaWriter::push_chunk`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Pushed {
     /// The chunk is queued or written.
     Taken,
-    /// There was no room for it within the time given; nothing is queued.
+    /// There was no room for the chunk within the timeout; nothing is queued.
     Full,
     /// The replica is gone.
     Gone,
@@ -118,7 +117,7 @@ impl State {
         self.queue.clear();
         self.queued = 0;
         self.current = None;
-        // The backlog is held no longer.
+        // Drop the stream reader, so that it no longer holds the backlog.
         self.stream = None;
         self.wake();
     }
@@ -129,7 +128,7 @@ impl State {
         }
     }
 
-    /// Writes what the socket takes without waiting, but not much more than `most` bytes.
+    /// Writes as much as the socket takes without waiting, but not much more than `most` bytes.
     fn flush(&mut self, most: u64) {
         if self.stuck || self.closed {
             return;
@@ -158,14 +157,14 @@ impl State {
 }
 
 impl ReplicaWriter {
-    /// The connection has become this replica's; `socket` is a duplicate of its socket.
+    /// Attaches the replica's connection; `socket` is a duplicate of its socket.
     pub fn join(&self, socket: OwnedFd) {
         let mut state = self.state.lock();
         state.socket = Some(socket);
         self.settle(state);
     }
 
-    /// Queues a line of the protocol, and writes what it can.
+    /// Queues a line of the protocol, and writes as much as it can.
     pub fn push(&self, bytes: Vec<u8>) {
         let mut state = self.state.lock();
         if state.closed {
@@ -206,7 +205,7 @@ impl ReplicaWriter {
         if state.closed { Pushed::Gone } else { Pushed::Taken }
     }
 
-    /// From now on the stream follows what is queued.
+    /// Starts sending the stream, after the bytes that are queued.
     pub fn start_stream(&self, reader: Reader) {
         let mut state = self.state.lock();
         if !state.closed {
@@ -215,7 +214,7 @@ impl ReplicaWriter {
         }
     }
 
-    /// Writes what there is and the socket takes.
+    /// Writes as much of the pending output as the socket takes.
     pub fn flush(&self) {
         self.settle(self.state.lock());
     }
@@ -225,9 +224,9 @@ impl ReplicaWriter {
         self.room.notify_all();
     }
 
-    /// Writes the lines that the socket takes at once, and ends the connection. What the stream still
-    /// holds is left out: it may belong to a history whose name the replica has yet to learn, and would
-    /// put it ahead of where it can continue.
+    /// Writes the lines that the socket takes at once, and ends the connection. The stream's remaining bytes are left
+    /// out: they may belong to a history whose id the replica has yet to learn, and would put it ahead of where it can
+    /// continue.
     pub fn close(&self) {
         let mut state = self.state.lock();
         state.stream = None;
@@ -242,13 +241,13 @@ impl ReplicaWriter {
         self.state.lock().written
     }
 
-    /// Bytes that wait for the socket, the stream's left out.
+    /// Bytes that wait for the socket, not counting the stream's.
     pub fn queued(&self) -> usize {
         self.state.lock().queued
     }
 
-    /// The socket's own task: goes on where others found it full. Ready when the connection is to
-    /// be closed.
+    /// Polled by the socket's own task: continues writing where other threads found the socket full. Ready when the
+    /// connection is to be closed.
     pub fn poll<S: AsyncWrite + Unpin>(&self, socket: &mut S, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut state = self.state.lock();
         let turn_ends = state.written + TURN_BYTES;

@@ -1,8 +1,9 @@
-//! Clients go before work that takes the engine's lock turn after turn, such as a snapshot or a migration.
+//! Lock priority: clients go before background work that takes the engine's lock again and again, such as a snapshot or
+//! a migration.
 //!
 //! The lock alone does not give that. A thread that waits for it first yields its processor several times, which costs
-//! milliseconds each on a busy machine, and meanwhile the work has the lock again. Here a worker sleeps until the turn ends, and
-//! the next turn waits for that worker.
+//! milliseconds each on a busy machine, and meanwhile the work has the lock again. Here a worker sleeps until the
+//! work's step ends, and the next step waits for that worker.
 
 use std::sync::Mutex;
 use std::sync::atomic::AtomicUsize;
@@ -10,21 +11,22 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::clock::nap;
 
-/// A turn waits for workers with so many naps of so many ns at most.
+/// Before it locks again, background work sleeps at most this many times, for this many ns each, while workers wait.
 const NAPS: usize = 20;
 const NAP_NS: u64 = 50_000;
 
-/// Stands beside the engine's lock.
+/// Gives workers priority over background work for the engine's lock.
 #[derive(Debug, Default)]
 pub struct LockPriority {
-    /// Held during a turn. It is taken behind the engine's lock, so nobody waits here for a slow script.
+    /// Held during a step of background work. It is taken after the engine's lock, so nobody waits here for a slow
+    /// script.
     turn: Mutex<()>,
-    /// Workers that wait for the end of a turn.
+    /// The number of workers that wait for the end of a background step.
     waiting: AtomicUsize,
 }
 
 impl LockPriority {
-    /// A worker has found the lock taken: tries it again when no turn is under way.
+    /// For a worker that has found the lock taken: tries it again when no background step is running.
     #[cold]
     pub fn after_turn<G>(&self, try_lock: impl FnOnce() -> Option<G>) -> Option<G> {
         self.waiting.fetch_add(1, Relaxed);
@@ -34,7 +36,7 @@ impl LockPriority {
         guard
     }
 
-    /// One turn of `work`, which is given the lock and drops it.
+    /// Runs one step of background `work`, which is given the lock and drops it.
     pub fn turn<G, T>(&self, lock: impl FnOnce() -> G, work: impl FnOnce(G) -> T) -> T {
         for _ in (0..NAPS).take_while(|_| self.waiting.load(Relaxed) > 0) {
             nap(NAP_NS);

@@ -24,13 +24,13 @@ use redoubt_values::memory::CountingAllocator;
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// The peak of memory is the whole process's, so the tests take turns.
+/// The peak of memory is the whole process's, so the tests run one at a time.
 static ALONE: Mutex<()> = Mutex::new(());
 
 const SEEDS: u64 = 500;
-/// A reader hangs if one input takes so long.
+/// A reader counts as hung if one input takes this long.
 const HANG: Duration = Duration::from_secs(60);
-/// What turns a length into a huge one, in an RDB or in RESP.
+/// Byte patterns that turn a length into a huge one, in an RDB or in RESP.
 const LENGTHS: [&[u8]; 7] = [
     b"\x80\x7f\xff\xff\xff",
     b"\x80\x00\x10\x00\x00",
@@ -44,7 +44,7 @@ const LENGTHS: [&[u8]; 7] = [
 fn damage(sound: &[u8], dice: &mut StdRng) -> Vec<u8> {
     let mut bytes = sound.to_vec();
     for _ in 0..dice.random_range(1..=3) {
-        // Headers and handshakes are a small part of the whole.
+        // Sometimes aim at the first bytes, since headers and handshakes are a small part of the whole.
         let reach = if dice.random_ratio(1, 10) { bytes.len().min(200) } else { bytes.len() };
         if reach == 0 {
             break;
@@ -63,7 +63,7 @@ fn damage(sound: &[u8], dice: &mut StdRng) -> Vec<u8> {
     bytes
 }
 
-/// Has `read` take damaged copies of what `sound` makes. It says whether it came to a good end.
+/// Feeds `read` damaged copies of the input that `sound` makes. `read` returns whether it ended without an error.
 fn survives(what: &str, sound: fn() -> Vec<u8>, read: fn(std::slice::Chunks<'_, u8>) -> bool) {
     let _alone = ALONE.lock();
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));

@@ -1,4 +1,4 @@
-//! Each reader, driven as the node drives it. All return whether the input came to a good end.
+//! Each reader, driven as the node drives it. All return whether the input was read to its end without an error.
 
 use std::hint::black_box;
 use std::slice::Chunks;
@@ -11,7 +11,8 @@ use redoubt_persist::rdb::{EncodeOptions, Item, RdbReader, ReadOptions, Step, Va
 use redoubt_replication::link::{LinkConfig, LinkOutput};
 use redoubt_replication::role::{Directives, Input, MasterEvent, Replication};
 
-/// The values are kept, so that their memory counts, and written again, so that what was accepted is used.
+/// Reads a snapshot. The values are kept, so that their memory counts, and written again, so that every accepted value
+/// is used.
 pub fn snapshot(mut chunks: Chunks<'_, u8>) -> bool {
     let mut reader = RdbReader::new(&ReadOptions::with_limits(ValueLimits::with_seed(7)));
     let mut keys = Vec::new();
@@ -64,7 +65,7 @@ fn replica() -> Replication {
     }
 }
 
-/// The good end is the GETACK behind the last command.
+/// Reads a master's stream. Success means reaching the GETACK after the last command.
 pub fn master(chunks: Chunks<'_, u8>) -> bool {
     let (mut replica, mut asked) = (replica(), false);
     for mut chunk in chunks {

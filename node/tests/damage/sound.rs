@@ -1,4 +1,5 @@
-//! Inputs before they are damaged: values of every type in their small and large forms. They are the same in every run.
+//! Inputs before they are damaged: values of every type in their small and large encodings. They are the same in every
+//! run.
 
 use redoubt_engine::Engine;
 use redoubt_engine::config::Config;
@@ -10,7 +11,7 @@ use redoubt_wire::resp::value::encode_command;
 fn lines() -> Vec<String> {
     let mut lines = Vec::new();
     for key in 0..24u64 {
-        // A long element gives a value its large form.
+        // A long element gives a value its large encoding.
         let tail = "long".repeat(key as usize % 2 * 20);
         lines.push(format!("SELECT {}", key % 3));
         lines.push(format!("SET string{key} {key}{tail} PXAT 4102444800000"));
@@ -60,7 +61,7 @@ pub fn snapshot() -> Vec<u8> {
     }
     let notes =
         Preamble { redis_version: "7.2.4", ctime_s: 0, used_memory: 0, replication: None, aof_base: false };
-    // Without a checksum each value has to look after itself.
+    // Write no checksum, so that each value's own validation has to catch the damage.
     let options = WriteOptions { checksum: false, ..WriteOptions::default() };
     let mut snapshot = Snapshot::begin(&mut engine, &options, &notes).unwrap();
     while snapshot.turn(&mut engine, || 0) {}
@@ -78,7 +79,7 @@ pub fn append_only_file() -> Vec<u8> {
     .concat()
 }
 
-/// What a master sends from its answer to PSYNC on.
+/// The bytes that a master sends, from its answer to PSYNC on.
 pub fn master() -> Vec<u8> {
     let (id, mark) = ("a".repeat(40), "b".repeat(40));
     let mut bytes = format!("\n+FULLRESYNC {id} 7\r\n$EOF:{mark}\r\npayload{mark}").into_bytes();

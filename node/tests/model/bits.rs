@@ -1,4 +1,4 @@
-//! Random commands on bitmaps, and on strings that are none.
+//! Random commands on bitmaps, and on strings that are not bitmaps.
 
 use crate::dice::{Dice, words};
 

@@ -1,4 +1,4 @@
-//! Random choices that follow from a seed, and the words of a command.
+//! Random choices that follow from a seed, and the arguments of a command.
 
 use rand::{RngCore, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;

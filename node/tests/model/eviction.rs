@@ -1,4 +1,4 @@
-//! `maxmemory` against the real allocator.
+//! Tests of `maxmemory` with the real allocator.
 
 use crate::server::Program::Ours;
 use crate::server::Server;

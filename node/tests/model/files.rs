@@ -19,7 +19,7 @@ fn options() -> ReadOptions {
     ReadOptions::with_limits(ValueLimits::with_seed(1))
 }
 
-/// Everything a file holds, and that its checksum is as it should be.
+/// Loads all items of a file, and asserts that its checksum is as expected.
 fn load(path: &Path, checksum: Checksum) -> Vec<Item> {
     let loader = RdbLoader::open(path, &options()).expect("opened");
     let items: Vec<Item> = loader.flat_map(|batch| batch.expect("what Redis wrote is sound")).collect();
@@ -69,7 +69,7 @@ fn populate(server: &mut Server) {
     server.run("SELECT", &[b"0"]);
 }
 
-/// Writes keys to a file of ours.
+/// Writes keys to an RDB file with our own encoder.
 fn write(keys: &[RdbKey], dir: &Path, options: &WriteOptions) {
     let mut file = RdbFileWriter::create(dir, &FileOptions::default()).expect("created");
     let mut writer = RdbWriter::new(options);
@@ -246,7 +246,7 @@ fn a_rewrite_as_commands_keeps_streams_and_what_is_pending_of_deleted_entries() 
 
 #[test]
 fn flushall_has_replaced_the_file_when_it_answers() {
-    // The timer, which would see to it later, stands still.
+    // Pause the timer, which would otherwise do the save later.
     let mut server = Server::start(Ours, &["--save", "3600 1"], None);
     for command in ["DEBUG PAUSE-CRON 1", "SET k v", "SAVE", "FLUSHALL"] {
         server.run(command, &[]);

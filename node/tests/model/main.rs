@@ -24,10 +24,10 @@ use dice::{Dice, Words, words};
 use server::Program::{self, Redis7, Redis8};
 use twins::Twins;
 
-/// Rounds of a seed, and draws of a round.
+/// The number of rounds per seed, and of draws per round.
 const ROUNDS: usize = 10;
 const DRAWS: usize = 300;
-/// The usual number of seeds: each protocol with each set of limits.
+/// The usual number of seeds: one for each protocol with each set of limits.
 const SEEDS: u64 = 6;
 
 /// Runs the usual seeds and the `kept` ones, which have found a difference once.

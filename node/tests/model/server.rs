@@ -1,4 +1,4 @@
-//! A server of ours or a peer's in a directory of its own, and a client that keeps the very bytes of replies.
+//! A server of ours or a peer's in a directory of its own, and a client that keeps the exact bytes of replies.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -27,7 +27,7 @@ impl Program {
         match self {
             Program::Ours => std::env::var_os("REDOUBT_NODE_BIN").map_or(ours.into(), PathBuf::from),
             Program::Redis7 => "redis-server".into(),
-            // `tests/peers` installs these.
+            // `tests/peers` installs these peer programs.
             Program::Redis8 => ours.with_file_name("../peers/redis-8.8"),
             Program::Valkey9 => ours.with_file_name("../peers/valkey-9.1"),
         }
@@ -51,7 +51,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts one, and waits until it has loaded `dump`.
+    /// Starts a server, and waits until it has loaded `dump`.
     pub fn start(program: Program, config: &[&str], dump: Option<&Path>) -> Server {
         let dir = tempfile::tempdir().expect("a directory");
         if let Some(dump) = dump {
@@ -95,13 +95,13 @@ impl Server {
         all
     }
 
-    /// Gives `key` the value of `payload`, and leaves it its expiry.
+    /// Gives `key` the value of `payload`, and keeps its expiry.
     pub fn restore(&mut self, key: &[u8], payload: &[u8]) {
         let at_ms = self.run("PEXPIRETIME", &[key]).as_integer().expect("a time").max(0).to_string();
         self.run("RESTORE", &[key, at_ms.as_bytes(), payload, b"REPLACE", b"ABSTTL"]);
     }
 
-    /// One sum over everything the server holds.
+    /// The digest of the server's whole dataset.
     pub fn digest(&mut self) -> String {
         self.bytes("DEBUG DIGEST", &[]).escape_ascii().to_string()
     }
@@ -141,7 +141,7 @@ fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// The value of a whole reply.
+/// Decodes a complete reply.
 pub fn value(reply: &[u8]) -> Value {
     decode(reply).expect("a reply").expect("a whole reply").0
 }
@@ -166,7 +166,7 @@ impl Client {
         self.reply()
     }
 
-    /// The next reply as it came.
+    /// The raw bytes of the next reply.
     pub fn reply(&mut self) -> Vec<u8> {
         let (mut reply, mut missing) = (Vec::new(), 1);
         while missing > 0 {
@@ -194,7 +194,7 @@ impl Client {
         self.read(len, &mut Vec::new());
     }
 
-    /// Appends a line, and returns its first byte and the number behind that.
+    /// Reads a line into `into`, and returns its first byte and the number after that.
     fn line(&mut self, into: &mut Vec<u8>) -> (u8, Option<u64>) {
         let start = into.len();
         assert_ne!(self.0.read_until(b'\n', into).expect("a reply in time"), 0, "the server is gone");

@@ -2,7 +2,8 @@
 
 use crate::dice::{Dice, Words, words};
 
-/// A command. A sketch that was set by hand is made `raw` at once: Redis does that even in commands that then refuse it.
+/// A random HyperLogLog command. A sketch that was set by hand is made `raw` at once: Redis does that even in commands
+/// that then refuse it.
 pub fn commands(dice: &mut Dice) -> Vec<Words> {
     let command = command(dice);
     let by_hand = command[0] == b"SET" && command[2].starts_with(b"HYLL\x01");

@@ -15,7 +15,7 @@ fn some(rng: &mut Dice, options: &[&str]) -> String {
 }
 
 fn key(rng: &mut Dice) -> &'static str {
-    // A string and a set are among them.
+    // The keys include a string and a set.
     const KEYS: [&str; 12] = ["a", "b", "c", "d", "a", "b", "c", "d", "a", "missing", "set", "string"];
     KEYS[rng.random_range(0..KEYS.len())]
 }
@@ -56,7 +56,7 @@ fn keys(rng: &mut Dice) -> String {
 }
 
 fn weights(rng: &mut Dice, keys: &str) -> String {
-    // None that makes a negative zero. Its sign is lost in a listpack, and versions differ in what becomes one.
+    // No weight makes a negative zero. Its sign is lost in a listpack, and versions differ in which sets become one.
     const WEIGHTS: [&str; 6] = [" 1", " 0.5", " 2", " 3", " inf", " -inf"];
     let count = keys.split(' ').count() - 1;
     let weights = match rng.random_ratio(1, 3) {
@@ -96,7 +96,8 @@ pub fn sorted_set_command(rng: &mut Dice) -> String {
     const BY_SCORE: [&str; 5] = ["WITHSCORES", "LIMIT 0 2", "LIMIT 2 10", "LIMIT 1 -1", "x"];
     let key = key(rng);
     match rng.random_range(0..46) {
-        // Enough for a large set. (Since 7.2 the number of arguments alone makes one, even if it adds nothing.)
+        // Enough members for the large encoding. (Since 7.2 the number of arguments alone triggers it, even if nothing
+        // is added.)
         0 if rng.random_ratio(1, 5) => {
             format!("ZADD {key}{}", (0..30).map(|_| pairs(rng)).collect::<String>())
         }
@@ -146,7 +147,7 @@ pub fn sorted_set_command(rng: &mut Dice) -> String {
     }
 }
 
-/// The edges of what can be indexed, and what lies beyond.
+/// Coordinates at the limits of what can be indexed, and beyond them.
 const EDGES: [&str; 5] = ["180 85.05112878", "-180 -85.05112878", "0 0", "181 1", "1 86"];
 
 fn place(rng: &mut Dice) -> String {
@@ -157,7 +158,7 @@ fn place(rng: &mut Dice) -> String {
     }
 }
 
-/// A place with a member. No two members share a place: Redis gives those at one distance in any order.
+/// Coordinates with a member. No two members share coordinates: Redis returns those at one distance in any order.
 fn placed(rng: &mut Dice) -> String {
     match rng.random_range(0..100) {
         edge @ 0..5 => format!(" {} edge{edge}", EDGES[edge]),

@@ -1,4 +1,5 @@
-//! Random commands on streams and their groups. What depends on the clock is left out, or replaced by a time given.
+//! Random commands on streams and their groups. Anything that depends on the clock is left out, or replaced by a fixed
+//! time.
 
 use crate::dice::{Dice, words};
 
@@ -50,7 +51,7 @@ pub fn commands(dice: &mut Dice) -> Vec<Vec<Vec<u8>>> {
     commands
 }
 
-/// Entries come and go, and XREAD asks for the last one with `+`, which Redis has since 7.4.
+/// A command that adds or removes entries, or an XREAD of the last one with `+`, which Redis has since 7.4.
 pub fn last_entry_command(dice: &mut Dice) -> Vec<Vec<u8>> {
     let (key, id) = (dice.pick(&["s", "t"]), format!("1-{}", dice.below(6)));
     match dice.below(8) {
@@ -147,7 +148,7 @@ fn command(dice: &mut Dice) -> Vec<Vec<u8>> {
         "XPENDING" => {
             command.extend(words([key, group]));
             if dice.one_in(2) {
-                // Nothing has been idle for so long, but for what was claimed with a time of its own.
+                // No entry has been idle for this long, except those claimed with an explicit time.
                 command.extend(words(["IDLE", "3600000000000000", "-", &end(dice), "10", consumer]));
             }
         }
@@ -156,12 +157,12 @@ fn command(dice: &mut Dice) -> Vec<Vec<u8>> {
             1 => command.extend(words(["CREATECONSUMER", key, group, consumer])),
             2 if dice.one_in(3) => command.extend(words(["DESTROY", key, group])),
             3 => command.extend(words(["SETID", key, group, &id(dice)])),
-            // Redis 7.0 takes a count beyond the entries that were added, and later versions do not.
+            // Redis 7.0 accepts a count beyond the entries that were added, and later versions do not.
             4 => command.extend(words(["CREATE", key, group, &id(dice), "ENTRIESREAD", "0"])),
             _ => command.extend(words(["CREATE", key, group, dice.pick(&["0", "$"]), "MKSTREAM"])),
         },
         "XSETID" => {
-            // Behind all that XDEL may have deleted: version 7.2 asks for that before all else.
+            // Use an ID after all that XDEL may have deleted: version 7.2 checks that first.
             command.extend(words([key.to_owned(), format!("300-{}", 150 + dice.below(20))]));
             if dice.one_in(2) {
                 command.extend(words(["ENTRIESADDED".to_owned(), dice.below(300).to_string()]));
@@ -183,7 +184,7 @@ fn consumer(dice: &mut Dice) -> &'static str {
     dice.pick(&CONSUMERS)
 }
 
-/// Mostly one that an entry may have. The millisecond 300 always takes one more.
+/// A random ID, mostly one that an entry may have. The millisecond 300 always has room for one more.
 fn id(dice: &mut Dice) -> String {
     let ms = if dice.one_in(3) { dice.below(300) } else { 300 };
     match dice.below(40) {

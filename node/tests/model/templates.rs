@@ -1,19 +1,20 @@
 //! Random commands on strings, lists, sets and hashes, and across types, from templates.
 //!
-//! A type is a row of [`TYPES`]: commands whose arguments are drawn from few keys, elements and numbers, so that they meet.
+//! A type is a row of [`TYPES`]: commands whose arguments are drawn from few keys, elements and numbers, so that they
+//! collide.
 
 use rand::Rng;
 
 use crate::dice::{Dice, Words};
 
-/// A type of value, or what goes over all types.
+/// The command templates for one type of value, or for commands across all types.
 #[derive(Clone, Copy)]
 pub struct Type {
-    /// What its keys are called: `hash:0` to `hash:4`.
+    /// The prefix of the type's keys: `hash:0` to `hash:4`.
     name: &'static str,
-    /// Its commands. In an argument's place, `key` is a key of the type, `any` one of any type, `el` an element, `int` and
-    /// `float` are numbers, `index` a small one, `els` and `pairs` are some of them. `fields` and `entries` are the same
-    /// with FIELDS and their number in front. Of `a|b|` one word is chosen, or none.
+    /// The type's command templates. As an argument, `key` is a key of the type, `any` one of any type, `el` an
+    /// element, `int` and `float` are numbers, `index` a small one, `els` and `pairs` are some of them. `fields` and
+    /// `entries` are the same with FIELDS and their number in front. Of `a|b|` one word is chosen, or none.
     commands: &'static [&'static str],
 }
 
@@ -182,11 +183,11 @@ pub const EXPIRING: &[Type] = &[Type {
     ],
 }];
 
-/// Keys of each type.
+/// The number of keys of each type.
 const KEYS: u64 = 5;
 
 fn key(dice: &mut Dice, of: &str, types: &[Type]) -> Vec<u8> {
-    // A key of another type now and then: the error is part of a command.
+    // Pick a key of another type now and then: the type error is part of a command's behaviour.
     let of = if of == "any" || dice.one_in(30) { dice.pick(types).name } else { of };
     format!("{of}:{}", dice.below(KEYS)).into_bytes()
 }
@@ -209,7 +210,7 @@ fn element(dice: &mut Dice) -> Vec<u8> {
     }
 }
 
-/// A command on one of `types`, with all filled in that its template leaves open.
+/// A command on one of `types`, with all placeholders of its template filled in.
 pub fn command(dice: &mut Dice, types: &[Type]) -> Words {
     let Type { name, commands } = dice.pick(types);
     let mut words = Vec::new();

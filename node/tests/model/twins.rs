@@ -6,12 +6,13 @@ use crate::dice::{Words, words};
 use crate::server::{Client, Program, Server, value};
 use crate::sorted_sets::FRACTIONS;
 
-/// Ends the events and the effects of a round.
+/// The marker that ends the events and the effects of a round.
 const MARK: &str = "end-of-round";
 
-/// Limits of the small forms, which seeds take in turn. Low ones let values take their large forms.
+/// Limits of the small encodings, which seeds cycle through. Low ones let values take their large encodings.
 const LIMITS: [(&str, [&str; 3]); 6] = [
-    // No fewer than the pairs of one HSET: since 7.2 their number alone makes a table, even if fields repeat.
+    // The limit is no lower than the pairs of one HSET: since 7.2 their number alone makes a table, even if fields
+    // repeat.
     ("hash-max-listpack-entries", ["512", "6", "4"]),
     ("zset-max-listpack-entries", ["24", "24", "6"]),
     ("list-max-listpack-size", ["-2", "6", "2"]),
@@ -22,7 +23,7 @@ const LIMITS: [(&str, [&str; 3]); 6] = [
 
 pub struct Twins {
     peer: Program,
-    /// Redis, and ours.
+    /// The two servers: Redis, and ours.
     servers: [Server; 2],
     listeners: [Client; 2],
     replica: Server,
@@ -113,7 +114,7 @@ impl Twins {
         }
     }
 
-    /// Hands our effects up to the mark of the events to the second Redis.
+    /// Sends our effects, up to the round's marker, to the second Redis.
     fn replicate(&mut self) {
         let effects: Vec<Words> =
             self.effects.replies_until(MARK).iter().map(|effect| strings(effect)).collect();
@@ -141,7 +142,7 @@ impl Twins {
             // Small lists and sets are listpacks since 7.2 only, and 8.8 embeds other strings than 7.2.
             let differ: &[&[u8]] =
                 if self.peer == Program::Redis7 { &[b"list", b"set"] } else { &[b"string"] };
-            // Redis's SORT makes a skiplist of what it reads.
+            // Redis's SORT converts the sorted set that it reads to a skiplist.
             let sorted = kind == b"zset" && self.history.iter().any(|command| command[0] == b"SORT");
             if !differ.contains(&&kind[..]) && !sorted {
                 let forms =
@@ -154,7 +155,7 @@ impl Twins {
         }
     }
 
-    /// Fails with the latest commands that name any of `keys`.
+    /// Asserts that both results are equal; a failure shows the latest commands that name any of `keys`.
     fn expect_same(&self, what: &str, keys: &[Vec<u8>], [theirs, ours]: [String; 2]) {
         if theirs != ours {
             let concerned =
@@ -179,7 +180,7 @@ fn without_negative_lags(reply: &[u8]) -> String {
     parts.collect::<Vec<_>>().join(r"lag\r\n:0")
 }
 
-/// All that a key holds: its digest, and what a digest leaves out.
+/// The contents of a key: its digest, and the details that a digest leaves out.
 pub fn contents(server: &mut Server, key: &[u8]) -> String {
     let mut questions = vec![words([b"DEBUG", &b"DIGEST-VALUE"[..], key]), words([b"PEXPIRETIME", key])];
     match &server.bytes("TYPE", &[key])[..] {
@@ -229,7 +230,7 @@ fn strings(reply: &[u8]) -> Words {
     flat(&value(reply))
 }
 
-/// Words for a person to read.
+/// A command's arguments as a readable line.
 fn line(words: &[Vec<u8>]) -> String {
     let shown = |word: &Vec<u8>| match word.len() {
         0..40 => word.escape_ascii().to_string(),

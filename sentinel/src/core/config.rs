@@ -21,29 +21,29 @@ use super::{forms, vip};
 pub struct MasterConfig {
     /// The name clients ask for.
     pub name: String,
-    /// How many Sentinels must agree that it is down.
+    /// How many Sentinels must agree that the master is down.
     pub quorum: u32,
     /// Silence after which an instance counts as down.
     pub down_after_ms: Ms,
     /// A master whose host refuses connections this long counts as down; 0: refusal is silence like any other.
     pub down_on_refused_ms: Ms,
-    /// Limit of the steps of a failover, and base of the pause between failed attempts.
+    /// The timeout for the steps of a failover, and the base of the pause between failed attempts.
     pub failover_timeout_ms: Ms,
-    /// Replicas that are told their new master at a time.
+    /// The number of replicas that are pointed at the new master at a time.
     pub parallel_syncs: u32,
-    /// Called with every event of level warning.
+    /// The script that is called with every event of level warning.
     pub notification_script: Option<String>,
-    /// Called when the master's address changes.
+    /// The script that is called when the master's address changes.
     pub client_reconfig_script: Option<String>,
-    /// User for its nodes; `default` if absent.
+    /// The user for logging in to the nodes; `default` if absent.
     pub auth_user: Option<String>,
-    /// Password for its nodes.
+    /// The password for logging in to the nodes.
     pub auth_pass: Option<String>,
     /// Time a restarted master has to answer PING with PONG; 0 means no limit.
     pub reboot_down_after_ms: Ms,
-    /// Commands that its nodes know under another name, by lower-case name.
+    /// The commands that the nodes know under another name, by lower-case name.
     pub renames: BTreeMap<String, String>,
-    /// Addresses that move with it and are no instance's own.
+    /// The virtual IPs: addresses that move with the master and are no instance's own.
     pub vips: Vec<IpAddr>,
 }
 
@@ -67,7 +67,7 @@ impl MasterConfig {
         }
     }
 
-    /// The name under which its nodes know `command`.
+    /// The name under which this master's nodes know `command`.
     pub fn command(&self, command: &str) -> String {
         self.renames.get(&command.to_ascii_lowercase()).cloned().unwrap_or_else(|| command.to_string())
     }
@@ -76,27 +76,27 @@ impl MasterConfig {
 /// A master as the file describes it: settings and remembered state.
 #[derive(Clone, Debug)]
 pub struct MasterEntry {
-    /// Its settings.
+    /// The master's settings.
     pub cfg: MasterConfig,
     /// Host name or IP.
     pub host: String,
     /// TCP port.
     pub port: u16,
-    /// The epoch of its present address.
+    /// The epoch of the master's current address.
     pub config_epoch: u64,
     /// The epoch of our last vote.
     pub leader_epoch: u64,
-    /// Addresses of its replicas.
+    /// The addresses of the master's replicas.
     pub replicas: Vec<(String, u16)>,
     /// Address and id of the other Sentinels.
     pub sentinels: Vec<(String, u16, String)>,
-    /// The id under which records of its in-sync set name us.
+    /// The id under which records of the master's in-sync set name us.
     pub insync_id: Option<u64>,
-    /// The newest of these records.
+    /// The newest record of the master's in-sync set.
     pub insync_record: Option<Record>,
 }
 
-/// What concerns all masters.
+/// The settings and state that concern all masters.
 #[derive(Clone, Debug, Default)]
 pub struct Globals {
     /// Our id; made when the file has none.
@@ -107,15 +107,15 @@ pub struct Globals {
     pub announce_ip: Option<String>,
     /// The port to announce instead of the listening one.
     pub announce_port: Option<u16>,
-    /// SENTINEL SET may not change scripts; true unless configured.
+    /// Whether SENTINEL SET may change scripts; false unless configured.
     pub allow_scripts_reconfig: bool,
     /// User for the other Sentinels.
     pub sentinel_user: Option<String>,
     /// Password for the other Sentinels; `requirepass` if absent.
     pub sentinel_pass: Option<String>,
-    /// Host names are accepted as addresses.
+    /// Whether host names are accepted as addresses.
     pub resolve_hostnames: bool,
-    /// Host names are told instead of IPs.
+    /// Whether host names are announced instead of IPs.
     pub announce_hostnames: bool,
     /// The port this Sentinel listens on.
     pub port: u16,
@@ -128,13 +128,13 @@ pub struct Globals {
 /// All that the file says about what to monitor.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// What concerns all masters.
+    /// The settings and state that concern all masters.
     pub globals: Globals,
     /// The masters in the order of the file.
     pub masters: Vec<MasterEntry>,
-    /// Scripts that were to be run when this Sentinel ended the last time.
+    /// The script calls that were still pending when this Sentinel last stopped.
     pub scripts: Vec<ScriptCall>,
-    /// Whether a script exists and may be run: the one question to the outside, answered by the driver.
+    /// Checks whether a script exists and may be run. The driver supplies it, since the core does no I/O.
     pub executable: fn(&str) -> bool,
     /// A mistake that a simulator plants, to show that it would be found. No file can ask for it.
     #[doc(hidden)]
@@ -176,7 +176,7 @@ const OF_MASTERS: [(&str, RangeInclusive<usize>); 18] = [
     ("insync-record", 1..=usize::MAX),
 ];
 
-/// The error of an option that there is not, or that has other arguments.
+/// The error for an unknown option, or one with the wrong arguments.
 fn unrecognized(option: &str) -> String {
     let why = "Unrecognized sentinel configuration statement.";
     let others = ["monitor", "announce-hostnames", "vip"];
@@ -187,7 +187,7 @@ fn unrecognized(option: &str) -> String {
     }
 }
 
-/// The turn in which a directive is read.
+/// The pass (0 to 2) in which a directive is read.
 fn turn(option: &str) -> usize {
     match option {
         "announce-hostnames" => 0,
@@ -209,13 +209,13 @@ impl Config {
         }
     }
 
-    /// Reads the arguments of `sentinel` directives, each with its tag (a line's place in the file, say).
+    /// Reads the arguments of `sentinel` directives, each with its tag (a line's position in the file, say).
     ///
     /// # Errors
-    /// All that are wrong, each with its tag and Redis's text.
+    /// All invalid directives, each with its tag and Redis's error text.
     pub fn load<T: Clone>(&mut self, directives: &[(T, Vec<String>)]) -> Result<(), Vec<(T, String)>> {
         let mut errors = Vec::new();
-        // Masters whose own line is wrong: what others say of them may be right.
+        // The masters whose `monitor` line is invalid. Other lines about them may still be right.
         let mut missing: Vec<&str> = Vec::new();
         for wanted in 0..3 {
             for (tag, args) in directives {
@@ -301,10 +301,10 @@ impl Config {
         }
     }
 
-    /// Whether a host name that is monitored leads to a virtual IP, given the addresses of names.
+    /// Checks that no monitored host name resolves to a virtual IP, given the addresses of names.
     ///
     /// # Errors
-    /// Which does, and what to do.
+    /// A message that names the host and says what to do.
     pub fn refuse_virtual_masters(&self, resolved: &BTreeMap<String, String>) -> Result<(), String> {
         for master in &self.masters {
             let ip = resolved.get(&master.host).and_then(|ip| ip.parse::<IpAddr>().ok());
@@ -354,7 +354,7 @@ impl Config {
     }
 }
 
-/// A master's name travels in hello messages and in lines of the file.
+/// Whether a master's name is safe to put into hello messages and lines of the file.
 pub fn valid_master_name(name: &str) -> bool {
     !name.is_empty() && !name.chars().any(|c| c.is_whitespace() || c.is_control() || c == ',')
 }
@@ -408,7 +408,8 @@ fn apply_to_master(
             }
             entry.replicas.push(replica);
         }
-        // Files of before ids were introduced name Sentinels without one: they will be heard of again.
+        // Files from before run ids name Sentinels without one. Such lines are skipped: those Sentinels will be
+        // discovered again.
         "known-sentinel" if rest.len() == 3 => {
             if entry.sentinels.iter().any(|(_, _, run_id)| run_id == rest[2]) {
                 return Err("Duplicate runid for sentinel.".into());
@@ -432,7 +433,7 @@ fn non_empty(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_string())
 }
 
-/// `yes` or `no`, in any case.
+/// Parses `yes` or `no`, ignoring case.
 pub fn yes_no(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "yes" => Some(true),

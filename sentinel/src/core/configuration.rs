@@ -1,10 +1,10 @@
 //! How a newer configuration of a master, an address and its epoch, takes effect: on disk first.
 //!
-//! A promotion of our own that is proven and a newer epoch in a hello message are the same thing here. What they say
-//! is written, and only when that is done do we act on it and tell it: the entry takes the address,
-//! clients hear of it, hello messages and replies carry it. So what a Sentinel has told never goes back to
-//! an older epoch, not even when it crashes at the worst moment. Should the write fail it is told all
-//! the same, since clients without a master are worse off.
+//! A promotion of our own that is proven and a newer epoch in a hello message are the same thing here. What they say is
+//! written, and only when that is done do we act on it and announce it: the entry takes the address, clients are
+//! notified, hello messages and replies carry it. So what a Sentinel has announced never goes back to an older epoch,
+//! not even when it crashes at the worst moment. Should the write fail it is announced all the same, since clients
+//! without a master are worse off.
 
 use super::model::{Addr, Coming, FailoverState, Master, MasterId, Target};
 use super::persist::Deferred;
@@ -25,12 +25,12 @@ impl Core {
             return self.abort_failover(m, "-failover-abort-not-elected", now);
         }
         let Some(addr) = master.replicas.get(name).map(|r| r.me.addr.clone()) else { return };
-        // First of all, so that no client still writes to it that does not know better.
+        // Demote the old master first, so that clients that do not know of the failover stop writing to it.
         self.demote_old_master(m, &addr);
         self.write_configuration(m, Coming { epoch, addr, from: None });
     }
 
-    /// Another Sentinel, of that id, told of a newer configuration.
+    /// Handles a newer configuration announced by the Sentinel with the id `from`.
     pub(super) fn learn_configuration(&mut self, m: usize, epoch: u64, addr: Addr, from: &str, now: Ms) {
         let newer = epoch > self.masters[m].newest_config_epoch();
         if newer && !self.refuses_virtual(m, Entry::Master, &addr, now) {
@@ -56,14 +56,14 @@ impl Core {
         self.evaluate(id, now);
     }
 
-    /// Our promotion takes effect: everybody is told, and the others are pointed at the new master.
+    /// Our promotion takes effect: it is announced, and the other replicas are pointed at the new master.
     fn complete_promotion(&mut self, m: usize, epoch: u64, now: Ms) {
         let promoted = self.masters[m].failover.as_ref().filter(|f| f.epoch == epoch);
         let cause = promoted.map(|f| f.cause);
         let Some(name) = promoted.and_then(|f| f.promoted.clone()) else { return };
         self.masters[m].config_epoch = epoch;
         for replica in self.masters[m].replicas.values() {
-            // What one refused before has nothing to do with the new master.
+            // A replica's earlier refusals must not delay the order to follow the new master.
             self.links.get_mut(&replica.me.link).into_iter().for_each(|link| link.orders.settle());
         }
         self.enter(m, FailoverState::ReconfSlaves, now);
@@ -79,7 +79,8 @@ impl Core {
         self.publish_to_all(m, now);
     }
 
-    /// What another Sentinel or a record told takes effect: our clients are told, and the others, who may not have heard of it.
+    /// Puts a configuration from another Sentinel or a record into effect, and notifies our clients and the other
+    /// Sentinels, which may not know it yet.
     fn adopt_configuration(&mut self, m: usize, coming: &Coming, from: &str, now: Ms) {
         let told = self.masters[m].current_addr().clone();
         let addr = &coming.addr;
@@ -106,7 +107,7 @@ impl Core {
                 // The agreed master is the one our failover meant to replace.
                 self.abort_failover(m, "-failover-abort-not-elected", now);
             }
-            // It was promoted anew: what was said of its failure before counts no more.
+            // The same node was promoted again, so earlier verdicts about its failure no longer count.
             self.clear_verdicts(m, now);
         }
         if is_news {

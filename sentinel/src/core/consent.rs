@@ -1,22 +1,21 @@
 //! Whether the other Sentinels stand by the configuration that we have, and what rests on it.
 //!
-//! A node that reports itself a master and is not ours may be a stray of the past, or have been promoted a
-//! moment ago without our having heard of it. Redis's Sentinel waits 8 s for such word before it demotes
-//! the node. There is no need to wait once a majority has said, after we saw that node, that it has the
-//! configuration that we have and knows of no later election: a leader that promoted the node had to have the
-//! votes of a majority before, hence of one of those. So the others are asked (`SENTINEL EPOCHS`) when that node has been
-//! seen, and only such an answer counts. When a hello was said nobody can tell: a node that hung may hand on one of
-//! long ago, and one that was sent just before an election may come after it, when a cut has healed.
+//! A node that reports itself a master and is not ours may be a stray of the past, or have been promoted a moment ago
+//! without our knowing. Redis's Sentinel waits 8 s for such news before it demotes the node. There is no need to wait
+//! once a majority has said, after we saw that node, that it has the configuration that we have and knows of no later
+//! election: a leader that promoted the node had to have the votes of a majority before, hence of one of those. So the
+//! others are asked (`SENTINEL EPOCHS`) when that node has been seen, and only such an answer counts. Nobody can tell
+//! when a hello was sent: a node that hung may pass on one of long ago, and one that was sent just before an election
+//! may arrive after it, when a partition has healed.
 //!
 //! Redis's Sentinels do not know the question, and promote a node without asking for votes when an operator wants a
-//! failover. With one of them around, consent proves nothing about a node that was a replica before, and it is waited
-//! for word of that. A former master that comes back was none, and is demoted at once all the same.
+//! failover. With one of them around, consent proves nothing about a node that was a replica before, so we wait for
+//! news of such a promotion. A former master that comes back was no replica, and is demoted at once all the same.
 //!
-//! The same consent lifts the guard of a former master that came back in its place and refuses writes until it
-//! hears that it still is the master (`master-rejoin-guard` of a redoubt-node, `master_rejoin_guard:waiting` in its INFO).
-//! It is told with a message on a channel of its own, which its user's permissions cover already and
-//! which names the process that it is meant for. If a replica holds more than that master, it is replaced instead
-//! (`overtaken.rs`).
+//! The same consent lifts the guard of a former master that came back at its address and refuses writes until it is
+//! confirmed as the master (`master-rejoin-guard` of a redoubt-node, `master_rejoin_guard:waiting` in its INFO). It is
+//! confirmed by a message on a channel of its own, which its user's permissions cover already and which names the
+//! process that it is meant for. If a replica holds more than that master, it is replaced instead (`overtaken.rs`).
 
 use redoubt_wire::resp::value::Value;
 
@@ -30,12 +29,12 @@ use super::timers::{Due, LEADER_TIMEOUT_MS, Ms};
 /// The channel on which a guarded master is confirmed:
 /// `<run id of the node>,<config epoch>,<master name>,<our id>`.
 const CONFIRM_CHANNEL: &str = "__sentinel__:confirm";
-/// A confirmation that shows no effect is repeated after this.
+/// The interval at which a confirmation that shows no effect is repeated.
 const CONFIRM_AGAIN_MS: Ms = 1000;
 
 impl Core {
-    /// Whether a majority of all known Sentinels, ourselves among them, has our configuration of this master as
-    /// of `since`, and no later election has come to its ears.
+    /// Whether a majority of all known Sentinels, ourselves included, has our configuration of this master as of
+    /// `since`, and knows of no later election.
     fn configuration_confirmed(&self, m: usize, since: Ms, now: Ms) -> bool {
         let (epoch, config_epoch) = (self.epoch, self.masters[m].config_epoch);
         let agrees = |e: Epochs| {
@@ -52,7 +51,7 @@ impl Core {
             && self.configuration_confirmed(m, replica.me.role_reported_at, now)
     }
 
-    /// Whether a majority told us of our config epoch since then, whatever its epoch.
+    /// Whether a majority has reported our config epoch since `since`, whatever their current epochs.
     fn told_of_configuration(&self, m: usize, since: Ms, now: Ms) -> bool {
         let config_epoch = self.masters[m].config_epoch;
         let agrees = |h: OwnHello| self.is_recent(h.at, since, now) && h.config_epoch == config_epoch;
@@ -63,13 +62,14 @@ impl Core {
         at >= since && now - at <= 2 * self.timers.publish_period
     }
 
-    /// Whether we and those are a majority of all known Sentinels.
+    /// Whether we and the peers for which `agrees` holds are a majority of all known Sentinels.
     fn is_majority(&self, m: usize, agrees: impl Fn(&Peer) -> bool) -> bool {
         let peers = &self.masters[m].peers;
         1 + peers.values().filter(|peer| agrees(peer)).count() > peers.len().div_ceil(2)
     }
 
-    /// Asks the others how far they have come, unless they were asked since then and a moment ago.
+    /// Asks the other Sentinels for their epochs, except those already asked since `since` and within the last hello
+    /// period.
     pub(super) fn ask_epochs(&mut self, m: usize, since: Ms, now: Ms) {
         let period = self.timers.publish_period;
         let recently = |at: Ms| at >= since && now - at < period;
@@ -80,7 +80,7 @@ impl Core {
         }
     }
 
-    /// Asks another Sentinel how far it has come. Whether it knows the question is known from its first answer on.
+    /// Asks another Sentinel for its epochs. Its first answer shows whether it knows SENTINEL EPOCHS.
     pub(super) fn ask_epochs_of(&mut self, m: usize, run_id: &str, now: Ms) {
         let target = Target::Peer(run_id.to_string());
         if self.connected_to(m, &target).is_some() {
@@ -93,7 +93,7 @@ impl Core {
         }
     }
 
-    /// A peer's answer to the question of that time.
+    /// Handles a peer's answer to SENTINEL EPOCHS.
     pub(super) fn epochs_answered(
         &mut self,
         id: MasterId,
@@ -119,8 +119,8 @@ impl Core {
         self.look_at_strays(m, now);
     }
 
-    /// Whether no leader can be at work that we know of: the newest epoch is that of this configuration, or it
-    /// has been around for so long that a promotion in it would have been heard of.
+    /// Whether no leader can be at work as far as we know: the newest epoch is that of this configuration, or is so old
+    /// that we would know of a promotion in it.
     fn no_later_election(&self, m: usize, now: Ms) -> bool {
         let master = &self.masters[m];
         let settled = now - self.epoch_moved_at >= 4 * self.timers.publish_period;
@@ -131,8 +131,8 @@ impl Core {
         master.failover.is_none() && !voted && (self.epoch == master.config_epoch || settled)
     }
 
-    /// A Sentinel was heard of: nodes that are masters and should not be may be demoted now, if they still are, or else
-    /// it is time to ask.
+    /// After news from a Sentinel, checks the nodes that wrongly report being masters: they may be demoted now if they
+    /// still are, or else it is time to ask.
     pub(super) fn look_at_strays(&mut self, m: usize, now: Ms) {
         if self.has_set(m) {
             return;
@@ -152,7 +152,7 @@ impl Core {
         }
     }
 
-    /// Whether the master says that it waits to be confirmed.
+    /// Notes whether the master's INFO says that it waits to be confirmed.
     pub(super) fn note_guard(&mut self, m: usize, info: &Info, now: Ms) {
         let (position, was_loading) = (info.position(), self.is_loading(m, &Target::Master));
         let master = &mut self.masters[m];
@@ -177,19 +177,19 @@ impl Core {
                 held: master.comeback.held.clone().or_else(|| master.me.position.clone()),
                 explained: None,
             });
-            // The others learn our view of it at once, and we theirs, since they do the same.
+            // Send hellos at once. The other Sentinels do the same, so all learn each other's view of the master.
             self.publish_to_all(m, now);
             self.refresh_replicas(m, now);
         }
     }
 
-    /// Confirms a guarded master when a majority stands by it and no replica holds more.
+    /// Confirms a guarded master when a majority agrees on it and no replica holds more.
     pub(super) fn confirm_guarded(&mut self, m: usize, now: Ms, due: &mut Due) {
         let Some(guard) = self.masters[m].guard.clone().filter(|_| !self.has_set(m)) else { return };
         if self.objection(m, now, due) != Objection::None {
             return;
         }
-        // After Redis's grace a newer configuration would have been heard of, whatever epochs others have reached.
+        // After Redis's grace period we would know of a newer configuration, whatever epochs others have reached.
         let grace = guard.since + 4 * self.timers.publish_period;
         let confirmed = self.configuration_confirmed(m, guard.since, now)
             || (self.masters[m].failover.is_none()

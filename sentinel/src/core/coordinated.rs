@@ -21,9 +21,10 @@ use super::{Core, Level};
 
 /// The longest pause of writes; half of down-after if that is shorter.
 const PAUSE_MS: Ms = 1000;
-/// The pause of a master that has asked for it. Such a node lets hello messages pass, so no Sentinel takes it for down.
+/// The pause of writes on a master that has asked for the failover. Such a node lets hello messages pass, so no
+/// Sentinel takes it for down.
 const LEAVING_PAUSE_MS: Ms = 4000;
-/// How often a replica that lags is asked how far it is.
+/// The interval at which a lagging replica is asked for its offset.
 const POLL_MS: Ms = 2;
 
 impl Core {
@@ -45,7 +46,7 @@ impl Core {
     pub(super) fn handover_limit(&self, m: usize) -> Option<Ms> {
         let f = self.masters[m].failover.as_ref()?;
         let (Handover::Pausing(since) | Handover::CatchingUp(since, _)) = f.handover?;
-        // What remains of the pause is for making the old master a replica.
+        // The rest of the pause is reserved for making the old master a replica.
         Some((since + self.pause_ms(m) * 3 / 4).saturating_sub(f.state_at))
     }
 
@@ -128,12 +129,12 @@ impl Core {
         self.abort_failover(m, "-failover-abort-slave-timeout", now);
     }
 
-    /// The master told how far its stream goes. It counts if it did so after the pause, whose reply comes first.
+    /// Notes the master's offset. It counts only if it was reported after the pause, whose reply comes first.
     pub(super) fn note_master_offset(&mut self, m: usize, info: &Info, now: Ms) {
         let id = self.master_id(m);
         let link = self.links.get(&self.masters[m].me.link);
         if link.is_none_or(|l| l.pending.contains(&Pending::Pause(id))) {
-            // An INFO that was asked for before: the stream may have gone on since.
+            // This INFO was requested before the pause, so the stream may have advanced since.
             return;
         }
         let f = self.masters[m].failover.as_mut();
@@ -148,7 +149,8 @@ impl Core {
         }
     }
 
-    /// Takes back a promotion that came too late, behind it on the same connection. The master must not be left without a replica.
+    /// Undoes a promotion that came too late, by an order behind it on the same connection. The master must not be left
+    /// without a replica.
     pub(super) fn undo_promotion(&mut self, m: usize) {
         let was_sent = self.masters[m].failover.as_ref().is_some_and(|f| f.sent && f.handover.is_some());
         if let Some(target) = self.promoted_target(m).filter(|_| was_sent && self.can_hand_over(m)) {
@@ -161,7 +163,7 @@ impl Core {
         }
     }
 
-    /// Lets writes go on where they were paused.
+    /// Resumes the master's writes if they were paused.
     pub(super) fn end_handover(&mut self, m: usize) {
         let paused = self.masters[m].failover.as_mut().and_then(|f| f.handover.take()).is_some();
         if paused {

@@ -25,7 +25,7 @@ impl Core {
         let refused_since = link.refused_since.filter(|_| *target == Target::Master);
         let refused_until = refused_since.and_then(|since| Some(since + self.refusal_limit(key)?));
         let refused = refused_until.is_some_and(|at| due.passed(now, at));
-        // Only a valid answer proves the contrary: a connection that is accepted is none.
+        // Only a valid reply clears SDOWN; an accepted connection does not.
         let unproven = instance.s_down_since.is_some_and(|since| link.available_at < since);
         if !silent {
             due.at(link.available_at + limit + 1);
@@ -58,8 +58,8 @@ impl Core {
         }
     }
 
-    /// A connection that should have brought something by now is made anew: the way may be
-    /// broken where the process is not.
+    /// Reconnects a connection that has been quiet for too long: the network path may be broken although the process is
+    /// fine.
     fn close_if_quiet(&mut self, m: usize, key: LinkKey, now: Ms, due: &mut Due) {
         let half = self.masters[m].cfg.down_after_ms / 2;
         let young = self.timers.min_link_reconnect_period;
@@ -105,7 +105,7 @@ impl Core {
         self.event(Level::Warning, "+odown", m, &Target::Master, &format!(" #quorum {agreeing}/{quorum}"));
     }
 
-    /// When an answer counts no more. In TILT nobody is asked, so answers may have grown old.
+    /// The time at which a peer's answer expires. In TILT nobody is asked, so answers may have grown old.
     fn stale_at(&self, peer: &Peer) -> Ms {
         peer.answered_at.map_or(0, |at| at + 5 * self.timers.ask_period + 1)
     }
@@ -119,7 +119,7 @@ impl Core {
         self.masters[m].peers = peers;
     }
 
-    /// Asks the others again whose answer is older than the ask period.
+    /// Asks again those peers whose answer is older than the ask period.
     pub(super) fn ask_peers(&mut self, m: usize, forced: bool, now: Ms, due: &mut Due) {
         let period = self.timers.ask_period;
         for peer in self.masters[m].peers.values().filter(|p| p.says_down || p.leader.is_some()) {
@@ -134,7 +134,7 @@ impl Core {
         }
     }
 
-    /// One of the others asks about this master: it may have changed its mind since it answered.
+    /// Asks peers again when one asks us about this master: it may have changed its mind since it answered.
     pub(super) fn ask_back(&mut self, m: usize, now: Ms) {
         if !self.may_ask(&self.masters[m]) || self.tilt.active() {
             return;
@@ -154,7 +154,7 @@ impl Core {
         master.me.s_down() || electing
     }
 
-    /// Asks every connected peer whose last question, at that time, meets `wanted`.
+    /// Asks every connected peer for which `wanted` accepts the time of our last question.
     pub(super) fn ask_all(&mut self, m: usize, wanted: impl Fn(Option<Ms>) -> bool, now: Ms) {
         let ids: Vec<String> = self.masters[m]
             .peers

@@ -4,20 +4,18 @@
 //! epoch that is fresh for this master and needs the majority of all known Sentinels, and the quorum, in that very
 //! epoch, whatever epochs others have reached meanwhile.
 //!
-//! Candidates stand one after the other, in the order of their ids and 25 ms apart, so that votes
-//! rarely split. A vote for another bars an own candidacy for 1 s and up to 500 ms more, and as long as that
-//! leader is in reach and has had less than 10 s; a lost or split election is tried again after the same
-//! pause, in a new epoch. Each election that brings no new master doubles the pause, up to twice the
-//! failover timeout, which is what Redis waits from the start. Only if all have voted for themselves does the first
-//! of them stand again at once, one time.
+//! Candidates run one after the other, in the order of their ids and 25 ms apart, so that votes rarely split. A vote
+//! for another bars our own candidacy for 1 s and up to 500 ms more, and as long as that leader is in reach and has had
+//! less than 10 s; a lost or split election is tried again after the same pause, in a new epoch. Each election that
+//! brings no new master doubles the pause, up to twice the failover timeout, which is what Redis waits from the start.
+//! Only if all have voted for themselves does the first of them run again at once, one time.
 //!
 //! The same pause damps masters that flap. One that goes down before it has answered for down-after since
 //! it was promoted, or since it was down last, is replaced only after the pause, doubled each time it
 //! happens in a row; one that has served longer than that begins anew.
 //!
-//! Elections of several masters that start together share an epoch: an epoch each would void those
-//! before. A candidate that learns of a newer epoch stands again in it at once, unless somebody in reach was
-//! elected there.
+//! Elections of several masters that start together share an epoch: an epoch each would void those before. A candidate
+//! that learns of a newer epoch runs again in it at once, unless a Sentinel in reach was elected there.
 
 use super::mistakes::Mistake;
 use super::model::{Cause, Failover, FailoverState, MasterId, Peer, Replica, Target};
@@ -27,22 +25,22 @@ use super::timers::{
 };
 use super::{Core, Level};
 
-/// A write that takes longer is an accident, not what the order of candidates should allow for.
+/// The longest disk write that the spacing of candidates allows for. A slower one is an anomaly.
 const MAX_WRITE_MS: Ms = 500;
 /// How far an epoch without votes lies beyond the others, and the width of the range it is drawn from.
 const FAR_EPOCHS: u64 = 1 << 20;
-/// What a request for votes takes besides the write before it.
+/// The time allowed for a vote request, not counting the disk write before it.
 const REQUEST_MS: Ms = 5;
 
 impl Core {
-    /// Gives our vote for `candidate` in `epoch` if it is still free, and returns whom we voted
-    /// for and when. What is returned may be told once the write `vote_seq` of the master is done.
+    /// Gives our vote to `candidate` in `epoch` if it is still free. Returns who has our vote and its epoch, which may
+    /// be sent once the master's write `vote_seq` is done.
     pub(super) fn vote(&mut self, m: usize, epoch: u64, candidate: &str, now: Ms) -> (Option<String>, u64) {
         if epoch > self.epoch {
             self.adopt_epoch(m, epoch, now);
             self.masters[m].vote_seq = self.save();
         }
-        // A vote is free in an epoch above all that this master has seen, be the current epoch higher: another
+        // A vote is free in any epoch above all that this master has seen, even if the current epoch is higher: another
         // master's election may have raised it.
         let fresh = epoch > self.masters[m].leader_epoch.max(self.masters[m].newest_config_epoch());
         if fresh && !self.has_set(m) && !self.other_at_work(m, candidate, now) {
@@ -67,11 +65,11 @@ impl Core {
         (self.masters[m].leader.clone(), self.masters[m].leader_epoch)
     }
 
-    /// Whether somebody else than `candidate` is likely to be promoting a replica right now: ourselves, or the one
-    /// whom we voted for a moment ago. A second leader, be it in a newer epoch, would promote another one.
+    /// Whether a Sentinel other than `candidate` is likely to be promoting a replica right now: we, or the one we voted
+    /// for a moment ago. A second leader, even in a newer epoch, would promote another replica.
     fn other_at_work(&self, m: usize, candidate: &str, now: Ms) -> bool {
         if candidate == self.id {
-            // What bars a candidacy of our own was considered before it began.
+            // The obstacles to our own candidacy were checked before it began.
             return false;
         }
         let master = &self.masters[m];
@@ -92,7 +90,7 @@ impl Core {
         }
     }
 
-    /// Takes over a higher epoch.
+    /// Adopts a higher epoch.
     pub(super) fn adopt_epoch(&mut self, m: usize, epoch: u64, now: Ms) {
         debug_assert!(epoch > self.epoch, "the current epoch only grows");
         self.epoch = epoch;
@@ -102,8 +100,7 @@ impl Core {
         self.save();
     }
 
-    /// The pause after that many elections without result: 1 s doubled each time and up to half
-    /// as much at random.
+    /// The pause after `failures` elections without result: 1 s, doubled each time, plus up to half as much at random.
     fn pause(&mut self, failures: u32) -> Ms {
         let base = CANDIDACY_PAUSE_MS << failures.min(20);
         base + self.random(base / 2)
@@ -115,23 +112,22 @@ impl Core {
         self.connected_to(m, &target).is_some() && self.instance(m, &target).is_some_and(|i| !i.s_down())
     }
 
-    /// How many of the others that are in reach come before us in the order of ids, which
-    /// is the order in which Sentinels stand for election.
+    /// The number of reachable peers with smaller ids than ours. Sentinels run for election in the order of their ids.
     fn rank(&self, m: usize) -> Ms {
         let before = self.masters[m].peers.keys().filter(|id| id.as_str() < self.id.as_str());
         before.filter(|id| self.in_reach(m, id)).count() as Ms
     }
 
-    /// How long our turn to stand comes after the first one's: 25 ms for each that comes before us. Who stands
-    /// before us is heard of only when its candidacy is on disk, and its disk is taken to be as slow as ours:
-    /// where writes take longer than that, turns do.
+    /// The delay of our candidacy after the first Sentinel's: 25 ms for each one before us. We learn of an earlier
+    /// candidate only once its candidacy is on disk, and assume its disk is as slow as ours, so slower writes lengthen
+    /// the delay.
     pub(super) fn turn_delay(&self, m: usize) -> Ms {
         let write_ms = self.persist.usual_ms.min(MAX_WRITE_MS);
         self.rank(m) * CANDIDACY_STEP_MS.max(write_ms + REQUEST_MS)
     }
 
-    /// The master has just become objectively down: when we may stand at the earliest. `served` is how long it had
-    /// answered since it was promoted or was down last.
+    /// Sets the earliest time for our candidacy when the master has just become objectively down. `served` is how long
+    /// it had answered since it was promoted or last down.
     pub(super) fn schedule_candidacy(&mut self, m: usize, served: Ms, now: Ms) {
         let flaps = served < self.masters[m].cfg.down_after_ms;
         let failures = if flaps { self.masters[m].candidacy.failures } else { 0 };
@@ -146,8 +142,8 @@ impl Core {
         self.pause(failures).min(2 * self.masters[m].cfg.failover_timeout_ms)
     }
 
-    /// Stands for election if the master is objectively down, or a replica holds more than it came back with, and
-    /// nothing bars it.
+    /// Runs for election if the master is objectively down, or a replica holds more than it came back with, and nothing
+    /// bars it.
     pub(super) fn stand_if_due(&mut self, m: usize, now: Ms, due: &mut Due) {
         let master = &self.masters[m];
         if master.failover.is_some() || master.coming.is_some() || self.has_set(m) {
@@ -164,7 +160,8 @@ impl Core {
             return;
         };
         let master = &self.masters[m];
-        // Who comes before us may turn out to be gone while we wait for our turn, as it did for those that are after us.
+        // Recompute our turn: a Sentinel before us may turn out to be gone while we wait, and those after us see that
+        // too.
         let turn_at = turns_from + self.turn_delay(m);
         if !due.passed(now, master.candidacy.not_before.max(turn_at)) {
             return;
@@ -182,15 +179,15 @@ impl Core {
         self.start_failover(m, cause, now);
     }
 
-    /// Whether an election could bring a new master. If there is no replica in reach, one is held all the same, for the
-    /// event that tells of it (`-failover-abort-no-good-slave`), and none while a replica loads its dataset. The next
-    /// turns begin when there is somebody to promote.
+    /// Whether an election could bring a new master. If no replica is in reach, one election is held anyway, for the
+    /// event that reports it (`-failover-abort-no-good-slave`); none is held while a replica loads its dataset.
+    /// Candidacies resume when there is a replica to promote.
     fn somebody_to_promote(&mut self, m: usize, now: Ms, due: &mut Due) -> bool {
         let anybody = self.best_replica(m, Cause::Down, now).is_some();
         let nobody_since = self.masters[m].candidacy.nobody_since;
         let down_since = self.masters[m].me.s_down_since.unwrap_or(now);
         match (nobody_since, self.replica_that_loads(m)) {
-            // The others may be about to tell how far they are.
+            // The other replicas may be about to report their offsets.
             (None, Some(_))
                 if !anybody
                     && self.awaits_replica_info(m, down_since)
@@ -203,7 +200,7 @@ impl Core {
                 let text =
                     format!("{master} waits for {name}, which loads its dataset: there is no other replica");
                 self.log(Level::Warning, text);
-                // Nothing was tried, so that no pause has to follow.
+                // Nothing was tried, so no pause has to follow.
                 self.masters[m].candidacy.nobody_since = Some(now.saturating_sub(CANDIDACY_PAUSE_MS));
                 false
             }
@@ -239,7 +236,7 @@ impl Core {
         }
     }
 
-    /// Becomes a candidate. The others hear of it once it is on disk.
+    /// Becomes a candidate. The other Sentinels learn of it once the candidacy is on disk.
     pub(super) fn start_failover(&mut self, m: usize, cause: Cause, now: Ms) {
         debug_assert!(self.masters[m].failover.is_none(), "a master has one failover at a time");
         let electing = |f: &Failover| f.state == FailoverState::WaitStart && f.epoch == self.epoch;
@@ -274,7 +271,7 @@ impl Core {
         self.masters[m].due = now;
     }
 
-    /// Goes on with a candidacy in the newer epoch that made its own one void.
+    /// Continues a candidacy in the newer epoch that voided its own.
     fn stand_again(&mut self, m: usize, now: Ms) {
         let epoch = self.epoch_to_stand_in(m, true, now);
         let Some(f) = self.masters[m].failover.as_mut() else { return };
@@ -315,7 +312,7 @@ impl Core {
             + master.peers.values().filter(|p| mine(&p.leader, p.leader_epoch)).count()
     }
 
-    /// Collects votes. True when elected.
+    /// Collects votes. Returns true when we are elected.
     pub(super) fn election_step(&mut self, m: usize, now: Ms, due: &mut Due) -> bool {
         let master = &self.masters[m];
         let Some(f) = master.failover.as_ref() else { return false };
@@ -327,7 +324,7 @@ impl Core {
             return false;
         }
         if !f.durable {
-            // On a disk that does not take it, it ends without anybody having heard of it.
+            // If the candidacy never reaches the disk, it times out without any peer having seen it.
             if due.passed(now, ends_at) {
                 self.lose_election(m, now);
             }
@@ -356,7 +353,7 @@ impl Core {
             }
             return false;
         }
-        // Each one in reach has voted for itself, so there is no leader to wait for.
+        // Every reachable Sentinel has voted for itself, so there is no leader to wait for.
         let stood_too = |(id, p): (&String, &Peer)| {
             !self.in_reach(m, id) || (p.leader_epoch == epoch && p.leader.as_ref() == Some(id))
         };

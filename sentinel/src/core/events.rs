@@ -6,16 +6,16 @@ use redoubt_wire::quoting::quote;
 use super::model::{MasterId, Target};
 use super::{Core, Output};
 
-/// Importance of a log line or event, as `loglevel` orders them.
+/// The severity of a log line or event, as `loglevel` orders them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     /// Only logged, never published.
     Debug,
-    /// Published.
+    /// Logged at `notice`, and published.
     Verbose,
-    /// Published.
+    /// Logged at `notice`, and published.
     Notice,
-    /// Published, and handed to the notification script.
+    /// Logged at `warning`, published, and passed to the notification script.
     Warning,
 }
 
@@ -30,7 +30,7 @@ impl Core {
         self.event_text(level, name, Some(self.masters[m].id), text);
     }
 
-    /// An event with a text of its own; `master` names whose notification script hears of it.
+    /// Emits an event with its own text. `master` selects the notification script that receives it.
     pub(super) fn event_text(&mut self, level: Level, name: &str, master: Option<MasterId>, text: String) {
         self.log(level, format!("{name} {text}"));
         if level > Level::Debug {
@@ -41,7 +41,7 @@ impl Core {
         }
     }
 
-    /// `<type> <name> <ip> <port>`, and ` @ <master> <ip> <port>` unless it is the master.
+    /// Describes an instance: `<type> <name> <ip> <port>`, and ` @ <master> <ip> <port>` unless it is the master.
     pub(super) fn describe(&self, m: usize, target: &Target) -> String {
         let master = &self.masters[m];
         let hostnames = self.globals.announce_hostnames;
@@ -61,7 +61,7 @@ impl Core {
     }
 }
 
-/// A directive as a line of the file; words that would not be read back as one word are quoted.
+/// Formats a directive as a line of the file. Arguments that would not be read back as one are quoted.
 pub fn format_directive(words: &[&str]) -> String {
     let quoted: Vec<String> = words.iter().map(|w| quote(w.as_bytes())).collect();
     quoted.join(" ")

@@ -5,8 +5,8 @@
 //! one before cannot have been: nothing was sent to it, or it answered the transaction with an error. Whenever
 //! the outcome is unknown, the next attempt is a new election in a new epoch.
 //!
-//! Clients are told at the promotion: from then on the new master takes writes. The
-//! entry itself keeps the old address until the other replicas follow, as in Redis.
+//! Clients are notified at the promotion: from then on the new master takes writes. The entry itself keeps the old
+//! address until the other replicas follow, as in Redis.
 
 use super::mistakes::Mistake;
 use super::model::{Cause, FailoverState, Reconf, Replica, Target};
@@ -77,7 +77,7 @@ impl Core {
         self.masters[m].failover.as_ref().is_some_and(|f| f.cause == Cause::Overtaken)
     }
 
-    /// Chooses the replica once those in reach have said how far they are.
+    /// Chooses the replica once the reachable ones have reported their offsets.
     fn select_step(&mut self, m: usize, now: Ms, due: &mut Due) -> bool {
         let Some((since, cause)) = self.masters[m].failover.as_ref().map(|f| (f.state_at, f.cause)) else {
             return false;
@@ -146,7 +146,7 @@ impl Core {
 
     fn await_promotion_step(&mut self, m: usize, now: Ms, due: &mut Due) -> bool {
         if self.masters[m].coming.is_some() {
-            // It is a master; the rest waits for our disk.
+            // The replica is already a master; the next step waits for our disk write.
             return false;
         }
         let since = self.masters[m].failover.as_ref().map_or(now, |f| f.state_at);
@@ -174,8 +174,8 @@ impl Core {
         false
     }
 
-    /// An old master that can be reached (an operator asked for the failover, or it came back meanwhile) takes
-    /// no further writes: they would be lost when it is corrected after the usual grace.
+    /// Demotes an old master that can be reached (an operator asked for the failover, or it came back meanwhile).
+    /// Further writes to it would be lost when it is corrected after the usual grace period.
     pub(super) fn demote_old_master(&mut self, m: usize, new: &super::model::Addr) {
         let host = new.announced(self.globals.announce_hostnames).to_string();
         let old = &self.masters[m].me;
@@ -187,7 +187,7 @@ impl Core {
         self.end_handover(m);
     }
 
-    /// Tells the replicas their new master, so many at a time, and ends when all in reach follow it.
+    /// Points the replicas at their new master, `parallel-syncs` at a time, and ends when all reachable ones follow it.
     fn reconfigure_step(&mut self, m: usize, now: Ms, due: &mut Due) -> bool {
         let Some(since) = self.masters[m].failover.as_ref().map(|f| f.state_at) else { return false };
         let Some(promoted) = self.masters[m].promoted() else { return false };
@@ -197,7 +197,8 @@ impl Core {
         if !gone && !late {
             self.tell_replicas(m, "+slave-reconf-sent", now);
         }
-        // A replica that loads its dataset is told when it has ended that, be the failover over or not.
+        // A replica that is loading its dataset is reconfigured when it has finished, whether or not the failover is
+        // over.
         let waiting = self.masters[m].replicas.iter().any(|(name, r)| {
             let is_waited_for = !r.promoted && r.reconf != Reconf::Done && !r.me.s_down();
             is_waited_for
@@ -234,8 +235,8 @@ impl Core {
         }
     }
 
-    /// SLAVEOF to replicas that have not been told: up to `parallel-syncs` at a time, or to all of
-    /// them as a last effort.
+    /// Sends SLAVEOF to the replicas that have not had it: up to `parallel-syncs` at a time, or to all of them as a
+    /// last effort.
     fn tell_replicas(&mut self, m: usize, event: &str, now: Ms) {
         let Some(new) = self.masters[m].promoted().map(|r| r.me.addr.clone()) else { return };
         let last_effort = event == "+slave-reconf-sent-be";

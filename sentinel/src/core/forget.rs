@@ -1,12 +1,12 @@
 //! When a replica or another Sentinel that is gone for good is forgotten. Redis's Sentinels never do that by
 //! themselves; an operator's SENTINEL RESET works here as there, and at once.
 //!
-//! **Another Sentinel** is forgotten (`-sentinel`) when for an hour no valid reply and no hello of it has come,
-//! while all the others that are known are in reach, and if an election among those that remain still needs so many that
-//! it shares a Sentinel with any election among all, the forgotten ones included. So one of four may go, and more only
-//! where the quorum is high. Who is forgotten no longer counts for majorities: the cut-off part of a partition,
-//! which misses more than one, must never forget the rest. The file keeps its line, so that a restart
-//! does not forget whom this rule was counted with; it is known again with its first hello.
+//! **Another Sentinel** is forgotten (`-sentinel`) when for an hour no valid reply and no hello of it has come, while
+//! all the others that are known are in reach, and if an election among those that remain still needs so many that it
+//! shares a Sentinel with any election among all, the forgotten ones included. So one of four may be removed, and more
+//! only where the quorum is high. A forgotten Sentinel no longer counts for majorities: the cut-off part of a
+//! partition, which misses more than one, must never forget the rest. The file keeps its line, so that a restart does
+//! not forget whom this rule was counted with; it is known again with its first hello.
 //!
 //! **A replica** is forgotten (`-slave`) when for an hour it has not answered while its master was in reach and did not name it, and
 //! it was a replica of this master when it was heard of last. A former master that never came back is
@@ -19,7 +19,7 @@ use super::model::{Replica, Role, Target};
 use super::timers::{Due, Ms};
 use super::{Core, Level};
 
-/// Silence after which one that is gone may be forgotten.
+/// The silence after which a replica or Sentinel may be forgotten.
 pub const FORGET_AFTER_MS: Ms = 3_600_000;
 
 impl Core {
@@ -43,7 +43,7 @@ impl Core {
             self.event(Level::Notice, event, m, target, "");
             self.forget(m, target);
             self.save();
-            // One at a time: the next is judged by what remains.
+            // Forget one at a time: the next is judged by the Sentinels that remain.
             due.at(now);
         }
     }

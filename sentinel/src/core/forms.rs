@@ -1,8 +1,8 @@
-//! How the options of the `sentinel` directive are written, for those who wrote one otherwise.
+//! The syntax of the options of the `sentinel` directive, for error messages.
 
 use super::timers::Ms;
 
-/// What follows an option in the configuration file; none if there is no such option.
+/// The arguments that follow an option in the configuration file; `None` for an unknown option.
 fn form(option: &str) -> Option<&'static str> {
     Some(match option {
         "monitor" => "<master> <ip> <port> <quorum>",
@@ -39,7 +39,7 @@ pub(super) fn fix(option: &str) -> Option<String> {
 /// Reads a time above zero.
 ///
 /// # Errors
-/// Redis's text, and what to write instead.
+/// Redis's error text, and what to write instead.
 pub(super) fn milliseconds(word: &str) -> Result<Ms, String> {
     let why = "negative or zero time parameter.";
     match word.parse::<Ms>() {
@@ -52,7 +52,7 @@ pub(super) fn milliseconds(word: &str) -> Result<Ms, String> {
     }
 }
 
-/// The milliseconds that somebody means who writes `5s`, `1.5 min` or `500ms`.
+/// Converts a time with a unit, such as `5s`, `1.5 min` or `500ms`, to milliseconds.
 fn with_unit(word: &str) -> Option<Ms> {
     let unit_at = word.find(|c: char| c.is_alphabetic())?;
     let (number, unit) = word.split_at(unit_at);

@@ -51,7 +51,7 @@ impl Core {
     /// Sends our hello about a master to one of its instances.
     pub(super) fn publish_hello(&mut self, m: usize, target: &Target, now: Ms) {
         if *target == Target::Master && self.writes_are_paused(m) {
-            // PUBLISH waits as writes do, and all that follows on that connection with it.
+            // A write pause blocks PUBLISH, and with it all later commands on that connection.
             return;
         }
         let hostnames = self.globals.announce_hostnames;
@@ -99,7 +99,7 @@ impl Core {
         self.hello(text, false, now);
     }
 
-    /// Takes in a hello message of another Sentinel; `direct` if it handed it to us itself.
+    /// Handles another Sentinel's hello message; `direct` if that Sentinel sent it to us itself.
     pub(super) fn hello(&mut self, text: &str, direct: bool, now: Ms) {
         let Some(hello) = Hello::parse(text) else { return };
         if hello.run_id == self.id {
@@ -144,7 +144,7 @@ impl Core {
             if direct {
                 let (epoch, config_epoch) = (hello.epoch, hello.config_epoch);
                 peer.own_hello = Some(OwnHello { at: now, epoch, config_epoch });
-                // It may have come farther than when it was asked.
+                // The peer's epochs may have advanced since it was last asked.
                 peer.epochs_asked_at = None;
             }
         }
@@ -156,7 +156,7 @@ impl Core {
         }
     }
 
-    /// Enters a Sentinel not known at this address: new, moved, or in the place of another.
+    /// Registers a Sentinel not known at this address: a new one, one that moved, or one that replaces another.
     fn meet(&mut self, m: usize, hello: &Hello<'_>, addr: Addr, now: Ms) {
         let moved = self.remove_peer(m, hello.run_id);
         if moved {

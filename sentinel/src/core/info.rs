@@ -5,14 +5,14 @@ use redoubt_insync::Status;
 use super::model::{Position, Role};
 use super::timers::Ms;
 
-/// What a master says of one of its replicas.
+/// A `slave<N>` line in a master's INFO.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaLine {
-    /// Where it listens: host and port.
+    /// The replica's host and port.
     pub addr: (String, u16),
-    /// It follows the stream.
+    /// Whether the replica is online and follows the stream.
     pub online: bool,
-    /// The offset that it has acknowledged.
+    /// The offset that the replica has acknowledged.
     pub offset: u64,
 }
 
@@ -53,21 +53,21 @@ pub struct Info {
     pub replid2: Option<String>,
     /// `second_repl_offset`; none if it is -1.
     pub second_offset: Option<u64>,
-    /// `master_rejoin_guard:waiting`, a redoubt-node's: it refuses writes until a majority confirms it.
+    /// `master_rejoin_guard:waiting` (redoubt-node only): the master refuses writes until a majority confirms it.
     pub guarded: bool,
-    /// `master_forgot:1`, a redoubt-node's: it is guarded because a replica has told it that it holds more.
+    /// `master_forgot:1` (redoubt-node only): the master is guarded because a replica has reported that it holds more.
     pub forgot: bool,
     /// `master_sync_in_progress:1`: this replica is receiving a snapshot.
     pub syncing: bool,
-    /// `master_restored:1`, a redoubt-node's: a person has chosen this master's data.
+    /// `master_restored:1` (redoubt-node only): a person has chosen this master's data.
     pub restored: bool,
-    /// `master_sync_held:master-forgot`, a redoubt-node's: this replica keeps its data and does not copy its master,
+    /// `master_sync_held:master-forgot` (redoubt-node only): this replica keeps its data and does not copy its master,
     /// which was restarted with less.
     pub holds_back: bool,
-    /// `replica_may_differ:1`, or `master_failed_commands` above 0, a redoubt-node's: this replica's data may not be
+    /// `replica_may_differ:1`, or `master_failed_commands` above 0 (redoubt-node only): this replica's data may not be
     /// what its offset says.
     pub may_differ: bool,
-    /// The `insync_` fields, a redoubt-node's.
+    /// The `insync_` fields (redoubt-node only).
     pub insync: Option<Status>,
 }
 
@@ -85,7 +85,7 @@ impl Info {
         info
     }
 
-    /// Which data the node holds. A replica without anything to continue from says that it is at offset 1 at most.
+    /// The node's replication history and offset. A replica with nothing to continue from reports offset 1 at most.
     pub fn position(&self) -> Option<Position> {
         let offset = match self.role? {
             Role::Master => self.master_offset,
@@ -127,11 +127,12 @@ impl Info {
             "replica_may_differ" | "master_failed_commands" => self.may_differ |= value != "0",
             "replica_announced" => self.announced = Some(value != "0"),
             "master_link_down_since_seconds" => {
-                // -1 stands for "never was up" in some versions: nothing to count from.
+                // Some versions report -1 for a link that was never up; count that as 0.
                 self.link_down_ms = value.parse::<i64>().map_or(0, |s| s.max(0) as Ms * 1000);
             }
             _ if field.strip_prefix("slave").is_some_and(|n| n.starts_with(|c: char| c.is_ascii_digit())) => {
-                // Who copies the dataset and listens nowhere, as a backup does, is no replica to watch.
+                // A client that copies the dataset and listens on no port, such as a backup tool, is not a replica to
+                // watch.
                 self.replicas.extend(replica_line(value).filter(|line| line.addr.1 != 0));
             }
             _ => {}

@@ -15,16 +15,16 @@ use super::refusals::Refusals;
 use super::strangers::Process;
 use super::timers::Ms;
 
-/// A link, never reused.
+/// The id of a link; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LinkKey(pub u64);
 
-/// One attempt to connect and the connection that comes of it; never reused, so that
-/// what arrives late from a closed one is recognised.
+/// The id of a connection attempt and the resulting connection. It is never reused, so that late input from a closed
+/// one is recognised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnId(pub u64);
 
-/// Which of the two connections.
+/// One of a link's two connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Channel {
     /// Commands and replies.
@@ -36,23 +36,23 @@ pub enum Channel {
 /// The state of one connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnState {
-    /// None; the next attempt is due then.
+    /// There is no connection.
     Down {
         /// When to try again.
         retry_at: Ms,
     },
-    /// Asked for at that time.
+    /// A connection attempt is under way.
     Connecting {
-        /// The attempt.
+        /// The attempt's id.
         id: ConnId,
-        /// When it was made.
+        /// The start of the attempt.
         since: Ms,
     },
-    /// Established at that time.
+    /// The connection is established.
     Up {
-        /// The connection.
+        /// The connection's id.
         id: ConnId,
-        /// When it came up.
+        /// The time at which the connection was established.
         since: Ms,
     },
 }
@@ -78,12 +78,12 @@ pub enum Pending {
     Watch,
     /// INFO; `full` when without a section.
     Info {
-        /// The whole INFO, worth caching.
+        /// Whether it is the whole INFO, which is worth caching.
         full: bool,
     },
     /// A step of a transaction that changes a role: the command's name.
     Order(&'static str),
-    /// EXEC of such a transaction.
+    /// EXEC of a transaction that changes a role.
     Exec,
     /// CLIENT PAUSE for the coordinated failover of that master.
     Pause(MasterId),
@@ -91,12 +91,12 @@ pub enum Pending {
     Ask {
         /// The master.
         master: MasterId,
-        /// The epoch in which it asked for a vote; 0 if it did not.
+        /// The epoch in which we asked for a vote; 0 if we did not.
         epoch: u64,
     },
     /// INFO for that step of a change of the in-sync set.
     Survey(u64),
-    /// An order in such a step: the command's name, and the step.
+    /// An order in a step of a change of the in-sync set: the command's name, and the step.
     Step(&'static str, u64),
     /// SENTINEL INSYNC about that master.
     Report {
@@ -109,27 +109,27 @@ pub enum Pending {
     Epochs {
         /// The master.
         master: MasterId,
-        /// When it was asked.
+        /// The time at which the request was sent.
         at: Ms,
     },
 }
 
-/// The connections to one process and its record of liveness. See the module's head.
+/// The connections to one process and its record of liveness. See the module documentation.
 #[derive(Debug)]
 pub struct Link {
-    /// Where to connect.
+    /// The address to connect to.
     pub addr: Addr,
     /// The command connection.
     pub commands: ConnState,
     /// The hello subscription; Sentinels have none.
     pub pubsub: Option<ConnState>,
-    /// The instances behind it: one, or one a master for a shared link.
+    /// The instances that use this link: one, or one per master for a shared link.
     pub users: Vec<(MasterId, Target)>,
     /// Commands sent and not answered, oldest first.
     pub pending: VecDeque<Pending>,
     /// When the process last gave a reply that proves it available.
     pub available_at: Ms,
-    /// When it last answered a PING in any way.
+    /// When the process last answered a PING in any way.
     pub pong_at: Ms,
     /// When the oldest PING without a valid answer was sent.
     pub unanswered_since: Option<Ms>,
@@ -137,27 +137,28 @@ pub struct Link {
     pub pinged_at: Option<Ms>,
     /// Since when every attempt to connect was refused.
     pub refused_since: Option<Ms>,
-    /// When the subscription last brought anything.
+    /// When the subscription last received anything.
     pub pubsub_heard_at: Ms,
     /// Our own address on the command connection.
     pub local_ip: Option<String>,
-    /// The process loads its dataset, as its last answer to a PING says.
+    /// Whether the process is loading its dataset, according to its last answer to a PING.
     pub loading: bool,
-    /// It is a Sentinel that does not know SENTINEL EPOCHS: one of Redis's, which seeks no votes for an operator's failover.
+    /// Whether the process is a Sentinel that does not know SENTINEL EPOCHS: one of Redis's, which seeks no votes for
+    /// an operator's failover.
     pub promotes_alone: bool,
     /// The node was told on this connection that it is supervised.
     pub knows_of_us: bool,
-    /// What the node was told of its role.
+    /// The state of the role orders sent to the node.
     pub orders: Orders,
     /// What the node has shown of the deployment that it belongs to.
     pub process: Process,
-    /// What the process refuses us.
+    /// The commands that the process refuses us.
     pub refusals: Refusals,
-    /// What opened the subscription and is not answered yet, oldest first.
+    /// The unanswered commands that opened the subscription, oldest first.
     pub greeting: VecDeque<Pending>,
-    /// What the node has said of its copy on this connection.
+    /// The node's last report about its copy on this connection.
     pub seen: Option<Seen>,
-    /// The last survey that it has answered there.
+    /// The last survey that the node has answered on this connection.
     pub surveyed: u64,
 }
 
@@ -198,7 +199,7 @@ impl Link {
         }
     }
 
-    /// Whether all connections that it should have stand.
+    /// Whether all of the link's connections are established.
     pub fn is_whole(&self) -> bool {
         self.up().is_some()
             && !matches!(self.pubsub, Some(ConnState::Down { .. } | ConnState::Connecting { .. }))

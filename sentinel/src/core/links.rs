@@ -14,17 +14,17 @@ use super::names::is_ip;
 use super::timers::{Due, Ms, PING_INTERVAL_MS};
 use super::{Core, Level, Output};
 
-/// A process that has been out of reach this long is tried at the full PING period.
+/// After this long out of reach, a process is retried only once per full PING period.
 const LONG_SILENCE_MS: Ms = 10_000;
 
-/// Bounds of the time that an attempt to connect is given; inside them it is a quarter of down-after. The
-/// lower one leaves room for a handshake around the world.
+/// The bounds of the connect timeout; within them it is a quarter of down-after. The lower one leaves room for a
+/// handshake around the world.
 const CONNECT_TIMEOUT_MS: std::ops::RangeInclusive<Ms> = 300..=5000;
 
 /// The channel on which Sentinels find each other.
 pub(super) const HELLO_CHANNEL: &str = "__sentinel__:hello";
 
-/// A command as its words.
+/// Converts a command's parts to an argument vector.
 pub(super) fn words(parts: &[&str]) -> Vec<Vec<u8>> {
     parts.iter().map(|p| p.as_bytes().to_vec()).collect()
 }
@@ -43,7 +43,7 @@ impl Core {
             .max(1)
     }
 
-    /// Connects what is not connected and due, and gives up attempts that hang.
+    /// Starts the connection attempts that are due, and gives up those that hang.
     pub(super) fn connect_due(&mut self, m: usize, target: &Target, now: Ms, due: &mut Due) {
         let Some(key) = self.instance(m, target).map(|i| i.link) else { return };
         let timeout = (self.masters[m].cfg.down_after_ms / 4)
@@ -51,7 +51,7 @@ impl Core {
         for channel in [Channel::Commands, Channel::PubSub] {
             let Some(link) = self.links.get_mut(&key).filter(|l| l.addr.port != 0) else { return };
             if channel == Channel::PubSub && link.up().is_none() {
-                // Follows the other one, which tells whether anybody is there.
+                // The subscription waits for the command connection, which shows whether the process is there.
                 return;
             }
             match link.state_mut(channel).copied() {
@@ -113,7 +113,7 @@ impl Core {
         self.close_channel(key, Channel::PubSub, retry_at);
     }
 
-    /// Replies that will not come any more.
+    /// Discards a link's pending commands, whose replies will never come.
     fn forget_pending(&mut self, key: LinkKey) {
         let Some(link) = self.links.get_mut(&key) else { return };
         let pending = std::mem::take(&mut link.pending);
@@ -155,7 +155,7 @@ impl Core {
                 link.knows_of_us = false;
                 self.greet(key, "cmd");
                 self.ping(key, now);
-                // What a process knows of itself may have changed while it was out of reach.
+                // A process's state may have changed while it was out of reach, so ask for INFO again.
                 for (id, target) in self.links.get(&key).map(|l| l.users.clone()).unwrap_or_default() {
                     if let Some(i) = self.index(id).and_then(|m| self.masters[m].instance_mut(&target)) {
                         i.info_asked_at = None;
@@ -178,7 +178,7 @@ impl Core {
         self.evaluate_users(key, now);
     }
 
-    /// An attempt that the host refused: the process is gone, or not yet back.
+    /// Handles a connection attempt that the host refused: the process is gone, or not yet back.
     pub(super) fn refused(&mut self, conn: ConnId, now: Ms) {
         let since = self.conns.get(&conn).and_then(|(key, _)| self.links.get(key)?.refused_since);
         self.ended(conn, "Connection refused", Some(since.unwrap_or(now)), now);
@@ -208,7 +208,7 @@ impl Core {
             link.refused_since = refused_since;
         }
         if link.silent_ms(now) > LONG_SILENCE_MS {
-            // Nobody waits for this process any more: there is no haste.
+            // Nothing waits for this process any more, so retry less often.
             interval = interval.max(self.timers.ping_period);
         }
         let Some(state) = link.state_mut(channel) else { return };
@@ -230,7 +230,7 @@ impl Core {
             self.event(Level::Debug, name, m, &target, &format!(" #{reason}"));
         }
         if attempt {
-            // It is as it was; only when to try again is new, and for how long nobody has listened.
+            // A failed attempt changes only the retry time and how long connections have been refused.
             self.evaluate_users_alone(key, now);
         } else {
             self.evaluate_users(key, now);
@@ -242,7 +242,7 @@ impl Core {
         Some((self.index(*id)?, target))
     }
 
-    /// The name of a command at the other end; `rename-command` speaks of data nodes.
+    /// The name of a command at the other end; `rename-command` applies only to data nodes.
     fn mapped(&self, key: LinkKey, command: &str) -> String {
         match self.first_user(key) {
             Some((m, Target::Master | Target::Replica(_))) => self.masters[m].cfg.command(command),
@@ -288,7 +288,7 @@ impl Core {
         }
     }
 
-    /// Sends commands on the command connection, if it stands.
+    /// Sends commands on the command connection, if it is established.
     pub(super) fn send(&mut self, key: LinkKey, commands: Vec<(Vec<Vec<u8>>, Pending)>) {
         let Some(link) = self.links.get_mut(&key) else { return };
         let Some(conn) = link.up() else { return };
@@ -336,7 +336,7 @@ impl Core {
         self.masters.iter_mut().for_each(|m| m.due = now);
     }
 
-    /// The id of the master behind an index, for what outlives this call.
+    /// The id of the master at index `m`, for references that outlive this call.
     pub(super) fn master_id(&self, m: usize) -> MasterId {
         self.masters[m].id
     }

@@ -3,13 +3,13 @@
 /// A rule left out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
-    /// A vote is told before it is on disk.
+    /// A vote is sent before it is on disk.
     VoteBeforeWrite,
     /// Votes of older epochs count.
     OldVotesCount,
     /// A promotion that went out and was not confirmed is tried with another replica in the same epoch.
     PromoteAgain,
-    /// Whom a Sentinel vouched for is not remembered.
+    /// A Sentinel forgets which addresses it vouched for.
     ForgetVouches,
     /// In-sync rule 2: a leader goes by the record that it had before the votes.
     VoteWithoutRecord,
@@ -17,9 +17,9 @@ pub enum Mistake {
     CountsByHearsay,
     /// In-sync rule 4: a node outside of the set may take over.
     PromotesOutsider,
-    /// In-sync rule 5: the master is told before a majority has the record.
+    /// In-sync rule 5: the master is sent the record before a majority has it.
     TellsBeforeWrite,
 }
 
-/// Which mistake is planted.
+/// The planted mistake, if any.
 pub type Planted = redoubt_planted::Planted<Mistake>;

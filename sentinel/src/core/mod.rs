@@ -6,9 +6,9 @@
 //! generator, so that the same inputs give the same outputs and a simulator can run many of these
 //! on virtual time.
 //!
-//! It acts on the event that makes an action due. Redis's Sentinel looks at everything every 52 to
-//! 100 ms and takes one step each time; here every reply is followed at once by all the steps that it
-//! permits, for the master it concerns. A deadline per master covers what only time makes due.
+//! It acts on the event that makes an action due. Redis's Sentinel checks everything every 52 to 100 ms and takes one
+//! step each time; here every reply is followed at once by all the steps that it permits, for the master it concerns. A
+//! deadline per master covers what only time makes due.
 //!
 //! What others may rely on must be on disk before they hear of it: an epoch and a vote leave only
 //! after the write that holds them is confirmed (see `persist`).
@@ -76,33 +76,33 @@ use value::Value;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(pub u64);
 
-/// What happened.
+/// An event that the driver passes to the state machine.
 #[derive(Debug)]
 pub enum Input {
-    /// A connection asked for with [`Output::Connect`] stands; our own address on it.
+    /// A connection requested with [`Output::Connect`] is established.
     Connected {
-        /// The attempt.
+        /// The attempt's id.
         conn: ConnId,
         /// Our end's IP address.
         local_ip: Option<String>,
     },
     /// A connection could not be made for another reason than [`Input::Refused`], or ended.
     Disconnected {
-        /// The attempt or connection.
+        /// The id of the attempt or connection.
         conn: ConnId,
-        /// Why, for the log.
+        /// The reason, for the log.
         reason: String,
     },
     /// A connection could not be made because the host refused it: it is there, and nobody listens.
     Refused {
-        /// The attempt.
+        /// The attempt's id.
         conn: ConnId,
     },
     /// A reply or push arrived.
     Reply {
         /// The connection.
         conn: ConnId,
-        /// What it was.
+        /// The reply or push.
         value: Value,
     },
     /// A client sent SENTINEL, PUBLISH or ROLE. Exactly one [`Output::Reply`] answers it, perhaps later:
@@ -115,52 +115,52 @@ pub enum Input {
         /// The protocol of the reply.
         protocol: Protocol,
     },
-    /// A script runs.
+    /// A script has started.
     ScriptStarted {
         /// The job.
         job: JobId,
-        /// Its process.
+        /// The script's process id.
         pid: u32,
     },
     /// A script ended.
     ScriptEnded {
         /// The job.
         job: JobId,
-        /// How.
+        /// The way the script ended.
         end: ScriptEnd,
     },
     /// A write of the queue of scripts ended.
     ScriptsPersisted {
-        /// The error's text if it failed.
+        /// The error's text if the write failed.
         result: Result<(), String>,
     },
     /// A write of the state ended.
     Persisted {
         /// The number given with [`Output::Persist`].
         seq: u64,
-        /// The error's text if it failed.
+        /// The error's text if the write failed.
         result: Result<(), String>,
     },
     /// A host name was looked up.
     Resolved {
-        /// The name.
+        /// The host name.
         host: String,
-        /// Its address, if it has one.
+        /// The name's address, if it has one.
         ip: Option<String>,
     },
 }
 
-/// What to do.
+/// An action that the state machine asks the driver to carry out.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Output {
     /// Connect; answer with `Connected` or `Disconnected`.
     Connect {
-        /// Names the attempt and the connection.
+        /// The id of the attempt and of the resulting connection.
         conn: ConnId,
-        /// Where to: its IP and port.
+        /// The IP and port to connect to.
         addr: Addr,
     },
-    /// Close a connection. Nothing of it may be handed in afterwards.
+    /// Close a connection. No input from it may be passed in afterwards.
     Close {
         /// The connection.
         conn: ConnId,
@@ -183,12 +183,12 @@ pub enum Output {
     Publish {
         /// The event's name, which is the channel.
         channel: String,
-        /// Its text.
+        /// The event's text.
         message: String,
     },
     /// Write a line of the log.
     Log {
-        /// Its importance.
+        /// The line's log level.
         level: Level,
         /// The line.
         text: String,
@@ -202,11 +202,11 @@ pub enum Output {
     RunScript {
         /// The job.
         job: JobId,
-        /// The master it is about.
+        /// The master that the call is about.
         master: String,
         /// Program and arguments.
         argv: Vec<String>,
-        /// What its environment has besides ours.
+        /// The variables to add to the script's environment.
         env: Vec<(String, String)>,
     },
     /// Kill a script and all that it started; its end is awaited all the same.
@@ -214,22 +214,22 @@ pub enum Output {
         /// The job.
         job: JobId,
     },
-    /// Write down what scripts are still to be run, in the place of what was written before; answer with
-    /// `ScriptsPersisted`. One at a time.
+    /// Write the pending script calls to disk, replacing the previous ones; answer with `ScriptsPersisted`. One at a
+    /// time.
     PersistScripts {
-        /// A line for each, as [`ScriptCall::parse`] reads it.
+        /// One line for each call, as [`ScriptCall::parse`] reads it.
         lines: Vec<String>,
     },
     /// Write the state to disk; answer with `Persisted`. One at a time.
     Persist {
-        /// Names this write.
+        /// The number of this write.
         seq: u64,
         /// The directives that hold the state.
         lines: Vec<StateLine>,
     },
     /// Look up a host name; answer with `Resolved`, however long it takes.
     Resolve {
-        /// The name.
+        /// The host name.
         host: String,
     },
     /// End the process with this code at once.
@@ -239,7 +239,7 @@ pub enum Output {
     },
 }
 
-/// A Sentinel. See the module's head.
+/// A Sentinel's state machine. See the module documentation.
 #[derive(Debug)]
 pub struct Core {
     id: String,
@@ -311,7 +311,7 @@ impl Core {
         core
     }
 
-    /// Takes in what happened, and does all that it makes due.
+    /// Handles an input, and does everything that it makes due.
     pub fn handle(&mut self, now: Ms, input: Input) {
         self.note_time(now);
         match input {
@@ -329,8 +329,8 @@ impl Core {
         self.finish(now);
     }
 
-    /// Does what the passing of time made due. Pending input is handed in before this is called,
-    /// so that an answer that has arrived is never taken for missing.
+    /// Runs the timers that are due. Pending input is passed in before this is called, so that an answer that has
+    /// arrived is never taken for missing.
     pub fn handle_timeout(&mut self, now: Ms) {
         self.note_time(now);
         self.leave_tilt(now);
@@ -345,7 +345,7 @@ impl Core {
         self.finish(now);
     }
 
-    /// The next thing to do.
+    /// The next output for the driver to carry out.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.out.pop_front()
     }
@@ -363,7 +363,7 @@ impl Core {
         &self.id
     }
 
-    /// The epoch in which this Sentinel stands for election for a master, or leads its failover.
+    /// The epoch in which this Sentinel is a candidate for a master, or leads its failover.
     pub fn failover_epoch(&self, master: &str) -> Option<u64> {
         Some(self.masters[self.index_by_name(master)?].failover.as_ref()?.epoch)
     }
@@ -373,7 +373,7 @@ impl Core {
         self.globals.requirepass.as_deref()
     }
 
-    /// What follows every input: scripts that can start, and the writes that are due.
+    /// Runs after every input: starts the scripts that can start, and the writes that are due.
     fn finish(&mut self, now: Ms) {
         self.run_scripts(now);
         self.write_state(now);
@@ -397,10 +397,10 @@ impl Core {
             self.confirm_guarded(m, now, &mut due);
             self.forget_stale(m, now, &mut due);
         }
-        // Also in TILT: clients wait for a change of the set, and it rests on no verdict of ours.
+        // This runs in TILT too: clients wait for a change of the in-sync set, and it rests on no verdict of ours.
         self.tend_record(m, now, &mut due);
         let master = &mut self.masters[m];
-        // A step makes probes of other instances due: they are looked at again at once.
+        // A step makes probes of other instances due, so check them again at once.
         if due.0 <= now || before != (master.failover_state(), master.o_down_since) {
             due.at(now + 1);
         }
@@ -409,8 +409,8 @@ impl Core {
         self.check_master(m);
     }
 
-    /// Does what is due for single instances of a master, which is mostly a PING, and looks at the whole only if
-    /// that brought a new verdict.
+    /// Does what is due for single instances of a master, mostly a PING, and evaluates the whole master only if that
+    /// brought a new verdict.
     fn evaluate_instances(&mut self, m: usize, now: Ms) {
         let mut new_verdict = false;
         for target in self.masters[m].due_targets(now) {
@@ -462,7 +462,7 @@ impl Core {
         }
     }
 
-    /// Masters stand in the order of their ids, which count up.
+    /// The index of a master. Masters are sorted by id, since ids count up.
     fn index(&self, id: MasterId) -> Option<usize> {
         self.masters.binary_search_by_key(&id, |m| m.id).ok()
     }
@@ -476,7 +476,7 @@ impl Core {
         self.next_id
     }
 
-    /// A number below `n`.
+    /// A random number below `n`.
     fn random(&mut self, n: Ms) -> Ms {
         if n == 0 { 0 } else { self.rng.random_range(0..n) }
     }

@@ -1,5 +1,5 @@
-//! The things a Sentinel keeps in mind: monitored masters, their replicas, the other
-//! Sentinels that watch them, and how far a failover has come.
+//! A Sentinel's state: monitored masters, their replicas, the other Sentinels that watch them, and how far a failover
+//! has come.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use super::strangers::Deployment;
 use super::timers::Ms;
 use super::vouch::Vouched;
 
-/// Where an instance listens: the name it is known by and the address that stands for.
+/// An instance's address: the host name it is known by, and the IP that name resolves to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Addr {
     /// Host name as configured or announced; equals `ip` where an address was given.
@@ -31,7 +31,7 @@ impl Addr {
         Addr { host: ip.clone(), ip, port }
     }
 
-    /// Same port, and same IP or same host name.
+    /// Whether both have the same port, and the same IP or host name.
     pub fn same(&self, other: &Addr) -> bool {
         self.is(&other.ip, other.port) || self.is(&other.host, other.port)
     }
@@ -44,7 +44,7 @@ impl Addr {
         self.port == port && (is_host() || is_ip())
     }
 
-    /// What is told to others: the host name with `announce-hostnames`, else the IP.
+    /// The host to announce: the host name with `announce-hostnames`, else the IP.
     pub fn announced(&self, hostnames: bool) -> &str {
         if hostnames { &self.host } else { &self.ip }
     }
@@ -56,12 +56,12 @@ impl Addr {
     }
 }
 
-/// An IP address; one of IPv4 that is written as IPv6 is that of IPv4.
+/// Parses an IP address. An IPv4 address written as IPv6 becomes IPv4.
 fn parse_ip(text: &str) -> Option<IpAddr> {
     text.parse().ok().map(|ip: IpAddr| ip.to_canonical())
 }
 
-/// What a data node says it is.
+/// The role that a data node reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// `role:master`
@@ -71,7 +71,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// The word Redis uses.
+    /// Redis's name for the role.
     pub fn word(self) -> &'static str {
         match self {
             Role::Master => "master",
@@ -80,18 +80,18 @@ impl Role {
     }
 }
 
-/// Which data a node holds: a history of writes by its id, and how far it goes.
+/// A node's replication position: the id of a history of writes, and an offset in it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Position {
     /// `master_replid`
     pub replid: String,
-    /// The offset that it has reached.
+    /// The offset that the node has reached.
     pub offset: u64,
     /// `master_replid2`, the history that this one continues, and the offset up to which the two are the same.
     pub before: Option<(String, u64)>,
 }
 
-/// A master's place in the memory of this process; never reused.
+/// The id of a master within this process; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MasterId(pub u64);
 
@@ -106,24 +106,24 @@ pub enum Target {
     Peer(String),
 }
 
-/// What masters, replicas and Sentinels have in common.
+/// The state common to masters, replicas and Sentinels.
 #[derive(Debug)]
 pub struct Instance {
-    /// Where it listens.
+    /// The instance's address.
     pub addr: Addr,
-    /// Its run id, once it told.
+    /// The instance's run id, once it is known.
     pub run_id: Option<String>,
     /// The connections and the record of liveness; Sentinels share theirs among masters.
     pub link: LinkKey,
-    /// Since when it is subjectively down.
+    /// The time since which the instance has been subjectively down.
     pub s_down_since: Option<Ms>,
-    /// When it last became subjectively or objectively down.
+    /// When the instance last became subjectively or objectively down.
     pub last_down_at: Option<Ms>,
     /// A SCRIPT KILL was sent in this episode of SDOWN.
     pub script_kill_sent: bool,
-    /// The role of its last INFO.
+    /// The role in the instance's last INFO.
     pub role_reported: Role,
-    /// Since when it reports this role.
+    /// The time since which the instance has reported that role.
     pub role_reported_at: Ms,
     /// When the last INFO arrived.
     pub info_at: Option<Ms>,
@@ -133,11 +133,11 @@ pub struct Instance {
     pub full_info_asked_at: Option<Ms>,
     /// The last complete INFO.
     pub info_text: String,
-    /// What it holds, as far as is known. Of a master that waits to be confirmed: what it held before.
+    /// The node's history and offset, if known. For a master that waits to be confirmed, those from before its restart.
     pub position: Option<Position>,
-    /// When the last hello was sent to it.
+    /// When the last hello was sent to the instance.
     pub published_at: Option<Ms>,
-    /// When something about it alone is due next: a probe, a verdict.
+    /// When the instance's next probe or verdict is due.
     pub due: Ms,
 }
 
@@ -163,29 +163,29 @@ impl Instance {
         }
     }
 
-    /// Whether it is subjectively down.
+    /// Whether the instance is subjectively down.
     pub fn s_down(&self) -> bool {
         self.s_down_since.is_some()
     }
 }
 
-/// How far a replica is with following the promoted one.
+/// A replica's progress in switching to the promoted one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reconf {
-    /// Not told yet.
+    /// SLAVEOF has not been sent yet.
     None,
     /// SLAVEOF was sent at that time.
     Sent(Ms),
-    /// It names the new master; its link is not up yet.
+    /// The replica names the new master, but its link is not up yet.
     InProgress(Ms),
-    /// Its link to the new master is up, or we gave up on it.
+    /// The replica's link to the new master is up, or we gave up on it.
     Done,
 }
 
 /// A replica of a monitored master.
 #[derive(Debug)]
 pub struct Replica {
-    /// The common part.
+    /// The state common to all instances.
     pub me: Instance,
     /// `slave_priority`; 0 is never promoted.
     pub priority: i64,
@@ -197,23 +197,23 @@ pub struct Replica {
     pub master_port: u16,
     /// `master_link_status:up`
     pub link_up: bool,
-    /// It is receiving a snapshot.
+    /// Whether the replica is receiving a snapshot.
     pub syncing: bool,
-    /// Its data may not be what its offset says.
+    /// Whether the replica's data may not be what its offset says.
     pub may_differ: bool,
-    /// It keeps its data from a master that forgot them.
+    /// Set while the replica holds back: it keeps its data from a master that forgot them.
     pub hold: Option<Hold>,
-    /// How long it says to be without its master, in milliseconds.
+    /// How long the replica reports having been without its master, in milliseconds.
     pub link_down_ms: Ms,
-    /// `replica_announced`; false hides it from SENTINEL REPLICAS.
+    /// `replica_announced`; false hides the replica from SENTINEL REPLICAS.
     pub announced: bool,
-    /// When it last changed master or role.
+    /// When the replica last changed master or role.
     pub conf_changed_at: Ms,
-    /// It is the one being promoted.
+    /// Whether this is the replica being promoted.
     pub promoted: bool,
     /// Progress of the reconfiguration after a promotion.
     pub reconf: Reconf,
-    /// When its master last named it.
+    /// When the master last listed this replica.
     pub named_at: Ms,
 }
 
@@ -239,7 +239,7 @@ impl Replica {
         }
     }
 
-    /// Whether it says that it is a replica of the node at `addr`.
+    /// Whether the replica reports that it follows the node at `addr`.
     pub fn follows(&self, addr: &Addr) -> bool {
         self.me.role_reported == Role::Slave
             && self.master_host.as_ref().is_some_and(|host| addr.is(host, self.master_port))
@@ -249,69 +249,69 @@ impl Replica {
 /// A newer configuration of a master that is being written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Coming {
-    /// Its config epoch.
+    /// The new config epoch.
     pub epoch: u64,
-    /// Its address.
+    /// The master's new address.
     pub addr: Addr,
-    /// The Sentinel that told of it; none if it is our own promotion.
+    /// The Sentinel that announced the configuration; `None` for our own promotion.
     pub from: Option<String>,
 }
 
-/// What a Sentinel told us directly of its configuration.
+/// The epochs in a hello that a Sentinel sent us directly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OwnHello {
-    /// When it came.
+    /// The time at which the hello arrived.
     pub at: Ms,
-    /// Its current epoch.
+    /// The peer's current epoch.
     pub epoch: u64,
-    /// Its config epoch of the master.
+    /// The peer's config epoch of the master.
     pub config_epoch: u64,
 }
 
-/// What another Sentinel answered to SENTINEL EPOCHS.
+/// Another Sentinel's answer to SENTINEL EPOCHS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Epochs {
-    /// When it was asked: what it answered was so at that time or later.
+    /// The time of the request. The answer was true at that time or later.
     pub asked_at: Ms,
-    /// Its current epoch.
+    /// The peer's current epoch.
     pub epoch: u64,
-    /// Its config epoch of the master.
+    /// The peer's config epoch of the master.
     pub config_epoch: u64,
 }
 
 /// Another Sentinel that watches the same master.
 #[derive(Debug)]
 pub struct Peer {
-    /// The common part; `run_id` is its id.
+    /// The state common to all instances; `run_id` is the peer's id.
     pub me: Instance,
-    /// When its last hello came.
+    /// When the peer's last hello arrived.
     pub hello_at: Ms,
-    /// It told us that it sees the master down.
+    /// Whether the peer has answered that it sees the master down.
     pub says_down: bool,
-    /// When it last answered our question.
+    /// When the peer last answered IS-MASTER-DOWN-BY-ADDR.
     pub answered_at: Option<Ms>,
-    /// When it was last asked, and whether that answer is still out.
+    /// When the peer was last sent IS-MASTER-DOWN-BY-ADDR.
     pub asked_at: Option<Ms>,
-    /// A question is on its way.
+    /// Whether an IS-MASTER-DOWN-BY-ADDR to the peer is unanswered.
     pub asking: bool,
-    /// The epoch of the last request for its vote that it answered, whichever way.
+    /// The epoch of the last vote request that the peer answered, whichever way.
     pub answered_epoch: u64,
-    /// Its last hello that came from itself and not by way of a data node, which may have kept it.
+    /// The peer's last hello that came directly, not through a data node, which may have delayed it.
     pub own_hello: Option<OwnHello>,
-    /// When it was asked how far it has come, and has not been heard of since.
+    /// When the peer was sent SENTINEL EPOCHS, if it has not been heard from since.
     pub epochs_asked_at: Option<Ms>,
-    /// What it answered last.
+    /// The peer's last answer to SENTINEL EPOCHS.
     pub epochs: Option<Epochs>,
-    /// Its last answer about the in-sync set, or its error.
+    /// The peer's last answer about the in-sync set, or its error.
     pub report: Option<Result<Report, String>>,
-    /// Whom it voted for.
+    /// The Sentinel that the peer voted for.
     pub leader: Option<String>,
-    /// In which epoch.
+    /// The epoch of the peer's vote.
     pub leader_epoch: u64,
 }
 
 impl Peer {
-    /// A Sentinel just heard of.
+    /// A newly discovered Sentinel.
     pub fn new(me: Instance, now: Ms) -> Self {
         Peer {
             me,
@@ -338,18 +338,18 @@ pub enum FailoverState {
     WaitStart,
     /// Elected; choosing the replica.
     SelectSlave,
-    /// Chosen; waiting for a connection to tell it.
+    /// The replica is chosen; waiting for a connection to send the promotion.
     SendSlaveofNoOne,
-    /// Told; waiting for it to be a master.
+    /// The promotion is sent; waiting for the replica to be a master.
     WaitPromotion,
-    /// Promoted; telling the other replicas.
+    /// The replica is promoted; reconfiguring the other replicas.
     ReconfSlaves,
     /// Done; the entry takes the new address.
     UpdateConfig,
 }
 
 impl FailoverState {
-    /// The name in SENTINEL MASTER.
+    /// The state's name in SENTINEL MASTER.
     pub fn word(self) -> &'static str {
         match self {
             FailoverState::WaitStart => "wait_start",
@@ -362,20 +362,20 @@ impl FailoverState {
     }
 }
 
-/// Why there is a failover.
+/// The cause of a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// The master is objectively down.
     Down,
     /// The master came back with less than a replica holds.
     Overtaken,
-    /// An operator asked for it: votes are sought, agreement is not required.
+    /// An operator asked for the failover: votes are sought, agreement is not required.
     Operator,
-    /// An operator asked for it, and no write may be lost.
+    /// An operator asked for the failover, and no write may be lost.
     Coordinated,
-    /// The master asked for it, and no write may be lost.
+    /// The master asked for the failover, and no write may be lost.
     Handover,
-    /// An operator asked for it, and a node outside of the in-sync set may take over.
+    /// An operator asked for the failover, and a node outside of the in-sync set may take over.
     AcceptLoss,
 }
 
@@ -389,30 +389,30 @@ impl Cause {
 /// How far a coordinated failover has come in handing the writes over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Handover {
-    /// The master was told to pause writes at that time; how far its stream goes is not known yet.
+    /// The master was told to pause writes at that time; its final offset is not known yet.
     Pausing(Ms),
     /// Writes are paused since that time; the replica is to reach that offset.
     CatchingUp(Ms, u64),
 }
 
-/// A failover this Sentinel is leading or standing for.
+/// A failover that this Sentinel leads or is a candidate for.
 #[derive(Debug)]
 pub struct Failover {
-    /// Why it is.
+    /// The cause of the failover.
     pub cause: Cause,
-    /// Where it is.
+    /// The current step.
     pub state: FailoverState,
-    /// Its epoch, which becomes the config epoch of the new master.
+    /// The failover's epoch, which becomes the config epoch of the new master.
     pub epoch: u64,
-    /// When it began.
+    /// When the failover began.
     pub started_at: Ms,
-    /// When it entered `state`.
+    /// When the failover entered `state`.
     pub state_at: Ms,
-    /// Until when votes are waited for.
+    /// The deadline for votes.
     pub election_ends_at: Ms,
-    /// The epoch and our vote for ourselves are on disk, so others may hear of them.
+    /// Whether the epoch and our vote for ourselves are on disk, so that they may be sent.
     pub durable: bool,
-    /// The votes could not be had: an operator's word stands for them, in an epoch that no election makes.
+    /// Whether an operator's failover goes on without the votes, in an epoch that no election reaches.
     pub alone: bool,
     /// The replica being promoted, by name.
     pub promoted: Option<String>,
@@ -422,7 +422,7 @@ pub struct Failover {
     pub unsure: bool,
     /// Replicas that refused to be promoted.
     pub refused: Vec<String>,
-    /// The writes of the old master are paused.
+    /// The progress of a coordinated handover, while the old master's writes are paused.
     pub handover: Option<Handover>,
 }
 
@@ -446,84 +446,84 @@ impl Failover {
         }
     }
 
-    /// Whether an operator asked for it.
+    /// Whether an operator asked for the failover.
     pub fn forced(&self) -> bool {
         matches!(self.cause, Cause::Operator | Cause::Coordinated)
     }
 }
 
-/// When this Sentinel may stand for election again.
+/// The state that decides when this Sentinel may run for election again.
 #[derive(Debug, Default)]
 pub struct Candidacy {
-    /// When the first one may stand in this ODOWN; the others follow in their turns.
+    /// When the first Sentinel may run for election in this ODOWN; the others follow in turn.
     pub turns_from: Ms,
-    /// A vote for another, or an election without result, bars it until then.
+    /// The time until which a vote for another, or an election without result, bars our candidacy.
     pub not_before: Ms,
     /// Consecutive elections that brought no new master that lasted; each doubles the pause.
     pub failures: u32,
-    /// Whom we voted for last, other than ourselves, and when.
+    /// The last Sentinel other than ourselves that we voted for, and when.
     pub voted_other: Option<(String, Ms)>,
     /// The pause for the failed leader that `voted_other` names has been taken into account.
     pub counted: bool,
-    /// Since when there is no replica to promote, in this ODOWN.
+    /// The time since which there has been no replica to promote, in this ODOWN.
     pub nobody_since: Option<Ms>,
-    /// The master asks to be replaced.
+    /// Set while the master asks to be replaced.
     pub leaving: Option<Leaving>,
 }
 
 /// A monitored master.
 #[derive(Debug)]
 pub struct Master {
-    /// Its place in memory.
+    /// The master's id within this process.
     pub id: MasterId,
-    /// Its settings, with its name.
+    /// The master's settings, with its name.
     pub cfg: MasterConfig,
-    /// The common part.
+    /// The state common to all instances.
     pub me: Instance,
-    /// Its replicas by name.
+    /// The master's replicas by name.
     pub replicas: BTreeMap<String, Replica>,
     /// The other Sentinels by id.
     pub peers: BTreeMap<String, Peer>,
     /// Sentinels that were forgotten because they were gone for long, with their last address.
     pub forgotten: BTreeMap<String, Addr>,
-    /// Since when it is objectively down.
+    /// The time since which the master has been objectively down.
     pub o_down_since: Option<Ms>,
-    /// The epoch in which its present address was agreed on.
+    /// The epoch in which the master's current address was agreed on.
     pub config_epoch: u64,
     /// A newer configuration that takes effect once it is on disk.
     pub coming: Option<Coming>,
-    /// Whom we voted for last; not kept over a restart.
+    /// The Sentinel that we last voted for; not kept over a restart.
     pub leader: Option<String>,
-    /// The epoch of our last vote; on disk before anybody hears of the vote.
+    /// The epoch of our last vote; on disk before the vote is sent.
     pub leader_epoch: u64,
-    /// The write that holds our last vote; nobody hears of the vote before it is done.
+    /// The write that holds our last vote; the vote is not sent before it is done.
     pub vote_seq: u64,
     /// The failover of our own, if one is under way.
     pub failover: Option<Failover>,
-    /// When we may stand for election.
+    /// The state that decides when we may run for election.
     pub candidacy: Candidacy,
-    /// Since when its process is known to have been replaced; cleared by the next PONG.
+    /// The time since which the master is known to have restarted; cleared by the next PONG.
     pub rebooted_at: Option<Ms>,
-    /// Since when it serves: its promotion or the end of its last ODOWN, if this process saw one.
+    /// The time since which the master has served: its promotion or the end of its last ODOWN, if this process saw one.
     pub serves_since: Option<Ms>,
-    /// It refuses writes until a majority confirms it.
+    /// Set while the master refuses writes until a majority confirms it.
     pub guard: Option<Guard>,
-    /// What is known of its last start.
+    /// The facts known about the master's last start.
     pub comeback: Comeback,
     /// What was seen of its data, under this master and earlier ones.
     pub deployment: Deployment,
-    /// For which address we vouched.
+    /// The addresses of this master that we vouched for, and when.
     pub vouched: Vouched,
-    /// Its in-sync set.
+    /// The state of the master's in-sync set.
     pub insync: InSync,
-    /// When something is due that concerns it as a whole.
+    /// When the master as a whole must next be evaluated.
     pub due: Ms,
-    /// When something is due for one of its instances.
+    /// When something is next due for one of the master's instances.
     pub instances_due: Ms,
 }
 
 impl Master {
-    /// The name it is monitored under.
+    /// The name under which the master is monitored.
     pub fn name(&self) -> &str {
         &self.cfg.name
     }
@@ -553,7 +553,7 @@ impl Master {
         std::iter::once(Target::Master).chain(replicas).chain(peers).collect()
     }
 
-    /// Those of its instances for which something is due.
+    /// The master's instances for which something is due.
     pub fn due_targets(&self, now: Ms) -> Vec<Target> {
         let due = |i: &Instance| i.due <= now;
         let master = due(&self.me).then_some(Target::Master);
@@ -563,7 +563,7 @@ impl Master {
         master.into_iter().chain(replicas).chain(peers).collect()
     }
 
-    /// When something is due next for the first of its instances.
+    /// The earliest time at which something is due for one of the master's instances.
     pub fn first_instance_due(&self) -> Ms {
         let replicas = self.replicas.values().map(|r| r.me.due);
         let peers = self.peers.values().map(|p| p.me.due);

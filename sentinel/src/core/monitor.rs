@@ -18,11 +18,11 @@ impl Core {
         if link.pending.len() >= MAX_PENDING_COMMANDS * link.users.len() {
             return;
         }
-        // Of the masters that share a link one looks after it.
+        // Of the masters that share a link, only the first sends its PINGs.
         if link.users.first().is_some_and(|(id, who)| *id == self.masters[m].id && who == target) {
             let mut interval = self.probe_interval(key);
             if link.silent_ms(now) > self.masters[m].cfg.down_after_ms {
-                // A process that is down all the same is not buried under PINGs.
+                // Do not flood a process that is already down with PINGs.
                 interval = interval.max(self.timers.ping_period / 2);
             }
             if link.pinged_at.is_none_or(|at| due.passed(now, at + interval)) {
@@ -34,7 +34,7 @@ impl Core {
             let at = asked.map_or(now, |asked| self.info_due_at(m, target, asked));
             let waiting = self.links.get(&key).is_some_and(|l| l.pending.iter().any(is_info));
             if (!waiting || asked.is_none_or(|a| now - a >= INFO_PERIOD_FAST_MS)) && due.passed(now, at) {
-                // What is asked for often need not tell everything.
+                // Frequent polls need not ask for the whole INFO.
                 let period = self.timers.info_period;
                 // An empty deployment's first keys decide whether an empty replica may be promoted.
                 let is_seldom = *target == Target::Master && !self.masters[m].deployment.is_empty();
@@ -62,7 +62,7 @@ impl Core {
         }
     }
 
-    /// Asks every connected replica how far it is.
+    /// Asks every connected replica for its offset.
     pub(super) fn refresh_replicas(&mut self, m: usize, now: Ms) {
         let names: Vec<String> = self.masters[m].replicas.keys().cloned().collect();
         for name in names {
@@ -123,7 +123,7 @@ impl Core {
         Some(orders_due_at.max(steady_since + grace + 1))
     }
 
-    /// A reply or a message on one of our connections.
+    /// Handles a reply or a message on one of our connections.
     pub(super) fn reply(&mut self, conn: ConnId, value: Value, now: Ms) {
         let Some(&(key, channel)) = self.conns.get(&conn) else { return };
         let Some(link) = self.links.get_mut(&key) else { return };
@@ -142,7 +142,7 @@ impl Core {
         }
         let Some(pending) = link.pending.pop_front() else { return };
         match pending {
-            // What most replies are: everything is as it was.
+            // The common case: a PONG that changes nothing.
             Pending::Ping if !self.pong(key, &value, now) => return,
             Pending::Ping => return self.evaluate_users_alone(key, now),
             Pending::Watch => return self.supervision_answered(key, &value, now),
@@ -151,8 +151,8 @@ impl Core {
                 self.note_answer(key, name, &value, now);
                 let Some(text) = value.error_text() else { return };
                 if text.starts_with(b"NOAUTH") {
-                    // A connection without rights is none: both are made anew, in case the password changes. A wrong
-                    // password alone takes no rights away: who needs none lets everybody in.
+                    // A connection without rights is useless, so reconnect both in case the password changes. A wrong
+                    // password alone takes no rights away: a server that needs none lets everybody in.
                     self.close_link(key, now + self.timers.ping_period);
                 }
             }
@@ -175,7 +175,7 @@ impl Core {
             Pending::Exec => self.transaction_done(key, &value, now),
             Pending::Pause(id) => self.pause_answered(id, &value, now),
             Pending::Ask { master, epoch } => {
-                // The others behind the link are not concerned.
+                // The other masters that share the link are not affected.
                 self.peer_answered(master, epoch, key, &value, now);
                 return self.evaluate(master, now);
             }
@@ -192,7 +192,7 @@ impl Core {
         self.links.get(&key)?.users.first().cloned()
     }
 
-    /// The answer to a PING. Whether anything changed by it but the time of the last answer.
+    /// Handles the answer to a PING. Returns whether it changed anything but the time of the last answer.
     fn pong(&mut self, key: LinkKey, value: &Value, now: Ms) -> bool {
         let text: &[u8] = match value {
             Value::Simple(text) | Value::Error(text) => text,
@@ -210,7 +210,8 @@ impl Core {
         }
         let mut news = self.note_loading(key, text.starts_with(b"LOADING"), now);
         let mut at = 0;
-        // They are looked up one by one, since a PING is answered often and changes next to nothing.
+        // The link's users are looked up one by one, not cloned as a list: PINGs are frequent and rarely change
+        // anything.
         while let Some((id, target)) = self.links.get(&key).and_then(|l| l.users.get(at)).cloned() {
             at += 1;
             let Some(m) = self.index(id) else { continue };
@@ -290,7 +291,7 @@ impl Core {
             && !self.tilt.active()
         {
             if changed_role == Some(Role::Master) && self.masters[m].failover.is_none() {
-                // Whether it is a stray or we missed its promotion, the others know.
+                // The other Sentinels know whether the node is a stray or we missed its promotion.
                 self.publish_to_all(m, now);
             }
             self.act_on_replica(m, name, now);
@@ -308,7 +309,7 @@ impl Core {
         }
     }
 
-    /// The master names a replica.
+    /// Handles a replica that the master lists in its INFO.
     pub(super) fn discover_replica(&mut self, m: usize, host: &str, port: u16, now: Ms) {
         let addr = match self.resolve(host, port) {
             Ok(addr) => addr,
@@ -358,13 +359,14 @@ impl Core {
         replica.may_differ = info.may_differ;
     }
 
-    /// What a replica's role means: a promotion is proven, a stray is corrected, a reconfiguration proceeds.
+    /// Acts on a replica's reported role: a promotion is proven, a stray is corrected, a reconfiguration proceeds.
     fn act_on_replica(&mut self, m: usize, name: &str, now: Ms) {
         let state = self.masters[m].failover_state();
         let Some(replica) = self.masters[m].replicas.get(name) else { return };
         let (promoted, role) = (replica.promoted, replica.me.role_reported);
         if promoted && role == Role::Master && state == Some(FailoverState::WaitPromotion) {
-            // It may have been a master before: what it said before it answered the transaction proves nothing.
+            // The replica may have been a master before, so its role proves nothing until it has answered the
+            // transaction.
             let answered =
                 self.links.get(&replica.me.link).is_some_and(|l| !l.pending.contains(&Pending::Exec));
             return if answered {
@@ -379,7 +381,7 @@ impl Core {
             return;
         }
         let overdue = self.correction_due_at(m, replica).is_some_and(|at| now >= at);
-        // The grace is for word of a newer configuration to come; a majority that has none ends it.
+        // The grace period lets news of a newer configuration arrive. It ends early if a majority has none.
         let stray = role == Role::Master && !promoted;
         let since = replica.me.role_reported_at;
         let has_set = self.has_set(m);

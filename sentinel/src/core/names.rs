@@ -1,10 +1,9 @@
-//! Host names: what addresses they have, and who waits to know.
+//! Host names: their addresses, and the work that waits for a lookup.
 //!
-//! A name is looked up with every attempt to connect, so that a process that came back at another
-//! address is found, and when somebody mentions it for the first time. No attempt waits for the
-//! answer: it goes to where the name led last, and is made anew if the name turns out to have
-//! moved. So monitoring does not depend on the name service answering, and asks it nothing as long
-//! as connections stand.
+//! A name is looked up with every attempt to connect, so that a process that came back at another address is found, and
+//! when it is first mentioned. No attempt waits for the answer: it goes to the name's last address, and is made anew if
+//! the name turns out to have moved. So monitoring does not depend on the name service answering, and asks it nothing
+//! as long as connections are up.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,32 +15,33 @@ use super::model::{Addr, MasterId};
 use super::timers::Ms;
 use super::{ClientId, Core, Level, Output};
 
-/// As long as a name of the DNS can be.
+/// The maximum length of a DNS name.
 const MAX_NAME_LEN: usize = 253;
-/// Names remembered; beyond, those that no link uses are forgotten.
+/// The number of names remembered; beyond it, those that no link uses are forgotten.
 pub(super) const MAX_NAMES: usize = 1024;
-/// What waits for names; beyond, hellos and replicas are dropped, which are told of again.
+/// The maximum number of items that wait for lookups. Beyond it, hellos and replicas are dropped; they will be
+/// announced again.
 pub(super) const MAX_WAITING: usize = 256;
 
 /// A host name.
 #[derive(Debug, Default)]
 pub(super) struct Name {
-    /// Its last address.
+    /// The name's last address.
     ip: Option<String>,
-    /// It is being looked up.
+    /// A lookup is under way.
     asked: bool,
-    /// When it was last looked up, with whatever outcome.
+    /// When the name was last looked up, with whatever outcome.
     answered_at: Option<Ms>,
-    /// It had no address then, which was told.
+    /// Whether the last lookup found no address, which has been reported.
     failing: bool,
 }
 
-/// What is done again once a name is known.
+/// Work that is retried once a name is resolved.
 #[derive(Debug)]
 pub(super) enum Waiting {
     /// A client's command.
     Command { client: ClientId, argv: Vec<Vec<u8>>, protocol: Protocol },
-    /// A hello message, and whether its sender handed it to us itself.
+    /// A hello message, and whether its sender sent it to us directly.
     Hello { text: String, direct: bool },
     /// A replica that its master names.
     Replica { master: MasterId, port: u16 },
@@ -59,20 +59,20 @@ impl Waiting {
     }
 }
 
-/// Why there is no address for a host.
+/// The reason why a host has no address.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Unresolved {
-    /// It is being looked up.
+    /// A lookup is under way.
     Pending,
-    /// It is no address, and names are not accepted or this one is unknown.
+    /// The host is not an IP address, and names are not accepted or this one is unknown.
     Invalid,
 }
 
-/// All names. See the module's head.
+/// All host names. See the module documentation.
 #[derive(Debug, Default)]
 pub(super) struct Names {
     pub(super) by_host: BTreeMap<String, Name>,
-    /// The name whose lookup has just failed, while what waited for it is carried out.
+    /// The name whose lookup has just failed, while the work that waited for it is carried out.
     failed: Option<String>,
     pub(super) waiting: Vec<(String, Waiting)>,
 }
@@ -137,7 +137,7 @@ impl Core {
         }
     }
 
-    /// Has a name looked up, unless it is already. False if there are too many of them.
+    /// Starts a lookup of a name, unless one is under way. Returns false if there are too many names.
     fn look_up(&mut self, host: &str) -> bool {
         if self.names.by_host.len() >= MAX_NAMES && !self.names.by_host.contains_key(host) {
             let links = &self.links;
@@ -154,9 +154,9 @@ impl Core {
         true
     }
 
-    /// A lookup has ended: connections that waited for it are made, and what else did is done.
+    /// Handles the end of a lookup: makes the connections, and does the other work, that waited for it.
     pub(super) fn resolved(&mut self, host: &str, ip: Option<String>, now: Ms) {
-        // Who goes by the name of a virtual IP would move with the master.
+        // Ignore a name that resolves to a virtual IP: an instance known by it would move with the master.
         let ip = ip.filter(|ip| self.owner_of_virtual_ip(ip).is_none());
         let Some(name) = self.names.by_host.get_mut(host) else { return };
         name.asked = false;
@@ -192,8 +192,8 @@ impl Core {
         self.names.failed = None;
     }
 
-    /// A name has a new address: whoever goes by that name moves there. Connections that stand are kept, as
-    /// somebody answers on them; attempts at the old address are given up.
+    /// Moves the instances with this host name to its new address. Established connections are kept, since something
+    /// answers on them; attempts at the old address are given up.
     fn name_moved(&mut self, host: &str, ip: &str, now: Ms) {
         for master in &mut self.masters {
             for target in master.targets() {

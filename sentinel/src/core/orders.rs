@@ -6,7 +6,7 @@
 //! change of role, and is told nothing until it answers a PING with PONG. That makes the order due at once.
 //!
 //! A replica that could not be told of a new master during the failover follows the old one, which may never come back.
-//! The leader of that failover owes it the word, and tells it as soon as it can be told. The other Sentinels wait for
+//! The leader of that failover owes it the new address, and sends that as soon as it can. The other Sentinels wait for
 //! failover-timeout, as Redis's do: they cannot know whether the leader is still at work.
 
 use super::Core;
@@ -20,15 +20,15 @@ use super::value::Value;
 /// The first pause after an order that was not obeyed, and the longest.
 const PAUSE_MS: std::ops::RangeInclusive<Ms> = 1000..=60_000;
 
-/// What one node was told of its role.
+/// The state of the role orders sent to one node.
 #[derive(Debug, Default)]
 pub struct Orders {
-    /// It is not told again before.
+    /// The earliest time for the next order.
     not_before: Ms,
-    /// Orders since it last did what it was told.
+    /// The number of orders since the node last obeyed one.
     unheeded: u32,
-    /// Masters that our failovers replaced while the node could not be told: if it follows one of them, it has to hear of
-    /// the present one from us.
+    /// The masters that our failovers replaced while the node could not be reconfigured. If it follows one of them, we
+    /// must point it at the current one.
     replaced: Vec<Addr>,
     /// The first error of the transaction that is being answered.
     error: Option<String>,
@@ -37,20 +37,20 @@ pub struct Orders {
 }
 
 impl Orders {
-    /// The node was told at `now`; the next time is after a pause.
+    /// Records an order sent at `now`; the next one waits for a pause.
     fn given(&mut self, now: Ms) {
         let pause = (*PAUSE_MS.start() << self.unheeded.min(10)).min(*PAUSE_MS.end());
         self.unheeded += 1;
         self.not_before = now + pause;
     }
 
-    /// The next order is due at once: the node can be told again, or there is a new master to tell of.
+    /// Makes the next order due at once: the node accepts orders again, or there is a new master.
     pub(super) fn settle(&mut self) {
         self.unheeded = 0;
         self.not_before = 0;
     }
 
-    /// The node does what it was told.
+    /// Resets the state once the node has obeyed.
     pub(super) fn start_anew(&mut self) {
         self.settle();
         self.replaced.clear();
@@ -117,7 +117,7 @@ impl Core {
         self.send(key, commands);
     }
 
-    /// The answer to one step of a transaction.
+    /// Handles the answer to one step of a transaction.
     pub(super) fn order_answered(&mut self, key: LinkKey, command: &'static str, value: &Value) {
         let Some(link) = self.links.get_mut(&key) else { return };
         let orders = &mut link.orders;
@@ -134,8 +134,8 @@ impl Core {
         }
     }
 
-    /// The outcome of a transaction. What it did, the INFO that follows tells; a refusal frees the promotion for
-    /// another replica and a slot of `parallel-syncs` for the next.
+    /// Handles the outcome of a transaction; the INFO that follows shows its effect. A refusal frees the promotion for
+    /// another replica, and a slot of `parallel-syncs` for the next.
     pub(super) fn transaction_done(&mut self, key: LinkKey, value: &Value, now: Ms) {
         let Some(link) = self.links.get_mut(&key) else { return };
         let earlier = link.orders.error.take();
@@ -160,7 +160,7 @@ impl Core {
         self.promotion_refused(m, &name, now);
     }
 
-    /// What a PING was answered with tells whether the process loads its dataset. Whether it has just ended that.
+    /// Notes from a PING's answer whether the process is loading its dataset. Returns whether it has just finished.
     pub(super) fn note_loading(&mut self, key: LinkKey, loading: bool, now: Ms) -> bool {
         let Some(link) = self.links.get_mut(&key) else { return false };
         let ended = std::mem::replace(&mut link.loading, loading) && !loading;
@@ -169,14 +169,14 @@ impl Core {
             if let Some((id, target)) = self.sole_user(key)
                 && let Some(m) = self.index(id)
             {
-                // What it said of itself while it loaded may not hold any more.
+                // The node's INFO from while it was loading may be out of date.
                 self.ask_info(m, &target, true, now);
             }
         }
         ended
     }
 
-    /// The replicas of a failover that ends which do not follow the new master: we owe them its address.
+    /// The replicas that do not follow the new master when a failover ends. We owe them its address.
     pub(super) fn untold_replicas(&self, m: usize) -> Vec<LinkKey> {
         let new = self.masters[m].current_addr();
         let replicas = self.masters[m].replicas.values().filter(|r| !r.promoted && !r.follows(new));
@@ -189,7 +189,7 @@ impl Core {
         link.is_some_and(|link| link.orders.replaced.iter().any(|old| replica.follows(old)))
     }
 
-    /// From now on these replicas are told of the new master as soon as they can be told.
+    /// Marks these replicas to be pointed at the new master as soon as they accept orders.
     pub(super) fn owe_new_master(&mut self, replicas: &[LinkKey], old: &Addr) {
         for key in replicas {
             if let Some(link) = self.links.get_mut(key)

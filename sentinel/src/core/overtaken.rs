@@ -12,9 +12,9 @@
 //! A confirmation, and an order to follow that master, end a hold. Neither is given while a replica may still take over. A
 //! master whose data a person has chosen (`master_restored:1`) is never overtaken.
 //!
-//! Which data a node holds, its INFO says: the id of a history, and how far it goes (`master_replid`). Offsets are compared
-//! only within one history. A replica's offset of before counts while it cannot be asked, and so does what the master
-//! said of its replicas.
+//! A node's INFO says which data it holds: the id of a history, and how far it goes (`master_replid`). Offsets are
+//! compared only within one history. A replica's last known offset counts while it cannot be asked, and so does what
+//! the master said of its replicas.
 //!
 //! Example: a master at offset 900 is killed and comes back with the snapshot of offset 500. Its INFO says
 //! `master_rejoin_guard:waiting`, `master_replid2:<old id>` and `second_repl_offset:501`. A replica says
@@ -31,59 +31,60 @@ use super::{Core, Level};
 /// replica finds out what the master holds only at its next attempt to connect.
 pub(super) const RETURN_POLL_MS: Ms = 100;
 const RETURN_WATCH_MS: Ms = 5000;
-/// A replica tries to connect once a second. Within this many PING periods it has heard what its master holds, or that the
-/// master was confirmed.
+/// A replica tries to connect once a second. Within this many PING periods it has learned what its master holds, or
+/// that the master was confirmed.
 const RECONNECT_PERIODS: Ms = 3;
 /// A hold that we no longer see counts for failover-timeout, and at least for as long as a replica holds back by default.
 const HOLD_MS: Ms = 60_000;
 
-/// A former master that waits to hear that it still is one.
+/// The state of a restarted master that waits to be confirmed as still the master.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Guard {
-    /// Since when we know.
+    /// When we first saw the guard.
     pub since: Ms,
-    /// Since when it has its dataset loaded, as far as we know.
+    /// When the master finished loading its dataset, as far as we know.
     pub loaded_at: Ms,
-    /// When we last confirmed it.
+    /// When we last confirmed the master.
     pub confirmed_at: Option<Ms>,
     /// The master's present history and offset.
     pub position: Position,
-    /// It was loading its dataset when it said so.
+    /// Whether the master was loading its dataset when it reported its history and offset.
     pub was_loading: bool,
-    /// A replica has told it that it forgot writes. We may not know that replica.
+    /// Whether a replica has told the master that it forgot writes. We may not know that replica.
     pub forgot: bool,
     /// The master's history and offset before its restart, if we know them.
     pub held: Option<Position>,
-    /// The log tells of a replica that holds more: that we wait for it, or no longer.
+    /// The last log message about a replica that holds more: whether it said that we wait for that replica.
     pub explained: Option<bool>,
 }
 
-/// What is known of a master's last start.
+/// The facts known about a master's last start.
 #[derive(Debug, Default)]
 pub struct Comeback {
-    /// When we saw that it was restarted, or saw it load after that.
+    /// When we saw that the master was restarted, or saw it loading after that.
     seen_at: Option<Ms>,
     /// The master's history and offset before that restart.
     pub(super) held: Option<Position>,
-    /// A person has chosen its data.
+    /// Whether a person has chosen the master's data.
     restored: bool,
-    /// Holds that were last seen before this time do not count: the master was confirmed, and replicas hear of that late.
+    /// Holds that were last seen before this time do not count: the master was confirmed, and replicas learn of that
+    /// late.
     holds_count_from: Ms,
 }
 
 /// A replica's refusal to copy a master that forgot.
 #[derive(Clone, Copy, Debug)]
 pub struct Hold {
-    /// When we saw it first.
+    /// When we first saw the hold.
     since: Ms,
-    /// When we saw it last.
+    /// When we last saw the hold.
     seen_at: Ms,
 }
 
-/// What stands against the confirmation of a master that came back.
+/// The objection to confirming a master that came back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Objection {
-    /// No replica holds more than it does.
+    /// No replica holds more than the master.
     None,
     /// A replica holds more, or may do so, and cannot be promoted now.
     Wait,
@@ -92,7 +93,7 @@ pub(super) enum Objection {
 }
 
 impl Position {
-    /// Up to where this node holds the history `id`.
+    /// The offset up to which this node holds the history `id`.
     fn end_of(&self, id: &str) -> Option<u64> {
         let before = self.before.as_ref().filter(|(before, _)| before.eq_ignore_ascii_case(id));
         if self.replid.eq_ignore_ascii_case(id) { Some(self.offset) } else { before.map(|(_, end)| *end) }
@@ -101,7 +102,7 @@ impl Position {
     /// Whether a node at this position holds all that a master has which came back, and more.
     fn is_beyond(&self, guard: &Guard) -> bool {
         if self.end_of(&guard.position.replid).is_some() {
-            // It has copied the master since.
+            // The node has copied the master since its restart.
             return false;
         }
         let lost = self.is_of_lost_history(guard);
@@ -110,7 +111,7 @@ impl Position {
                 Some(reached) => reached >= *end && self.offset > *end,
                 None => lost,
             },
-            // It came back without any history: it holds nothing that others know.
+            // The master came back without any history, so it holds nothing that others know.
             None => lost || self.offset > guard.position.offset,
         }
     }
@@ -120,7 +121,7 @@ impl Position {
         guard.held.as_ref().is_some_and(|held| held.replid.eq_ignore_ascii_case(&self.replid))
     }
 
-    /// Where a promoted node was at its promotion.
+    /// A promoted node's history and offset at its promotion.
     fn at_promotion(&self) -> Option<Position> {
         self.before.clone().map(|(replid, offset)| Position { replid, offset, before: None })
     }
@@ -156,7 +157,7 @@ impl Master {
             || self.holders(now).any(|holder| replica.lead_over(holder).is_some())
     }
 
-    /// Since when this master waits to be confirmed or replaced, if it does.
+    /// The time since which this master has waited to be confirmed or replaced, if it does.
     pub(super) fn in_doubt_since(&self, now: Ms) -> Option<Ms> {
         let held_since = self.holders(now).filter_map(|replica| replica.hold).map(|hold| hold.since).min();
         held_since.or(self.guard.as_ref().filter(|_| !self.comeback.restored).map(|guard| guard.since))
@@ -164,7 +165,7 @@ impl Master {
 }
 
 impl Replica {
-    /// How its offset compares with another replica's, if both have the same history.
+    /// Compares this replica's offset with another's, if both have the same history.
     fn lead_over(&self, other: &Replica) -> Option<Ordering> {
         let (own, other) = (self.me.position.as_ref()?, other.me.position.as_ref()?);
         own.replid.eq_ignore_ascii_case(&other.replid).then(|| own.offset.cmp(&other.offset))
@@ -172,7 +173,7 @@ impl Replica {
 }
 
 impl Core {
-    /// Takes in what the master says of its start. `rebooted` tells that its run id is new.
+    /// Records what the master's INFO says about its start. `rebooted` means that its run id is new.
     pub(super) fn note_comeback(&mut self, m: usize, info: &Info, rebooted: bool, now: Ms) {
         let is_still_loading = self.is_loading(m, &Target::Master) && self.has_just_returned(m, now);
         let reconnect_ms = RECONNECT_PERIODS * self.timers.ping_period;
@@ -196,18 +197,18 @@ impl Core {
         self.masters[m].comeback.seen_at.is_some_and(|at| now < at + RETURN_WATCH_MS) && !self.has_set(m)
     }
 
-    /// Takes in what a replica says of its data. `rebooted` tells that its run id is new.
+    /// Records what a replica's INFO says about its data. `rebooted` means that its run id is new.
     pub(super) fn note_holdings(&mut self, m: usize, name: &str, info: &Info, rebooted: bool, now: Ms) {
         let is_loading = self.is_loading(m, &Target::Replica(name.to_string()));
         let Master { replicas, me, .. } = &mut self.masters[m];
         let Some(replica) = replicas.get_mut(name) else { return };
         let is_master = info.role == Some(Role::Master);
         if rebooted && is_master {
-            // What it held as a replica says nothing about this process.
+            // The node restarted as a master, so its hold and offset as a replica no longer apply.
             (replica.hold, replica.offset) = (None, 0);
         }
         if is_loading {
-            // It does not say yet how far its dataset goes.
+            // A loading node does not report its offset yet.
             return;
         }
         replica.me.position = info.position();
@@ -225,7 +226,7 @@ impl Core {
         }
     }
 
-    /// The master named a replica, and how far that has acknowledged its stream.
+    /// Records the offset that the master reports a replica has acknowledged.
     pub(super) fn note_acknowledged(&mut self, m: usize, line: &ReplicaLine, info: &Info) {
         let Some(Position { replid, before, .. }) = info.position().filter(|_| !info.guarded) else { return };
         let (host, port) = &line.addr;
@@ -257,13 +258,15 @@ impl Core {
         let guard = master.guard.as_ref().filter(|_| !self.is_position_unknown(m));
         let position = replica.me.position.as_ref();
         if replica.me.role_reported == Role::Master {
-            // Only what it had of the master's own history counts: it may be a stranger.
+            // For a node that reports being a master, only its part of our master's lost history counts: it may be
+            // unrelated.
             let promoted = position.and_then(Position::at_promotion).zip(guard);
             return promoted.is_some_and(|(position, guard)| {
                 position.is_of_lost_history(guard) && position.is_beyond(guard)
             });
         }
-        // It may not have tried to connect yet. One that is receiving a snapshot is about to lose what it holds.
+        // The replica may not have tried to connect yet. One that is receiving a snapshot is about to lose what it
+        // holds.
         let is_as_far = |holder| replica.lead_over(holder).is_some_and(Ordering::is_ge);
         !replica.syncing
             && (position.zip(guard).is_some_and(|(position, guard)| position.is_beyond(guard))
@@ -282,7 +285,7 @@ impl Core {
         let master = &self.masters[m];
         let can_take_over =
             |name: &String| self.holds_more(m, name, now) && self.can_be_promoted(m, name, now);
-        // Another Sentinel may have confirmed it since it was heard of last.
+        // Require a recent INFO: another Sentinel may have confirmed the master since the last one.
         let heard = master.me.info_at.is_some_and(|at| now - at < 2 * INFO_PERIOD_FAST_MS);
         master.in_doubt_since(now).is_some()
             && heard
@@ -290,8 +293,8 @@ impl Core {
             && master.replicas.keys().any(can_take_over)
     }
 
-    /// An elected leader looks again whether the master still waits, before it promotes a replica: one that was confirmed
-    /// takes writes. None while the answer is out.
+    /// Rechecks, before an elected leader promotes a replica, whether the master still waits: a confirmed one takes
+    /// writes. `None` while the answer is pending.
     pub(super) fn still_waits(&self, m: usize, since: Ms, now: Ms, due: &mut Due) -> Option<bool> {
         let master = &self.masters[m];
         let answered = master.me.info_at.is_some_and(|at| at >= since);
@@ -313,7 +316,7 @@ impl Core {
         replica.priority != 0 && !(has_answered && can_continue)
     }
 
-    /// What stands against the confirmation of the master that came back.
+    /// The objection, if any, to confirming the master that came back.
     pub(super) fn objection(&mut self, m: usize, now: Ms, due: &mut Due) -> Objection {
         let master = &self.masters[m];
         let Some(guard) = master.guard.as_ref().filter(|_| !master.comeback.restored) else {
@@ -322,7 +325,7 @@ impl Core {
         if self.is_position_unknown(m) {
             return Objection::Wait;
         }
-        // What replicas said before may be 10 s old.
+        // The replicas' earlier INFO may be 10 s old, so wait for fresh ones.
         if self.awaits_replica_info(m, guard.since) && !due.passed(now, guard.since + FRESH_INFO_MS) {
             return Objection::Wait;
         }
@@ -344,7 +347,8 @@ impl Core {
             _ if guard.forgot => ("a replica".to_string(), true),
             (None, Some(name)) => (name.to_string(), false),
             (None, None) => {
-                // A Sentinel that has just started has not heard of its replicas yet. One that refuses INFO never tells.
+                // A Sentinel that has just started has no INFO of its replicas yet. A replica that refuses INFO will
+                // never report.
                 let is_unknown = |(name, r): (&String, &Replica)| {
                     let loads = r.me.position.is_none() && self.is_loading(m, &Target::Replica(name.clone()));
                     (r.me.info_at.is_none() || loads) && !r.me.s_down()
@@ -358,7 +362,7 @@ impl Core {
         if waits { Objection::Wait } else { Objection::None }
     }
 
-    /// Says once why a returned master is not confirmed yet, and once that it is although writes are lost so.
+    /// Logs once why a returned master is not confirmed yet, and once if it is confirmed although that loses writes.
     fn explain_objection(&mut self, m: usize, name: &str, waits: bool, is_eligible: bool) {
         let text = match (waits, is_eligible) {
             (true, _) => format!(

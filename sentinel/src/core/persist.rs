@@ -9,37 +9,37 @@ use super::model::MasterId;
 use super::timers::{Ms, PERSIST_RETRY_MS};
 use super::{ClientId, Core, Level, Output, format_directive};
 
-/// One directive of the state. A line of the file with the same `key` gives way to it.
+/// One directive of the state. It replaces a line of the file with the same `key`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateLine {
     /// Directive and option, and the master's name where it has one: `sentinel monitor mymaster`.
     pub key: String,
     /// The line.
     pub text: String,
-    /// It says what holds without it: it only replaces a line that is there.
+    /// Whether the line only replaces an existing one, because it states the default.
     pub only_if_present: bool,
 }
 
-/// What waits for a write.
+/// An action that waits for a disk write.
 #[derive(Debug)]
 pub(super) enum Deferred {
-    /// A client's reply, and the one in its place if the write fails.
+    /// A client's reply, and the one to send instead if the write fails.
     Reply { client: ClientId, done: Vec<u8>, failed: Vec<u8> },
     /// Asking for votes.
     Candidacy { master: MasterId, epoch: u64 },
     /// Counting our own vote or record in a step of a change of the in-sync set.
     OwnWord { master: MasterId, step: u64 },
-    /// Acting on a newer configuration and telling it, which a failed write does not hold up.
+    /// Acting on a newer configuration and announcing it, which a failed write does not hold up.
     Configuration { master: MasterId, epoch: u64 },
 }
 
-/// The write under way and what waits.
+/// The disk write under way, and the actions that wait for writes.
 #[derive(Debug, Default)]
 pub(super) struct Persist {
     wanted: u64,
     in_flight: Option<u64>,
     started_at: Ms,
-    /// How long writes take of late: the longest, halved with each quicker one.
+    /// The recent duration of writes: the longest, halved with each quicker one.
     pub(super) usual_ms: Ms,
     durable: u64,
     retry_at: Option<Ms>,
@@ -58,7 +58,7 @@ impl Persist {
     }
 }
 
-/// The pause after a failed write doubles with each one that follows, so many times at most.
+/// The maximum number of times that the pause after failed writes doubles.
 const MOST_DOUBLINGS: u32 = 4;
 
 impl Core {
@@ -76,7 +76,7 @@ impl Core {
         }
     }
 
-    /// Asks for a write of the state as it will be at the end of this turn; returns the write's number.
+    /// Requests a write of the state as it will be at the end of this step. Returns the write's number.
     pub(super) fn save(&mut self) -> u64 {
         if self.persist.in_flight == Some(self.persist.wanted) || self.persist.wanted == self.persist.durable
         {
@@ -130,7 +130,8 @@ impl Core {
                         "WARNING: Sentinel was not able to save the new configuration on disk!!!: {error}"
                     ),
                 );
-                // Whoever asked for a write while this one was under way, as for a vote, waits for an answer: it is tried at once.
+                // A write requested during the failed one, such as for a vote, has someone waiting for it, so it is
+                // tried at once.
                 let is_awaited = self.persist.wanted > seq;
                 // A later change must not be taken for part of the failed write.
                 self.persist.wanted = self.persist.wanted.max(seq + 1);
@@ -153,7 +154,7 @@ impl Core {
                 self.out.push_back(Output::Reply { client, bytes: if done { ok } else { failed } });
             }
             Deferred::Candidacy { master, epoch } if done => self.candidacy_durable(master, epoch, now),
-            // Nobody heard of it: the election runs out and another follows.
+            // The candidacy was never sent: the election times out and another follows.
             Deferred::Candidacy { .. } => {}
             Deferred::OwnWord { master, step } => self.own_word_written(master, step, done, now),
             Deferred::Configuration { master, epoch } => self.configuration_written(master, epoch, now),
@@ -230,7 +231,7 @@ impl Core {
         if let Some(record) = &master.insync.record {
             lines.of("insync-record", name, &record.to_string().split(' ').collect::<Vec<_>>());
         }
-        // While another address stands in the place of the entry's own, that one stands among the replicas.
+        // While a promoted replica is written as the master, the entry's own address is listed among the replicas.
         let own = Some(&master.me.addr).filter(|own| !own.same(current));
         let others = master.replicas.values().map(|r| &r.me.addr).filter(|addr| !addr.same(current));
         for addr in others.chain(own) {
@@ -290,7 +291,7 @@ mod tests {
         let mut core = Core::new(Config::new(|_| false), BTreeMap::new(), 1, now);
         let mut seq = writes(&mut core)[0];
         for _ in 0..6 {
-            // A vote, say, whose candidate waits for the answer.
+            // Request a write that someone waits for, as a candidate does for a vote.
             let asked = core.save();
             core.defer(
                 asked,

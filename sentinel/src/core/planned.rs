@@ -1,8 +1,8 @@
 //! A master that is about to end asks for a coordinated failover (`master_handover:wanted` in its INFO).
 //!
-//! All Sentinels hear that at once, so they take turns and always need votes. The master waits for a few seconds only. Therefore a
-//! failed attempt is repeated after a short pause, and does not delay the failover that follows if the master ends all the same.
-//! With an in-sync set, `insync` makes the attempts.
+//! All Sentinels see that at once, so they take turns and always need votes. The master waits for a few seconds only.
+//! Therefore a failed attempt is repeated after a short pause, and does not delay the failover that follows if the
+//! master ends all the same. With an in-sync set, `insync` makes the attempts.
 
 use super::Core;
 use super::model::{Cause, Target};
@@ -11,13 +11,13 @@ use super::timers::{CANDIDACY_PAUSE_MS, Due, Ms, ROLE_POLL_MS};
 /// How often the delay between two Sentinels' turns is doubled at most.
 const MAX_TURN_DOUBLINGS: u32 = 4;
 
-/// A master's request.
+/// The state of a master's request to be replaced.
 #[derive(Debug)]
 pub struct Leaving {
     since: Ms,
     /// When the nodes are asked next.
     poll_at: Ms,
-    /// When the first Sentinel may stand, once there is a replica to promote.
+    /// When the first Sentinel may run for election, once there is a replica to promote.
     turns_from: Option<Ms>,
     failures: u32,
 }
@@ -29,7 +29,7 @@ impl Core {
         seen.is_some_and(|seen| seen.status.hands_over) && self.can_hand_over(m)
     }
 
-    /// Stands for election if the master asks for it and our turn has come.
+    /// Runs for election if the master asks to be replaced and our turn has come.
     pub(super) fn relieve_if_due(&mut self, m: usize, now: Ms, due: &mut Due) {
         let known = self.masters[m].candidacy.leaving.take();
         if !self.is_leaving(m) {
@@ -38,7 +38,7 @@ impl Core {
         let mut leaving =
             known.unwrap_or(Leaving { since: now, poll_at: now, turns_from: None, failures: 0 });
         if due.passed(now, leaving.poll_at) {
-            // In a rolling restart the successor has only just come back.
+            // Keep polling: in a rolling restart the successor has only just come back.
             leaving.poll_at =
                 now + ((now - leaving.since) / 10).clamp(*ROLE_POLL_MS.start(), *ROLE_POLL_MS.end());
             due.at(leaving.poll_at);
@@ -63,7 +63,7 @@ impl Core {
         }
     }
 
-    /// Our attempt has failed.
+    /// Schedules another attempt after our handover has failed.
     pub(super) fn relieve_later(&mut self, m: usize, now: Ms) {
         let Some(leaving) = self.masters[m].candidacy.leaving.take() else { return };
         let turns_from = Some(now + self.short_pause(leaving.failures));

@@ -1,9 +1,9 @@
 //! What other processes refuse us, and telling an operator of it.
 //!
 //! A Sentinel whose user lacks a right, or whose connections are turned away, watches on and looks healthy until the
-//! failover that it cannot carry out. So a refusal that matters is a warning in the log, with the right that is missing,
-//! and SENTINEL CKQUORUM names it for as long as it stands. The same refusal comes with every probe, and is told
-//! once.
+//! failover that it cannot carry out. So a refusal that matters is a warning in the log, with the right that is
+//! missing, and SENTINEL CKQUORUM names it for as long as it lasts. The same refusal comes with every probe, and is
+//! logged once.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +14,11 @@ use super::timers::Ms;
 use super::value::Value;
 use super::{Core, Level};
 
-/// A process whose refusals change with every answer is told of no more often than this.
+/// The minimum interval between warnings about a process whose refusals change with every answer.
 const TELL_EVERY_MS: Ms = 10_000;
 /// What has not been refused for this long may have been fixed. What is refused is asked for again sooner.
 const STANDS_MS: Ms = 120_000;
-/// Characters of another's words that are kept.
+/// The maximum number of characters kept of another process's error text.
 const MAX_TEXT: usize = 500;
 
 /// The refusals of one process, by command.
@@ -28,13 +28,13 @@ pub struct Refusals(BTreeMap<&'static str, Refusal>);
 #[derive(Debug)]
 struct Refusal {
     text: String,
-    /// When it came last; none once the command was carried out.
+    /// When the refusal last came; `None` once the command has succeeded.
     at: Option<Ms>,
     told_at: Ms,
 }
 
 impl Refusals {
-    /// The process carried out `command`.
+    /// Clears the refusal of `command`, which the process has now carried out.
     pub fn lift(&mut self, command: &str) {
         if let Some(refusal) = self.0.get_mut(command) {
             refusal.at = None;
@@ -46,7 +46,7 @@ impl Refusals {
         self.0.get(command).is_some_and(|refusal| refusal.stands(now))
     }
 
-    /// Notes a refusal. Whether it is to be told.
+    /// Notes a refusal. Returns whether it should be logged.
     fn note(&mut self, command: &'static str, text: &str, now: Ms) -> bool {
         let known = self.0.get(command);
         let told_at = known.map(|refusal| refusal.told_at);
@@ -81,13 +81,13 @@ fn rights_for(command: &str) -> Option<&'static str> {
     })
 }
 
-/// The words of another process, as they can stand in a line of the log and in a reply.
+/// Another process's text, made safe for a line of the log and for a reply.
 pub(super) fn as_one_line(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
     text.chars().take(MAX_TEXT).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
-/// Whether an operator has to know that `command` was answered so.
+/// Whether an operator has to know that `command` got this error.
 fn is_grave(command: &str, text: &str) -> bool {
     matches!(command, "AUTH" | "PING") || (text.starts_with("NOPERM") && rights_for(command).is_some())
 }
@@ -98,7 +98,7 @@ fn turns_away(text: &str) -> bool {
 }
 
 impl Core {
-    /// A command was answered: if with an error, an operator may want to know.
+    /// Notes the answer to a command, and warns the operator of an error that matters.
     pub(super) fn note_answer(&mut self, key: LinkKey, command: &'static str, value: &Value, now: Ms) {
         let Some(text) = value.error_text() else {
             return self.links.get_mut(&key).into_iter().for_each(|link| link.refusals.lift(command));
@@ -124,7 +124,7 @@ impl Core {
         }
     }
 
-    /// What our user needs at the other end, if that is why it refused.
+    /// The right that our user lacks at the other end, if that is why it refused.
     fn missing_right(&self, key: LinkKey, command: &str, text: &str) -> Option<String> {
         let rights = rights_for(command).filter(|_| text.starts_with("NOPERM"))?;
         let user = self.credentials(key).and_then(|(user, _)| user);
@@ -138,7 +138,7 @@ impl Core {
         self.links.get(&key).map(|link| link.addr.name(false)).unwrap_or_default()
     }
 
-    /// What the nodes and the other Sentinels of a master refuse us, for an operator.
+    /// The current refusals by a master's nodes and other Sentinels, for an operator.
     pub(super) fn standing_refusals(&self, master: &Master, now: Ms) -> Vec<String> {
         let mut told = Vec::new();
         for key in master.targets().iter().filter_map(|target| Some(master.instance(target)?.link)) {

@@ -13,8 +13,7 @@ use super::vouch::Vouched;
 use super::{Core, Level};
 
 impl Core {
-    /// Takes a master over from the file. A name that has no address yet is looked up at every
-    /// attempt to connect.
+    /// Loads a master from the file. A name that has no address yet is looked up at every attempt to connect.
     pub(super) fn load_master(&mut self, entry: MasterEntry, now: Ms) {
         let addr = self.resolve_or_keep(&entry.host, entry.port);
         let m = self.add_master(entry.cfg, addr, now);
@@ -72,7 +71,7 @@ impl Core {
         m
     }
 
-    /// Ceases to watch a master.
+    /// Stops watching a master.
     pub(super) fn remove_master(&mut self, m: usize) {
         self.end_change(m);
         self.end_handover(m);
@@ -141,7 +140,7 @@ impl Core {
         }
     }
 
-    /// Takes an instance's hold off its link; the last hold closes it.
+    /// Releases an instance's reference to its link; the last release closes it.
     pub(super) fn detach_target(&mut self, m: usize, target: &Target) {
         let id = self.masters[m].id;
         let Some(key) = self.instance(m, target).map(|i| i.link) else { return };

@@ -30,7 +30,8 @@ impl Core {
         let eligible = master.replicas.iter().filter(|(name, r)| {
             let has_data = match has_forgotten {
                 true if self.holds_more(m, name, now) => true,
-                // The master is gone, and perhaps the holder too: any replica that has not copied the master will do.
+                // The master is gone, and perhaps the replica that held back too: any replica that has not copied the
+                // master will do.
                 true => {
                     cause == Cause::Down
                         && !r.syncing
@@ -67,7 +68,7 @@ impl Core {
             && replica.me.info_at.is_some_and(|at| now - at <= info_valid_ms)
     }
 
-    /// Whether a replica that might be chosen has not told its standing since `since`.
+    /// Whether a replica that might be chosen has sent no INFO since `since`.
     pub(super) fn awaits_replica_info(&self, m: usize, since: Ms) -> bool {
         self.masters[m].replicas.iter().any(|(name, r)| {
             self.connected_to(m, &Target::Replica(name.clone())).is_some()
@@ -79,7 +80,7 @@ impl Core {
 
 /// Whether a replica followed its master until about the time when that failed.
 fn is_current(master: &Master, replica: &Replica, now: Ms) -> bool {
-    // A master that became a replica has not served since, however late that made it count as down.
+    // A master that became a replica has not served since then, even if it was marked down much later.
     let demoted_at = Some(master.me.role_reported_at).filter(|_| master.me.role_reported == Role::Slave);
     let down_since = [master.me.s_down_since, demoted_at].into_iter().flatten().min();
     let master_down_ms = down_since.map_or(0, |since| now - since);

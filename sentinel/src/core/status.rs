@@ -1,13 +1,13 @@
-//! What the Sentinel is about, in one line for an operator: masters that are down, and failovers of its own.
+//! The Sentinel's status in one line for an operator: masters that are down, and failovers of its own.
 
 use super::Core;
 use super::model::Master;
 
-/// Masters in trouble that are named; the rest is counted.
+/// The maximum number of troubled masters that are named; the rest are counted.
 const NAMED: usize = 3;
 
 impl Core {
-    /// The line, which `systemctl status` shows.
+    /// The status line, which `systemctl status` shows.
     pub fn status(&self) -> String {
         let watched = match self.masters.len() {
             1 => "1 master".into(),
@@ -27,7 +27,7 @@ impl Core {
     }
 }
 
-/// What is the matter with a master, if anything is.
+/// A description of a master's problem, if it has one.
 fn trouble(master: &Master) -> Option<String> {
     let name = master.name();
     if let Some(failover) = &master.failover {

@@ -11,9 +11,9 @@ use super::model::Target;
 use super::timers::Ms;
 use super::value::Value;
 
-/// The channel; the message is our id.
+/// The channel that tells a node that it is supervised; the message is our id.
 const WATCH_CHANNEL: &str = "__sentinel__:watch";
-/// The name under which a refusal of that message is kept.
+/// The command name under which a refusal of the supervision message is recorded.
 pub(super) const WATCH_COMMAND: &str = "PUBLISH __sentinel__:watch";
 
 impl Core {
@@ -30,7 +30,8 @@ impl Core {
         }
     }
 
-    /// Takes in the answer. Only a redoubt-node needs the message, so only its refusal is logged and leads to another attempt.
+    /// Handles the answer to the supervision message. Only a redoubt-node needs it, so only its refusal is logged and
+    /// leads to another attempt.
     pub(super) fn supervision_answered(&mut self, key: LinkKey, value: &Value, now: Ms) {
         if let Some(link) = self.links.get_mut(&key).filter(|link| link.seen.is_some()) {
             link.knows_of_us = value.error_text().is_none();

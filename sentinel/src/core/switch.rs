@@ -53,7 +53,7 @@ impl Core {
         let link = take(self, &new);
         self.attach(link, id, Target::Master);
         if self.links.get(&link).is_some_and(|l| matches!(l.commands, ConnState::Connecting { .. })) {
-            // It may have been hanging for a while, which is no reason to doubt the new master.
+            // The connection attempt may have hung for a while, which must not count against the new master.
             self.close_channel(link, Channel::Commands, now);
         }
         let mut me = Instance::new(new, link, Role::Master, now);
@@ -90,7 +90,7 @@ impl Core {
         master.o_down_since = None;
         master.failover = None;
         master.coming = None;
-        // How often masters failed in a row outlives each of them.
+        // The count of consecutive failures survives a change of master.
         master.candidacy = Candidacy { failures: master.candidacy.failures, ..Candidacy::default() };
         master.rebooted_at = None;
         master.serves_since = Some(now);

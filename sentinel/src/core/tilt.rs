@@ -1,16 +1,16 @@
 //! This process's own lateness: what it does not hold against others, and TILT.
 //!
-//! The driver looks at the clock at least every [`HEARTBEAT_MS`]. A longer gap means that this
-//! process did not run (stopped, swapped out, starved), and the silence of the others during it proves
-//! nothing: all records of liveness are moved forward by the gap. A gap beyond the TILT trigger
-//! makes the Sentinel abstain from verdicts for the TILT period, as Redis does.
+//! The driver reads the clock at least every [`HEARTBEAT_MS`]. A longer gap means that this process did not run
+//! (stopped, swapped out, starved), and the silence of the others during it proves nothing: all records of liveness are
+//! moved forward by the gap. A gap beyond the TILT trigger makes the Sentinel abstain from verdicts for the TILT
+//! period, as Redis does.
 
 use super::model::{Master, Target};
 use super::timers::{HEARTBEAT_MS, LATENESS_SLACK_MS, Ms, Timers};
 use super::vouch::Vouched;
 use super::{Core, Level};
 
-/// When the clock was last looked at, and TILT.
+/// The time of the last clock reading, and the TILT state.
 #[derive(Debug)]
 pub(super) struct Tilt {
     pub(super) last_look: Ms,

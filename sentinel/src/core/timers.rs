@@ -1,5 +1,5 @@
-//! The periods and limits of monitoring, with their defaults. `SENTINEL DEBUG` shows and
-//! changes them at run time; what Redis hard-codes stands as a constant.
+//! The periods and limits of monitoring, with their defaults. `SENTINEL DEBUG` shows and changes them at run time; what
+//! Redis hard-codes is a constant here.
 
 /// A point on the monotonic clock, or a span of it, in milliseconds.
 pub type Ms = u64;
@@ -11,21 +11,21 @@ pub const INFO_PERIOD_FAST_MS: Ms = 1000;
 pub const ROLE_POLL_MS: std::ops::RangeInclusive<Ms> = 20..=200;
 /// Bounds of the interval between two PINGs; inside them it is a twentieth of down-after.
 pub const PING_INTERVAL_MS: std::ops::RangeInclusive<Ms> = 20..=1000;
-/// How much later each Sentinel with a smaller id makes one stand for election.
+/// The delay of a Sentinel's candidacy for each Sentinel with a smaller id.
 pub const CANDIDACY_STEP_MS: Ms = 25;
-/// A vote for another, and a lost election, bar an own candidacy this long, and up to half as much longer.
+/// A vote for another, or a lost election, bars our own candidacy for this long, plus up to half as much.
 pub const CANDIDACY_PAUSE_MS: Ms = 1000;
 /// How long a reachable leader that we voted for is trusted to carry out its failover.
 pub const LEADER_TIMEOUT_MS: Ms = 10_000;
 /// How long a failover asked for by an operator waits for votes before it goes on without.
 pub const FORCED_ELECTION_MS: Ms = 250;
-/// How long the choice of a replica waits for those that have not told their offset since the election.
+/// How long the choice of a replica waits for those that have not reported their offset since the election.
 pub const FRESH_INFO_MS: Ms = 200;
-/// The longest a Sentinel lets pass without looking at its clock, so that its own lateness shows.
+/// The maximum interval between a Sentinel's clock readings, so that it notices its own lateness.
 pub const HEARTBEAT_MS: Ms = 100;
 /// Lateness below this is scheduling noise and postpones nothing.
 pub const LATENESS_SLACK_MS: Ms = 50;
-/// A failed write of the state is tried again after this.
+/// The delay before a failed write of the state is retried.
 pub const PERSIST_RETRY_MS: Ms = 1000;
 /// Commands awaiting their reply on one link, per master that uses it; beyond, probes are skipped.
 pub const MAX_PENDING_COMMANDS: usize = 100;
@@ -33,19 +33,19 @@ pub const MAX_PENDING_COMMANDS: usize = 100;
 /// The adjustable periods, in milliseconds. Names and defaults are those of `SENTINEL DEBUG`.
 #[derive(Clone, Debug)]
 pub struct Timers {
-    /// INFO to masters and replicas.
+    /// The interval of INFO to masters and replicas.
     pub info_period: Ms,
     /// Upper bound of the interval between PINGs.
     pub ping_period: Ms,
-    /// Asking a peer again whether it sees the master down.
+    /// The interval at which a peer is asked again whether it sees the master down.
     pub ask_period: Ms,
-    /// Hello messages to each instance.
+    /// The interval of hello messages to each instance.
     pub publish_period: Ms,
     /// down-after-milliseconds of masters created from now on.
     pub default_down_after: Ms,
     /// failover-timeout of masters created from now on.
     pub default_failover_timeout: Ms,
-    /// Own lateness beyond which TILT begins.
+    /// The lateness of this process beyond which TILT begins.
     pub tilt_trigger: Ms,
     /// Duration of TILT.
     pub tilt_period: Ms,
@@ -55,7 +55,7 @@ pub struct Timers {
     pub min_link_reconnect_period: Ms,
     /// Upper bound of one election.
     pub election_timeout: Ms,
-    /// A script that runs longer is killed.
+    /// The run time after which a script is killed.
     pub script_max_runtime: Ms,
     /// First delay before a failed script runs again; doubles each time.
     pub script_retry_delay: Ms,
@@ -117,7 +117,7 @@ impl Due {
         self.0 = self.0.min(at);
     }
 
-    /// Whether `at` has come; if not, it is noted.
+    /// Whether `at` has come; if not, it is noted as a deadline.
     pub fn passed(&mut self, now: Ms, at: Ms) -> bool {
         if now < at {
             self.at(at);

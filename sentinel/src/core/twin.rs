@@ -1,18 +1,18 @@
 //! Another Sentinel with our id.
 //!
-//! Who copies a Sentinel's file to a second host copies its id. The two take each other's hello messages for their own,
-//! so neither counts the other, and the rest take them for one that moves to and fro. Our own messages carry an address
+//! Copying a Sentinel's file to a second host copies its id. The two take each other's hello messages for their own, so
+//! neither counts the other, and the rest take them for one that moves to and fro. Our own messages carry an address
 //! that we gave ourselves; the same id with another one is somebody else.
 
 use super::timers::Ms;
 use super::{Core, Level};
 
-/// Addresses of ours that are remembered: one for each network that leads to a node, and those of before.
+/// The number of our own addresses that are remembered: one for each network that leads to a node, and earlier ones.
 const REMEMBERED: usize = 32;
-/// A twin that has not been heard of for this long is gone.
+/// A Sentinel with our id that has been silent for this long counts as gone.
 const PRESENT_MS: Ms = 10_000;
 
-/// The addresses under which we told of ourselves, and the last other one that came with our id.
+/// The addresses that we have announced, and the last other one that came with our id.
 #[derive(Debug, Default)]
 pub(super) struct Twins {
     own: Vec<(String, u16)>,
@@ -20,7 +20,7 @@ pub(super) struct Twins {
 }
 
 impl Core {
-    /// A hello message of ours names this address.
+    /// Records an address that one of our hello messages announces.
     pub(super) fn note_own_address(&mut self, host: &str, port: u16) {
         let own = &mut self.twins.own;
         if !own.iter().any(|(h, p)| h == host && *p == port) {
@@ -31,7 +31,7 @@ impl Core {
         }
     }
 
-    /// A hello message with our id came. If we did not send it, that is told once for each address.
+    /// Handles a hello message with our id. If we did not send it, warns once for each address.
     pub(super) fn hear_own_id(&mut self, host: &str, port: u16, now: Ms) {
         let sender = (host.to_string(), port);
         if self.twins.own.contains(&sender) {
@@ -44,7 +44,7 @@ impl Core {
         }
     }
 
-    /// What to tell an operator of a Sentinel with our id, if there is one.
+    /// A warning for the operator about another Sentinel with our id, if there is one.
     pub(super) fn present_twin(&self, now: Ms) -> Option<String> {
         let ((host, port), _) = self.twins.other.as_ref().filter(|(_, at)| now < at + PRESENT_MS)?;
         Some(self.twin_text(host, *port))

@@ -1,3 +1,3 @@
-//! What the other side of a link answered.
+//! The replies that arrive on a link.
 
 pub use redoubt_wire::resp::value::Value;

@@ -2,9 +2,9 @@
 //! of them is an instance's own.
 //!
 //! A node that connects out from the host which holds the address may be seen under it, as a replica or as another
-//! Sentinel, and whoever registers it there finds somebody else behind it after the next failover. An address that
-//! this Sentinel was told of is refused wherever an instance would enter, whoever names it: as a replica, as another Sentinel,
-//! as the master. That is told once in a while (`+vip-refused`), with what to do about it.
+//! Sentinel, and a Sentinel that registers it there finds another process behind it after the next failover. A
+//! configured virtual IP is refused wherever an instance would be registered, whatever the source: as a replica, as
+//! another Sentinel, as the master. That is reported once in a while (`+vip-refused`), with what to do about it.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,10 +13,10 @@ use super::model::{Addr, Target};
 use super::timers::Ms;
 use super::{Core, Level};
 
-/// An address that is refused again and again is told of so often.
+/// The interval between reports about an address that is refused again and again.
 const TELL_EVERY_MS: Ms = 600_000;
 
-/// What an address was to be entered as.
+/// The kind of instance that an address was to be registered as.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Entry {
     /// The master itself.
@@ -27,7 +27,7 @@ pub(super) enum Entry {
     Sentinel,
 }
 
-/// When a refusal was last told, by what was refused: no more entries than there are virtual IPs and kinds.
+/// When each refusal was last reported: no more entries than there are virtual IPs and kinds.
 #[derive(Debug, Default)]
 pub(super) struct Told(BTreeMap<(IpAddr, Entry), Ms>);
 
@@ -40,14 +40,15 @@ pub(super) fn not_to_be_monitored(ip: IpAddr, of: &str) -> String {
 }
 
 impl Core {
-    /// The master whose virtual IP this is. Nothing that is not an IP is one.
+    /// The master whose virtual IP this is; `None` for anything that is not an IP.
     pub(super) fn owner_of_virtual_ip(&self, ip: &str) -> Option<(IpAddr, usize)> {
         let ip = ip.parse().ok()?;
         let owner = self.masters.iter().position(|m| m.cfg.vips.contains(&ip))?;
         Some((ip, owner))
     }
 
-    /// Whether an address that would be entered for a master is a virtual IP; tells so, if it has not lately.
+    /// Whether an address about to be registered for a master is a virtual IP. If so, reports that, unless it did
+    /// lately.
     pub(super) fn refuses_virtual(&mut self, m: usize, as_what: Entry, addr: &Addr, now: Ms) -> bool {
         let Some((ip, owner)) = self.owner_of_virtual_ip(&addr.ip) else { return false };
         let lately = self.vips_told.0.get(&(ip, as_what)).is_some_and(|at| now < at + TELL_EVERY_MS);
@@ -75,7 +76,7 @@ impl Core {
         true
     }
 
-    /// Forgets instances that were entered under a virtual IP before it was known to be one.
+    /// Forgets instances that were registered under a virtual IP before it was known to be one.
     pub(super) fn drop_virtual(&mut self, now: Ms) {
         for m in 0..self.masters.len() {
             for target in self.masters[m].targets() {
@@ -99,10 +100,10 @@ impl Core {
         }
     }
 
-    /// SENTINEL SET vip: the virtual IPs of a master, all of them.
+    /// SENTINEL SET vip: replaces all virtual IPs of a master.
     ///
     /// # Errors
-    /// Why not.
+    /// The reason why the list is refused.
     pub(super) fn set_virtual_ips(&mut self, m: usize, list: &str, now: Ms) -> Result<(), String> {
         let mut ips = Vec::new();
         for word in list.split_whitespace() {
@@ -129,14 +130,14 @@ impl Core {
     }
 }
 
-/// A virtual IP as a directive gives it.
+/// Parses a virtual IP from a directive.
 pub(super) fn parse(word: &str) -> Result<IpAddr, String> {
     word.parse().map_err(|_| {
         format!("Invalid virtual IP '{word}': it has to be an IPv4 or IPv6 address without a prefix length.")
     })
 }
 
-/// Why an address cannot be the virtual IP of two masters.
+/// The error for an address that is already another master's virtual IP.
 pub(super) fn belongs_to(ip: IpAddr, owner: &str) -> String {
     format!("{ip} is a virtual IP of '{owner}' already.")
 }

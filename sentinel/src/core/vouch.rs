@@ -1,11 +1,11 @@
 //! For which address this Sentinel vouches, to the agents of virtual IPs (`SENTINEL VOUCH`).
 //!
-//! An agent holds the address of a master only while a majority of the Sentinels vouches for its node, and each proof of
-//! that is worth a lease, counted from before the first question was sent. Who takes the address over has to know that
-//! no other can hold it any more. So every answer says how long ago this Sentinel last vouched for any *other*
-//! address of the same master. Any two majorities share a Sentinel; if all of the new owner's majority last vouched for another
-//! longer ago than a lease, every proof that another may have had is over, and a new one would need the consent
-//! of a Sentinel that from now on names the new owner in its figure.
+//! An agent holds the address of a master only while a majority of the Sentinels vouches for its node, and each proof
+//! of that is worth a lease, counted from before the first question was sent. An agent that takes the address over has
+//! to know that no other can hold it any more. So every answer says how long ago this Sentinel last vouched for any
+//! *other* address of the same master. Any two majorities share a Sentinel; if all of the new owner's majority last
+//! vouched for another longer ago than a lease, every proof that another may have had is over, and a new one would need
+//! the consent of a Sentinel that from now on names the new owner in its figure.
 //!
 //! What agents rely on is two things.
 //!
@@ -41,25 +41,26 @@ use super::model::{Addr, FailoverState, Master};
 use super::timers::Ms;
 use super::{ClientId, Core};
 
-/// How many addresses of a master are remembered one by one. Only what a Sentinel named as the master becomes one.
+/// The number of a master's addresses that are remembered individually. Only an address that a Sentinel named as the
+/// master becomes one.
 const REMEMBERED: usize = 8;
 
 /// When a Sentinel last vouched for which address of a master.
 #[derive(Debug)]
 pub struct Vouched {
-    /// One for each address, and no more than [`REMEMBERED`].
+    /// The last vouch for each address, at most [`REMEMBERED`].
     latest: Vec<Vouch>,
-    /// When this memory began; later if something that came after had to be forgotten.
+    /// The start of this record, or the time of the latest vouch that had to be dropped from it.
     since: Ms,
 }
 
-/// The last time for one address.
+/// The last vouch for one address.
 #[derive(Debug)]
 struct Vouch {
     ip: String,
     port: u16,
     at: Ms,
-    /// Who asked.
+    /// The client that asked.
     client: ClientId,
 }
 
@@ -70,25 +71,25 @@ impl Vouch {
 }
 
 impl Vouched {
-    /// Nothing is remembered of the time before `now`.
+    /// An empty record that knows nothing of the time before `now`.
     pub fn new(now: Ms) -> Self {
         Vouched { latest: Vec::new(), since: now }
     }
 
-    /// Remembers that we vouch for `addr` now. How long ago we did so for another, in milliseconds.
+    /// Records that we vouch for `addr` now. Returns the milliseconds since we did so for another address.
     fn note(&mut self, addr: &Addr, client: ClientId, now: Ms) -> Ms {
         self.latest.retain(|vouch| !vouch.is_for(addr));
         let other_at = self.latest.iter().map(|vouch| vouch.at).fold(self.since, Ms::max);
         if self.latest.len() == REMEMBERED {
-            // The oldest comes first, as each new one goes to the end.
+            // The oldest vouch is first, since each new one is appended.
             self.since = self.since.max(self.latest.remove(0).at);
         }
         self.latest.push(Vouch { ip: addr.ip.clone(), port: addr.port, at: now, client });
         now.saturating_sub(other_at + 1)
     }
 
-    /// Who asked holds nothing any more by what it was told. It must have told so over the connection over which we
-    /// vouched last: on an older one this may have been under way for long, and the host may hold again since.
+    /// Forgets the vouch for a host that has released the address. The release must come over the connection on which
+    /// we last vouched: on an older one it may have been delayed, and the host may hold the address again.
     fn release(&mut self, host: &str, port: u16, client: ClientId) {
         self.latest.retain(|vouch| {
             vouch.client != client || vouch.port != port || !same_ip(&vouch.ip, host) && vouch.ip != host
@@ -98,10 +99,10 @@ impl Vouched {
 
 impl Core {
     /// Vouches for `host` (an IP, or the name under which the master is known) and `port` as the address of the master.
-    /// For how many milliseconds we have not done so for another address of it.
+    /// Returns the milliseconds since we did so for another of its addresses.
     ///
     /// # Errors
-    /// Why not: a word for programs, what belongs to it, and a sentence for people.
+    /// The reason for refusing: a code for programs, its detail, and a sentence for people.
     pub(super) fn vouch(
         &mut self,
         m: usize,
@@ -141,7 +142,7 @@ fn promotion_is_out(master: &Master) -> bool {
     master.failover.as_ref().is_some_and(|f| f.sent && f.state < FailoverState::ReconfSlaves)
 }
 
-/// As instances are compared, and by the address where it has several spellings.
+/// Whether `host` and `port` denote `addr`, compared as for instances, and allowing for other spellings of an IP.
 fn denotes(addr: &Addr, host: &str, port: u16) -> bool {
     addr.is(host, port) || (addr.port == port && same_ip(&addr.ip, host))
 }
@@ -216,7 +217,7 @@ mod tests {
         fn the_figure_is_never_more_than_the_truth(
             steps in prop::collection::vec((0u8..12, 0u64..1000, prop::bool::weighted(0.1), any::<bool>()), 1..90)
         ) {
-            // In microseconds, while the Sentinel's clock counts whole milliseconds.
+            // True time runs in microseconds, while the Sentinel's clock counts whole milliseconds.
             let mut now_us = 1_000_000_u64;
             let mut vouched = Vouched::new(now_us / 1000);
             let mut said: Vec<(u8, u64)> = Vec::new();

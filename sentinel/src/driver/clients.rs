@@ -16,10 +16,10 @@ use super::settings::{OutputLimit, Settings};
 use crate::core::ClientId;
 use crate::core::timers::Ms;
 
-/// How often idle clients, and those that have not read for too long, are looked for.
+/// The interval of the check for idle clients, and for those that have not read for too long.
 const CHECK_MS: Ms = 1000;
 
-/// What a client from elsewhere is told in protected mode.
+/// The error that a remote client gets in protected mode.
 const PROTECTED: &[u8] = b"-DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the default user. In this mode connections are only accepted from the loopback interface. To let others connect, set 'protected-mode no' or a password ('requirepass', or an ACL user) in the configuration file of this Sentinel, and restart it.\r\n";
 
 /// A client.
@@ -31,7 +31,7 @@ pub(crate) struct Client {
     pub(crate) library: Option<Box<Library>>,
     pub(crate) protocol: Protocol,
     pub(crate) authenticated: bool,
-    /// The user it is logged in as, with the rules in force.
+    /// The user that the client is logged in as, with the rules in force.
     pub(crate) user: Arc<User>,
     pub(crate) no_evict: bool,
     pub(crate) reply_mode: ReplyMode,
@@ -42,17 +42,17 @@ pub(crate) struct Client {
     pub(crate) last_command: Option<&'static CommandSpec>,
     pub(super) tracking: Tracking,
     pub(crate) connection: Connection,
-    /// Since when more waits for it than its soft limit allows.
+    /// The time since which the client's output buffer has exceeded its soft limit.
     over_limit_since: Option<Ms>,
 }
 
 impl Client {
-    /// How many channels and patterns it listens to.
+    /// The number of channels and patterns that the client subscribes to.
     pub(crate) fn subscriptions(&self) -> usize {
         self.channels.len() + self.patterns.len()
     }
 
-    /// Drops the client if too much waits for it, or more than its soft limit for too long.
+    /// Drops the client if its output buffer exceeds the hard limit, or the soft limit for too long.
     fn enforce(&mut self, limit: OutputLimit, now: Ms) {
         let waiting = self.connection.unsent();
         let over = |limit: usize| limit != 0 && waiting > limit;
@@ -78,12 +78,12 @@ pub(crate) struct Clients {
     pub(super) prefixes: Listeners,
     /// The clients that have tracking on.
     pub(super) tracking: BTreeSet<ClientId>,
-    /// The clients for which more waits than their soft limit allows.
+    /// The clients whose output buffer exceeds their soft limit.
     over_limit: BTreeSet<ClientId>,
     most: usize,
     normal_limit: OutputLimit,
     pubsub_limit: OutputLimit,
-    /// Idle longer than this, a client is dropped; 0: never.
+    /// The idle time after which a client is dropped; 0: never.
     timeout_ms: Ms,
     checked_at: Ms,
     protected_mode: bool,
@@ -121,8 +121,8 @@ impl Clients {
         if has_work { self.checked_at + CHECK_MS } else { Ms::MAX }
     }
 
-    /// Drops those who asked nothing for too long (subscribers may be silent), and those for whom more than their
-    /// soft limit has waited for too long, whether or not more is sent to them.
+    /// Drops clients that have been idle for too long (subscribers may be silent), and those whose output buffer has
+    /// exceeded the soft limit for too long, whether or not more is sent to them.
     pub(crate) fn check(&mut self, now: Ms) {
         self.checked_at = now;
         for id in self.over_limit.clone() {
@@ -139,7 +139,7 @@ impl Clients {
         }
     }
 
-    /// Takes a client in as the default user, or turns it away when there are too many.
+    /// Adds a client as the default user, or turns it away when there are too many.
     pub(crate) fn add(&mut self, new: NewClient, user: &Arc<User>, now: Ms) {
         let refusal: Option<&[u8]> = if self.all.len() >= self.most {
             Some(b"-ERR max number of clients reached\r\n")
@@ -240,7 +240,7 @@ impl Clients {
         }
     }
 
-    /// As [`Clients::finish_request`], whatever replies the client wants.
+    /// As [`Clients::finish_request`], but ignores CLIENT REPLY.
     pub(crate) fn finish_push(&mut self, id: ClientId, bytes: &[u8], now: Ms) {
         let Some(client) = self.all.get(&id) else { return };
         client.connection.next_request();
@@ -258,7 +258,7 @@ impl Clients {
         }
     }
 
-    /// Hands an event to everybody who listens to its channel or to a pattern that matches it.
+    /// Sends an event to every client subscribed to its channel or to a pattern that matches it.
     pub(crate) fn publish(&mut self, channel: &str, message: &str, now: Ms) {
         let (channel, message) = (channel.as_bytes(), message.as_bytes());
         let mut hearers: Vec<(ClientId, Option<Vec<u8>>)> =

@@ -81,7 +81,7 @@ pub(super) fn find(words: &[&[u8]]) -> Option<&'static CommandSpec> {
 /// `rename-command`: commands that go by another name, or by none.
 #[derive(Debug, Default)]
 pub(crate) struct Renames {
-    /// By their own names in lower case; an empty name removes the command.
+    /// The new names, by original name in lower case; an empty name removes the command.
     new_names: HashMap<String, String>,
 }
 
@@ -100,7 +100,7 @@ impl Renames {
         Ok(())
     }
 
-    /// The own name of the command that goes by `name`, if there is one.
+    /// The original name of the command that is called `name`, if there is one.
     pub(super) fn original<'a>(&'a self, name: &str) -> Option<&'a str> {
         let renamed =
             self.new_names.iter().find(|(_, new)| !new.is_empty() && new.eq_ignore_ascii_case(name));

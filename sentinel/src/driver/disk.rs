@@ -1,4 +1,4 @@
-//! The disk that holds the state: a look at it now and then, and what operators are told.
+//! The disk that holds the state: a periodic check, and what operators are told.
 //!
 //! A Sentinel that cannot write cannot vote. That has to be known before a master dies, and a Sentinel without news
 //! may have nothing to write for months.
@@ -10,10 +10,10 @@ use redoubt_wire::log;
 use super::state_file::{Saved, StateFile};
 use super::{Event, Events};
 
-/// How often the disk is tried.
+/// The interval between checks of the disk.
 const INTERVAL: Duration = Duration::from_secs(30);
 
-/// What is known of the disk, and what of it was said.
+/// The disk's known state, and what has been logged about it.
 #[derive(Debug, Default)]
 pub(super) struct Disk {
     full: bool,
@@ -21,7 +21,7 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    /// How saving the state goes, as INFO shows it. `fails`: the last write did.
+    /// The status of saving the state, as INFO shows it. `fails` is whether the last write failed.
     pub(super) fn status(&self, fails: bool) -> &'static str {
         match (fails, self.full) {
             (true, _) => "err",
@@ -30,7 +30,7 @@ impl Disk {
         }
     }
 
-    /// The state was saved.
+    /// Records that the state was saved.
     pub(super) fn saved(&mut self, file: &StateFile, how: &Saved) {
         self.found(file, matches!(how, Saved::FromReserve));
         let (reason, copy) = match how {
@@ -49,7 +49,7 @@ impl Disk {
         }
     }
 
-    /// The disk takes the next state, and has room for more than that or not.
+    /// Records that the disk can take the next state, and whether it is otherwise full.
     pub(super) fn found(&mut self, file: &StateFile, full: bool) {
         if full && !self.full {
             log::warning!(
@@ -62,7 +62,7 @@ impl Disk {
     }
 }
 
-/// Tries the disk for good, beginning now.
+/// Checks the disk periodically for ever, beginning now.
 pub(super) async fn watch(file: StateFile, events: Events) {
     loop {
         let tried = file.clone();

@@ -1,7 +1,7 @@
 //! INFO: the sections server, clients, stats, cpu and sentinel, with the fields of Redis 7.2.
 //!
-//! Fields about data are there too, with the figures that a server without data has: whoever reads
-//! INFO of all servers alike finds what it looks for.
+//! Fields about data are there too, with the figures that a server without data has, so that a tool that reads INFO of
+//! all servers alike finds what it looks for.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,15 +16,15 @@ use super::server::Traffic;
 use crate::core::timers::Ms;
 
 const SECTIONS: [&str; 5] = ["server", "clients", "stats", "cpu", "sentinel"];
-/// How often the totals behind rates are looked at.
+/// The interval at which the totals behind rates are sampled.
 const SAMPLE_MS: Ms = 100;
-/// The largest buffers are those of the last one to two such periods.
+/// The period for peak buffer sizes: INFO shows the largest of the last one to two periods.
 const PEAK_PERIOD_MS: Ms = 4000;
 
-/// What INFO tells of the process and its traffic.
+/// The facts that INFO reports about the process and its traffic.
 #[derive(Debug)]
 pub(crate) struct Facts {
-    /// Names this run of the program; the Sentinel's id stays the same over restarts.
+    /// The id of this run of the program; the Sentinel's id stays the same over restarts.
     run_id: String,
     listeners: Vec<String>,
     traffic: Arc<Traffic>,
@@ -38,7 +38,7 @@ impl Facts {
         Facts { run_id, listeners, traffic, rates: RateMeter::default(), sampled_at: 0 }
     }
 
-    /// Looks at the totals if that is due.
+    /// Samples the totals if that is due.
     pub(super) fn sample(&mut self, commands: u64, now: Ms) {
         if now >= self.sampled_at + SAMPLE_MS {
             if now / PEAK_PERIOD_MS != self.sampled_at / PEAK_PERIOD_MS {
@@ -109,7 +109,7 @@ fn server(driver: &Driver) -> String {
             ("lru_clock", &(since_1970.as_secs() & 0xff_ffff)),
             ("executable", &executable.display()),
             ("config_file", &driver.state_file.path().display()),
-            // Ours alone, and therefore not in the section that clients read.
+            // This field is Redoubt's own, and therefore not in the section that clients read.
             ("sentinel_state_save_status", &driver.disk.status(driver.core.fails_to_save())),
             ("io_threads_active", &0),
         ],

@@ -21,7 +21,8 @@ use crate::core::Input;
 use crate::core::link::ConnId;
 use crate::core::model::Addr;
 
-/// INFO and the answers of other Sentinels are far smaller; a peer that sends more is none of ours.
+/// The size limits for replies. INFO and the answers of other Sentinels are far smaller; a peer that sends more is
+/// neither node nor Sentinel.
 const LIMITS: ValueLimits =
     ValueLimits { max_blob_len: 16 << 20, max_line_len: 64 << 10, max_elements: 4096, max_depth: 8 };
 
@@ -30,7 +31,7 @@ struct Handle {
     task: AbortHandle,
 }
 
-/// The connections that stand or are being made.
+/// The connections that are established or being made.
 pub(crate) struct Links {
     open: HashMap<ConnId, Handle>,
     events: Events,
@@ -80,11 +81,11 @@ impl Links {
     }
 }
 
-/// What failed.
+/// The failure that ended a connection's task.
 enum Ended {
-    /// The attempt to connect.
+    /// The attempt to connect failed.
     Attempt(io::Error),
-    /// The connection.
+    /// The established connection failed.
     Connection(io::Error),
 }
 

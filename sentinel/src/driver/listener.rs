@@ -26,7 +26,7 @@ pub(crate) fn bind(settings: &Settings) -> Result<Listeners, ListenError> {
     .listen()
 }
 
-/// Accepts clients for good, in tasks of their own.
+/// Accepts clients for ever, in tasks of their own.
 pub(crate) fn accept(listeners: Listeners, terms: Terms) {
     let (ids, terms) = (Arc::new(AtomicU64::new(1)), Arc::new(terms));
     for listener in listeners.tcp {

@@ -45,16 +45,16 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use crate::core::timers::Ms;
 use crate::core::{ClientId, Core, Input, Level, Output};
 
-/// What the tasks report to the loop.
+/// An event that a task reports to the loop.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// Something for the state machine.
+    /// An input for the state machine.
     Core(Input),
     /// A client connected.
     NewClient(NewClient),
     /// A client sent a command.
     Request(ClientId, Vec<Vec<u8>>),
-    /// A client sent what is no request: the error it gets before its connection is closed.
+    /// A client sent a malformed request: the error it gets before its connection is closed.
     BadRequest(ClientId, String),
     /// A client's connection ended.
     ClientGone(ClientId),
@@ -62,13 +62,13 @@ pub(crate) enum Event {
     AclFile(acl::FileDone),
     /// The write of the state with this number ended: how it went, or why it failed.
     Saved(u64, Result<Saved, String>),
-    /// The disk was tried: whether it is full but for the room kept on it, or why it takes no state.
+    /// The result of a disk check: whether the disk is full except for the reserve, or why the state cannot be saved.
     DiskTried(Result<bool, String>),
     /// SIGTERM or SIGINT.
     Stop,
 }
 
-/// Where tasks send what happens.
+/// The channel on which tasks send events to the loop.
 pub(crate) type Events = UnboundedSender<Event>;
 
 /// The process: state machine, connections, clients.
@@ -81,7 +81,7 @@ pub(crate) struct Driver {
     settings: Settings,
     acl: Acl,
     pause: pause::Pause,
-    /// Which connections that spoke HTTP the log is told of.
+    /// Decides which connections that spoke HTTP are logged.
     http_warnings: http::Warnings,
     facts: info::Facts,
     service: Service,
@@ -141,7 +141,7 @@ impl Driver {
         CLOCK_START_MS + self.started.elapsed().as_millis() as Ms
     }
 
-    /// Runs until told to end; the exit code.
+    /// Runs until told to stop. Returns the exit code.
     pub(crate) async fn run(mut self, mut queue: UnboundedReceiver<Event>) -> i32 {
         self.carry_out();
         self.service.ready(&self.core.status());

@@ -1,4 +1,4 @@
-//! CLIENT PAUSE: commands that wait for its end.
+//! CLIENT PAUSE: the commands that wait until it ends.
 
 use std::collections::VecDeque;
 
@@ -11,13 +11,13 @@ use crate::core::timers::Ms;
 #[derive(Debug, Default)]
 pub(super) struct Pause {
     until: Option<Ms>,
-    /// It holds all commands back, not only what writes or publishes.
+    /// Whether the pause holds back all commands, not only those that write or publish.
     all: bool,
     held: VecDeque<(ClientId, Vec<Vec<u8>>)>,
 }
 
 impl Pause {
-    /// Begins a pause. One that goes on is never shortened or weakened by it.
+    /// Begins a pause. A pause already in force is never shortened or weakened.
     pub(super) fn begin(&mut self, until: Ms, all: bool, now: Ms) {
         let old = self.until.filter(|old| *old > now);
         self.all = all || (old.is_some() && self.all);
@@ -30,7 +30,7 @@ impl Pause {
         self.until.is_some_and(|until| now < until) && (self.all || writes)
     }
 
-    /// Has a command wait.
+    /// Holds a command back until the pause ends.
     pub(super) fn hold(&mut self, client: ClientId, argv: Vec<Vec<u8>>) {
         self.held.push_back((client, argv));
     }
@@ -40,12 +40,12 @@ impl Pause {
         self.held.len()
     }
 
-    /// When it ends by itself.
+    /// The time at which the pause ends by itself.
     pub(super) fn due(&self) -> Ms {
         self.until.unwrap_or(Ms::MAX)
     }
 
-    /// Ends it; what waited can be carried out now.
+    /// Ends the pause, and returns the commands that can now be carried out.
     pub(super) fn end(&mut self) -> VecDeque<(ClientId, Vec<Vec<u8>>)> {
         self.until = None;
         std::mem::take(&mut self.held)

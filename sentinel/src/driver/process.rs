@@ -21,9 +21,9 @@ use tokio::process::Command;
 use super::{Event, Events, script_output};
 use crate::core::{Input, JobId, ScriptEnd};
 
-/// What a script that cannot be executed counts as: no success, and no use in trying again.
+/// The exit code assigned to a script that cannot be executed: a failure that is not retried.
 const NOT_EXECUTED: i32 = 2;
-/// What a service manager hands to this process and no other: readiness, watchdog, sockets.
+/// The environment variables that a service manager gives to this process alone: readiness, watchdog, sockets.
 const OURS_ALONE: [&str; 6] =
     ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC", "LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES"];
 
@@ -77,7 +77,7 @@ impl Scripts {
             let status = tokio::select! {
                 status = child.wait() => status,
                 Ok(()) = &mut killed => {
-                    // The process is ours until it is waited for, so its id, which is its group's, is its own.
+                    // The pid, which is also the group id, cannot be reused until we wait for the process.
                     let _ = killpg(Pid::from_raw(pid as i32), Signal::SIGKILL);
                     child.wait().await
                 }

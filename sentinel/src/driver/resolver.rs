@@ -10,13 +10,13 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
-/// Names that are looked up at a time.
+/// The maximum number of names looked up at a time.
 const MAX_THREADS: usize = 16;
 
-/// The way from a name to an address.
+/// A function that resolves a name to an address.
 type LookUp = fn(&str) -> io::Result<IpAddr>;
 
-/// Where a name and its address are reported.
+/// A callback that receives a name and its address.
 type Report = Arc<dyn Fn(String, Option<String>) + Send + Sync>;
 
 /// Takes names and reports their addresses.
@@ -56,7 +56,7 @@ impl Resolver {
         });
         match thread {
             Ok(_) => work.threads += 1,
-            // Those that run will take it; without any, it has no address for now.
+            // The running threads will take the name. If there are none, it has no address for now.
             Err(_) if work.threads > 0 => {}
             Err(_) => work.queue.drain(..).for_each(|host| (self.report)(host, None)),
         }

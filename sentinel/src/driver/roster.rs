@@ -12,7 +12,7 @@ use crate::core::ClientId;
 #[derive(Debug, Default)]
 pub(crate) struct Roster {
     by_id: BTreeMap<ClientId, Client>,
-    /// How many clients were looked at so far.
+    /// The number of clients visited so far.
     #[cfg(test)]
     pub(super) visits: std::cell::Cell<usize>,
 }

@@ -9,9 +9,9 @@ use std::time::Duration;
 use redoubt_wire::log::{Level, notice, warning};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// Bytes of a line that are logged.
+/// The maximum number of bytes logged of one line.
 const MAX_LINE: usize = 512;
-/// Lines that are logged of one run.
+/// The maximum number of lines logged of one run.
 const MAX_LINES: usize = 64;
 /// The pause after a full read: some megabytes a second are read at most.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -45,7 +45,7 @@ async fn read_lines(mut from: impl AsyncRead + Unpin, mut told: impl FnMut(&str)
 /// The line that is being put together, and how many there were.
 struct Lines {
     line: Vec<u8>,
-    /// More came of this line than is kept.
+    /// Whether the current line was truncated.
     cut: bool,
     told: usize,
 }

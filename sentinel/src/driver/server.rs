@@ -24,11 +24,11 @@ use crate::core::ClientId;
 /// The longest request that makes sense here: no command takes large values.
 const LIMITS: Limits =
     Limits { max_bulk_len: 1 << 20, max_multibulk: 1024, max_inline: 64 * 1024, authenticated: true };
-/// Requests of a client wait while more than this waits to be sent to it.
+/// The amount of unsent output above which a client's requests wait.
 const MOST_UNSENT: usize = 1 << 20;
-/// How long the last replies may take to a client that sends nothing more.
+/// The time allowed for delivering the last replies to a client that sends nothing more.
 const FAREWELL: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 10 });
-/// How long a client that we end may go on sending before its connection is reset.
+/// How long a client that we close may go on sending before its connection is reset.
 const LINGER: Duration = Duration::from_millis(200);
 
 /// A connection, as the tasks around it share it.
@@ -56,7 +56,7 @@ impl Unsent {
         self.fewer.notify_one();
     }
 
-    /// Waits until no more than `limit` are left.
+    /// Waits until no more than `limit` bytes are unsent.
     async fn below(&self, limit: usize) {
         while self.bytes.load(Ordering::Relaxed) > limit {
             self.fewer.notified().await;
@@ -64,7 +64,7 @@ impl Unsent {
     }
 }
 
-/// What went over all connections of clients so far.
+/// The traffic counters of all client connections.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     /// Bytes received.
@@ -75,9 +75,9 @@ pub(crate) struct Traffic {
     pub(super) reads: AtomicU64,
     /// System calls that sent something.
     pub(super) writes: AtomicU64,
-    /// The most bytes of one client that waited to become requests.
+    /// The peak size of one client's input buffer.
     pub(super) input_peak: Peak,
-    /// The most bytes that waited to be sent to one client.
+    /// The peak size of one client's output buffer.
     pub(super) output_peak: Peak,
 }
 
@@ -117,7 +117,7 @@ impl Connection {
         self.unsent.bytes.load(Ordering::Relaxed)
     }
 
-    /// Says whether the client is logged in, or need not be: others may send small requests only.
+    /// Sets whether the client is logged in, or need not be. Other clients may send only small requests.
     pub(crate) fn set_may_command(&self, may: bool) {
         self.may_command.store(may, Ordering::Relaxed);
     }
@@ -139,17 +139,17 @@ impl Connection {
     }
 }
 
-/// Where a client comes from.
+/// The origin of a client's connection.
 #[derive(Debug)]
 pub(crate) struct Remote {
-    /// Its address, `ip:port` or `path:0`.
+    /// The client's address, `ip:port` or `path:0`.
     pub(crate) addr: String,
-    /// The address of ours that it connected to.
+    /// The local address that the client connected to.
     pub(crate) laddr: String,
-    /// The number of its socket.
+    /// The socket's file descriptor.
     pub(crate) fd: i32,
     pub(crate) is_unix: bool,
-    /// It is on this machine.
+    /// Whether the client is on this machine.
     pub(crate) is_local: bool,
 }
 
@@ -161,12 +161,12 @@ pub(crate) struct NewClient {
     pub(crate) connection: Connection,
 }
 
-/// What all clients' connections have in common.
+/// The settings and state that all client connections share.
 #[derive(Debug)]
 pub(crate) struct Terms {
     /// Seconds until a silent client is probed; 0: never.
     pub(crate) keepalive_s: u64,
-    /// The most bytes that may wait to become requests (`client-query-buffer-limit`).
+    /// The maximum size of a client's input buffer (`client-query-buffer-limit`).
     pub(crate) query_limit: usize,
     pub(crate) traffic: Arc<Traffic>,
     pub(crate) events: Events,
@@ -191,14 +191,14 @@ where
     let closing = Arc::new(Notify::new());
     let (last, waiting, to_all, end) = (outgoing.clone(), unsent.clone(), terms.clone(), closing.clone());
     let task = tokio::spawn(async move {
-        // Dropped also when the task is aborted, so that the loop always hears of the end.
+        // This guard is dropped also when the task is aborted, so that the loop is always notified of the end.
         let _gone = Gone { id, events: to_all.events.clone() };
         let (mut reader, mut writer) = tokio::io::split(stream);
         {
             let mut writing = pin!(write(&mut writer, queue, &waiting, &to_all.traffic));
             tokio::select! {
                 () = requests.read(&mut reader) => {
-                    // All that arrived is carried out. Its last reply may still be on its way.
+                    // All requests that arrived have been carried out. The last reply may still be on its way.
                     drop(last.send(None));
                     drop(timeout(FAREWELL, writing).await);
                     return;
@@ -233,7 +233,7 @@ impl Drop for Gone {
     }
 }
 
-/// Reads until the other end has nothing more to say.
+/// Reads and discards input until the other end closes.
 async fn discard(reader: &mut (impl AsyncRead + Unpin)) -> bool {
     let mut piece = [0; 4096];
     while reader.read(&mut piece).await.is_ok_and(|len| len > 0) {}
@@ -252,12 +252,13 @@ struct Requests {
 }
 
 impl Requests {
-    /// Returns when the input has ended and everything in it has been answered, or when the client has to go.
+    /// Reads requests. Returns when the input has ended and all of it has been answered, or when the client must be
+    /// closed.
     async fn read(&self, reader: &mut (impl AsyncRead + Unpin)) {
         let mut parser = RequestParser::new();
         let mut buf: Vec<u8> = Vec::with_capacity(4096);
         let mut start = 0;
-        // Until the loop has taken the client in, it is not known what it may send.
+        // Wait until the loop has registered the client: only then is it known what the client may send.
         self.answered.notified().await;
         loop {
             let limits = Limits { authenticated: self.may_command.load(Ordering::Relaxed), ..LIMITS };
@@ -321,7 +322,7 @@ async fn write(
 mod tests {
     use super::*;
 
-    /// A client whose first request may come, and what the loop hears of it.
+    /// A client that may send its first request, and the events that the loop receives from it.
     async fn client(
         ours: tokio::io::DuplexStream,
         query_limit: usize,
@@ -338,7 +339,7 @@ mod tests {
     #[tokio::test]
     async fn the_first_request_waits_until_it_is_known_what_the_client_may_send() {
         let (mut other_end, ours) = tokio::io::duplex(1024);
-        // More words than a client may send that is not logged in.
+        // More arguments than a client may send before it logs in.
         other_end.write_all(format!("*12\r\n{}", "$1\r\nx\r\n".repeat(12)).as_bytes()).await.unwrap();
         let (connection, mut heard) = client(ours, usize::MAX).await;
         // The loop is busy with something else, and the bytes are there.
@@ -409,7 +410,7 @@ mod tests {
         let (connection, mut heard) = client(ours, usize::MAX).await;
         connection.next_request();
         assert!(matches!(heard.recv().await, Some(Event::Request(..))));
-        // There is no room for this, and none for the error.
+        // The pipe has no room for these bytes, and none for the error after them.
         connection.send(&[b'x'; 100]);
         connection.next_request();
         let Some(Event::BadRequest(_, error)) = heard.recv().await else { panic!("it is no request") };

@@ -15,11 +15,11 @@ use super::{Driver, info};
 use crate::core::timers::Ms;
 use crate::core::{ClientId, Input};
 
-/// What follows a command that is answered here.
+/// The next action after a command that the driver answers itself.
 pub(super) enum Then {
     /// The reply goes out.
     Reply(Reply),
-    /// As a reply, but CLIENT REPLY does not hold it back.
+    /// Like `Reply`, but CLIENT REPLY does not suppress it.
     Push(Reply),
     /// The reply goes out and the connection is closed.
     Close(Reply),
@@ -40,7 +40,7 @@ impl Driver {
         self.carry_out_request(id, argv, now);
     }
 
-    /// Carries out what a pause has held back.
+    /// Carries out the commands that a pause has held back.
     pub(super) fn end_pause(&mut self, now: Ms) {
         for (id, argv) in self.pause.end() {
             self.carry_out_request(id, argv, now);
@@ -53,7 +53,7 @@ impl Driver {
         let admitted = admit(client, &argv, &self.settings.renames, &mut self.acl, now);
         let spec = match admitted {
             Ok(spec) => spec,
-            // What follows is no command, but for what a web page may have put there to be taken for one.
+            // The rest of an HTTP request holds no commands, except those that a web page may have planted.
             Err(_) if is_http(&argv[0]) => {
                 if let Some(line) = self.http_warnings.line(&client.remote.addr, now) {
                     redoubt_wire::log::warning!("{line}");
@@ -69,13 +69,13 @@ impl Driver {
         if self.pause.holds(spec, now) {
             return self.pause.hold(id, argv);
         }
-        // CLIENT CACHING speaks of the command that comes next.
+        // CLIENT CACHING applies only to the next command.
         if spec.parent != Some("client") {
             client.tracking.end_caching();
         }
         match spec.parent.unwrap_or(spec.name) {
             name @ ("sentinel" | "publish" | "role") => {
-                // It may go by another name here.
+                // The command may have been renamed, so pass on its original name.
                 let argv =
                     std::iter::once(name.as_bytes().to_vec()).chain(argv.into_iter().skip(1)).collect();
                 self.core.handle(now, Input::Command { client: id, argv, protocol });
@@ -182,10 +182,10 @@ impl Driver {
     }
 }
 
-/// The command that a client may now call with these words.
+/// The command that these arguments call, if the client may call it now.
 ///
 /// # Errors
-/// The error that it gets instead, in Redis's order: clients see which comes first.
+/// The error that the client gets instead, in Redis's order: clients see which comes first.
 fn admit(
     client: &mut Client,
     argv: &[Vec<u8>],

@@ -1,11 +1,11 @@
-//! When the loop tells systemd that it comes round, and what the Sentinel is about: often enough for the watchdog,
-//! and at once when something happened that an operator should see.
+//! When the loop tells systemd that it is alive, and the Sentinel's status: often enough for the watchdog, and at once
+//! when something happened that an operator should see.
 
 use redoubt_wire::service::Service;
 
 use crate::core::timers::Ms;
 
-/// The time of the next beat.
+/// The schedule of watchdog notifications to systemd.
 #[derive(Debug)]
 pub(super) struct Watchdog {
     interval_ms: Option<Ms>,
@@ -13,23 +13,23 @@ pub(super) struct Watchdog {
 }
 
 impl Watchdog {
-    /// One that beats as often as `service` asks for, if anybody listens to it.
+    /// A schedule with the interval that `service` asks for; it never fires if no service manager listens.
     pub(super) fn new(service: &Service, now: Ms) -> Self {
         let interval_ms = service.watchdog_interval().map(|watchdog| (watchdog.as_millis() as Ms).max(1));
         Watchdog { interval_ms, due: if interval_ms.is_some() { now } else { Ms::MAX } }
     }
 
-    /// When it beats.
+    /// The time of the next notification.
     pub(super) fn due(&self) -> Ms {
         self.due
     }
 
-    /// Has it beat as soon as the loop comes round.
+    /// Makes the next notification due at the loop's next iteration.
     pub(super) fn hasten(&mut self, now: Ms) {
         self.due = self.due.min(if self.interval_ms.is_some() { now } else { Ms::MAX });
     }
 
-    /// Whether it beats now.
+    /// Whether a notification is to be sent now.
     pub(super) fn beats(&mut self, now: Ms) -> bool {
         match self.interval_ms {
             Some(interval) if self.due <= now => {

@@ -90,7 +90,7 @@ fn what_a_released_version_stored_is_all_known() {
             assert_eq!(texts(&say("SENTINEL CONFIG GET resolve-hostnames"))[1], "yes");
             assert_eq!(texts(&say("SENTINEL CONFIG GET announce-hostnames"))[1], "yes");
         }
-        // Writing it again loses nothing: epochs, passwords, other names of commands.
+        // Rewriting the file loses nothing: epochs, passwords, renamed commands.
         assert_eq!(text(&say("SENTINEL FLUSHCONFIG")), "OK");
         let new = fs::read_to_string(&file).unwrap();
         for line in old.lines().map(str::trim) {
@@ -134,7 +134,7 @@ fn a_rewritten_file_has_the_lines_that_guides_speak_of() {
     let port = free_port();
     let options =
         ["--sentinel", "announce-ip", "10.0.0.7", "--sentinel", "monitor", "m", "127.0.0.1", "1", "2"];
-    // The second start says again what the file remembers since the first.
+    // The second start repeats options that the file has held since the first.
     for _ in 0..2 {
         let (_process, mut client) = start(&file, port, &options, None);
         assert_eq!(texts(&client.ask(&["SENTINEL", "CONFIG", "GET", "announce-ip"]).unwrap())[1], "10.0.0.7");
@@ -228,8 +228,8 @@ fn what_is_no_regular_file_is_refused_and_stays() {
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
 }
 
-/// Runs a shell script in a machine of its own, as far as mounts and the network go; its output. `$0` is the
-/// Sentinel, `$1` an empty folder.
+/// Runs a shell script in its own mount and network namespaces, and returns its output. `$0` is the Sentinel, `$1` an
+/// empty folder.
 fn in_namespace(script: &str) -> String {
     let folder = tempfile::tempdir().unwrap();
     let prepared = format!(

@@ -101,13 +101,13 @@ fn commands_of_connections_answer_as_in_redis() {
     assert_eq!(text(&say("PING")), "PONG");
 }
 
-/// Sends text on a connection of its own and ends the input; all that comes back.
+/// Sends text on a new connection and ends the input. Returns everything that comes back.
 fn exchange(port: u16, text: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream.write_all(text.as_bytes()).unwrap();
     stream.shutdown(Shutdown::Write).unwrap();
     let mut replies = Vec::new();
-    // A connection that is reset has said all that it will.
+    // After a reset nothing more will come, so the error is ignored.
     let _ = stream.read_to_end(&mut replies);
     String::from_utf8(replies).unwrap()
 }
@@ -168,14 +168,14 @@ fn a_pause_holds_commands_back_until_it_ends() {
     assert_eq!(text(&paused.receive().unwrap()), refused);
     assert_eq!(text(&paused.receive().unwrap()), "PONG");
 
-    // Of all commands, so that it can only end by itself.
+    // Pause all commands, so that the pause can only end by itself.
     let before = std::time::Instant::now();
     assert_eq!(text(&pausing.ask(&["CLIENT", "PAUSE", "200"]).unwrap()), "OK");
     assert_eq!(text(&pausing.ask(&["PING"]).unwrap()), "PONG");
     assert!(before.elapsed().as_millis() >= 200, "{:?}", before.elapsed());
 }
 
-/// In a network of its own, whose loopback interface has an address from outside 127/8.
+/// Runs in its own network, whose loopback interface has an address from outside 127/8.
 #[test]
 fn with_netns_and_redis_cli_protected_mode_turns_away_who_comes_from_elsewhere() {
     let dir = tempfile::tempdir().unwrap();

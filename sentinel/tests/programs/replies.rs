@@ -1,7 +1,7 @@
 //! The same commands to redis-sentinel and to ours, in both protocols: the same replies, byte for byte.
 //!
-//! What Redis 7.2 answers otherwise than the 7.0 that distributions have is left out, and so is what
-//! tells of the process itself.
+//! Left out are the commands that Redis 7.2 answers differently from the 7.0 that distributions have, and those that
+//! describe the process itself.
 
 use std::fs;
 
@@ -11,7 +11,7 @@ use crate::support::{Client, OURS, Process, ask, free_port, wait_for};
 
 const REAL: &str = "redis-sentinel";
 
-/// One command a line; words are split at blanks, `""` is an empty one.
+/// One command a line; arguments are split at spaces, and `""` is an empty one.
 const COMMANDS: &str = r#"
 PING
 PING a
@@ -279,7 +279,7 @@ fn with_redis_server_the_replies_are_those_of_redis_sentinel() {
             let words: Vec<&str> =
                 line.split(' ').map(|word| if word == "\"\"" { "" } else { word }).collect();
             let [theirs, ours] = clients.each_mut().map(|client| client.ask(&words));
-            // A subscriber of the old protocol may not ask for this; with the new one it tells of the process.
+            // A RESP2 subscriber may not call CLIENT LIST; with RESP3 the reply describes the process.
             let of_the_process = line == "CLIENT LIST" && protocol == "3";
             assert!(
                 ours.is_some() && (theirs == ours || of_the_process),

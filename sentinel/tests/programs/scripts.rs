@@ -64,7 +64,7 @@ impl Stage {
 }
 
 fn write_script(path: &Path, text: &str) {
-    // By renaming, so that nobody finds it open to write.
+    // Replace the script by renaming, so that it is never open for writing when it is executed.
     let new = path.with_extension("new");
     fs::write(&new, text).unwrap();
     fs::set_permissions(&new, fs::Permissions::from_mode(0o755)).unwrap();
@@ -104,7 +104,7 @@ fn a_script_has_its_words_and_environment_and_nothing_of_ours() {
     assert_eq!(group[1], group[3], "it leads a process group");
     assert_eq!(line("SigBlk").split_whitespace().nth(1), Some("0000000000000000"));
     let fds: Vec<String> = out.lines().filter(|l| l.starts_with("fd ")).map(str::to_string).collect();
-    // What whoever runs this test hands down to all is not the Sentinel's.
+    // Descriptors inherited from the test runner are not the Sentinel's.
     let inherited = |number: &str, target: &str| {
         fs::read_link(format!("/proc/self/fd/{number}")).is_ok_and(|to| to.as_os_str() == target)
     };
@@ -178,13 +178,13 @@ fn at_the_limit_the_whole_process_group_is_ended() {
     assert!(pids.iter().all(|pid| is_alive(pid)), "both run before the limit");
     wait_for("their end", || !pids.iter().any(|pid| is_alive(pid)));
     stage.wait_for_text("log", "-script-timeout");
-    // Killed: it is to be tried again.
+    // The killed script is queued for a retry.
     let pending = ask(stage.sentinel.port, "SENTINEL PENDING-SCRIPTS").unwrap();
     let job = &pending.as_slice().unwrap()[0];
     assert_eq!((field(job, "flags"), field(job, "retry-num")), ("scheduled".into(), "1".into()));
 }
 
-/// A zombie is none that runs.
+/// Whether a process is running; a zombie is not.
 fn is_alive(pid: &str) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit(") ").next().is_some_and(|rest| !rest.is_empty() && !rest.starts_with('Z'))
@@ -208,7 +208,7 @@ fn what_a_script_leaves_behind_lives_on_and_may_write() {
 
 #[test]
 fn the_queue_outlives_the_process_however_it_ends() {
-    // Fails until it may not, and notes the event of each attempt.
+    // The script fails until the file `may` exists, and notes the event of each attempt.
     let script = r#"
         case "$1 $2" in "+set "*" quorum 3") ;; *) exit 0 ;; esac
         echo "$SENTINEL_EVENT_ID" >>$D/attempts

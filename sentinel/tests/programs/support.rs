@@ -1,5 +1,5 @@
-//! Deployments of real processes for the tests: data nodes and Sentinels on free ports, in a folder
-//! that goes with them.
+//! Deployments of real processes for the tests: data nodes and Sentinels on free ports, in a folder that is removed
+//! with them.
 
 use std::fs;
 use std::net::TcpListener;
@@ -200,7 +200,7 @@ impl Deployment {
         }
     }
 
-    /// The port that a Sentinel tells clients.
+    /// The master's port as a Sentinel reports it to clients.
     pub fn told(&self, s: usize) -> Option<u16> {
         let addr = ask(self.sentinels[s].port, "SENTINEL GET-MASTER-ADDR-BY-NAME m")?;
         texts(&addr).get(1)?.parse().ok()

@@ -89,7 +89,7 @@ async fn a_replica_that_syncs_each_write_joins_only_when_a_kill_would_not_cost_i
     let mut deployment = deployment("appendonly yes\nappendfsync always").await;
     let [master, replica] = &mut deployment.nodes[..] else { unreachable!() };
     answers(master, "EVAL for\ti=1,200\tdo\tredis.call('set',i,i)end 0", "").await;
-    // Its next base takes 20 s, or until the delay is taken back. A write of its own makes it copy everything.
+    // The replica's next AOF base takes 20 s, or until the delay is reset. A write of its own forces a full sync.
     let old = field(replica, "insync_copy").await;
     for line in ["rdb-key-save-delay 100000", "replica-read-only no", "replica-read-only yes"] {
         answers(replica, &format!("CONFIG SET {line}"), "OK").await;

@@ -1,4 +1,4 @@
-//! Two nodes, with the test in the Sentinels' place: what clients are told, and when a copy outlives its process.
+//! Two nodes, with the test acting as the Sentinels: what clients are told, and when a copy outlives its process.
 
 use redoubt_lab::binaries::Binaries;
 use redoubt_lab::scratch::Scratch;
@@ -16,7 +16,7 @@ struct Pair {
     _scratch: Scratch,
 }
 
-/// Makes the first of `set` its master.
+/// Appoints the first node of `set` as the master of that in-sync set.
 async fn appoint(epoch: u64, set: &[&Server], settings: &str) {
     let mut copies = Vec::new();
     for node in set {
@@ -51,7 +51,7 @@ async fn send(node: &Server, text: &str, last: &str) -> TcpStream {
     stream
 }
 
-/// All that comes until the node closes the connection.
+/// Reads everything until the node closes the connection.
 async fn rest(mut stream: TcpStream) -> String {
     let mut text = String::new();
     timeout(LIMIT, stream.read_to_string(&mut text)).await.unwrap().unwrap();
@@ -144,7 +144,7 @@ async fn a_master_that_restarts_empty_serves_nobody_and_wipes_nobody() {
     assert_eq!(say(&replica, "GET k").await, "1");
 }
 
-/// Starts the node again, and tells whether it holds `copy`.
+/// Restarts the node, and returns whether it holds `copy`.
 async fn returns_as(node: &mut Server, copy: &str) -> bool {
     node.restart().await.unwrap();
     let has_loaded = async || say(node, "INFO persistence").await.find("\nloading:0").ok_or("it loads");
@@ -292,7 +292,7 @@ async fn with_redis_server_between_replicas_of_a_set_reconnect() {
     answers(third, "GET k", "1").await;
 }
 
-/// Says SHUTDOWN FAILOVER, and waits until the master has asked the test, as its Sentinel. Gives both connections.
+/// Sends SHUTDOWN FAILOVER, and waits until the master has asked the test, as its Sentinel. Returns both connections.
 async fn ask_for_handover(master: &Server) -> (TcpStream, TcpStream) {
     let sentinel = send(master, "SUBSCRIBE __sentinel__:hello\r\n", "subscribe").await;
     let operator = send(master, "SHUTDOWN FAILOVER SAVE\r\nQUIT\r\n", "shutdown").await;
@@ -336,7 +336,7 @@ async fn a_member_that_waits_for_its_own_replica_is_wished_away() {
     last.follows(&replica, LIMIT).await.unwrap();
     last.freeze().unwrap();
     assert_eq!(say(&master, "SET k 1").await, "OK");
-    // The stream stands still, so that no replica is wished away for being late.
+    // Pause writes, so that the master does not ask to drop a replica for being late.
     assert_eq!(say(&master, "CLIENT PAUSE 60000 WRITE").await, "OK");
     let copy = field(&master, "insync_copy").await;
     let () = master.ask(&["SLAVEOF", "INSYNC", &format!("2 {copy} yield")]).await.unwrap();

@@ -25,7 +25,7 @@ fn a_member_that_dropped_its_data_for_a_full_sync_is_not_promoted() {
 #[test]
 fn an_order_does_not_reach_another_copy_at_the_same_address() {
     tell(pair(), &[(Flaw::Node(Mistake::ObeysForAnother), Rule::Kept)], |w| {
-        // The Sentinels have lost A, but B has not. It takes a full sync while the order is on its way.
+        // The Sentinels have lost A, but B has not. B takes a full sync while the order is on its way.
         cut(w, w.host_of_node(A), &[0, 1, 2]);
         w.routes.set_slow(w.host_of_node(B), 150 * MS);
         until_asked(w);
@@ -83,13 +83,13 @@ fn a_loss_that_was_accepted_waits_for_a_member_that_begins_to_load() {
         restart(w, B, Disk::Empty);
         nothing_is_acknowledged(w);
         w.start_slowly(A, 2 * SECOND);
-        // The Sentinel has not heard of the start yet.
+        // The Sentinel does not know yet that A has started.
         says(w, 0, "FAILOVER m0 ACCEPT-LOSS", "OK");
         takes_over(w, A);
     });
 }
 
-/// A goes on alone, and Sentinel 2 does not hear of it. Then A's host dies with Sentinel 0.
+/// A goes on alone, and Sentinel 2 does not learn of it. Then A's host dies with Sentinel 0.
 fn one_sentinel_sleeps_through_a_change(w: &mut World) {
     w.crash_sentinel(2);
     leave_out(w, B);
@@ -197,7 +197,7 @@ fn a_sentinel_with_a_fresh_file_has_no_vote() {
         one_sentinel_sleeps_through_a_change(w);
         w.lose_file(1);
         (1..3).for_each(|s| w.start_sentinel(s));
-        // As after any election for another master. The lost record's epoch is not used again.
+        // Raise the epoch, as any election for another master would. The lost record's epoch is not used again.
         say(w, 2, "IS-MASTER-DOWN-BY-ADDR 10.0.0.0 6379 50 nobody");
         nothing_is_acknowledged(w);
         says(w, 2, "CKQUORUM m0", "only 1 of the 3 Sentinels that keep the record");
@@ -247,7 +247,7 @@ fn a_classic_sentinel_that_leads_promotes_nobody() {
         w.run(2 * SECOND);
         w.fail_over(2, 0, false);
         until(w, |w| w.count("+selected-slave") > 0);
-        // Had it promoted a redis-server, its hello would say so.
+        // Fake the hello that the Sentinel would send had it promoted a redis-server.
         let hello = format!("10.1.0.2,26379,{},90,m0,10.0.0.2,6379,90", w.sentinels[2].id);
         w.ask(0, &["PUBLISH", "__sentinel__:hello", &hello]);
         w.run(2 * SECOND);

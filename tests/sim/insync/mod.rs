@@ -160,7 +160,7 @@ fn until_asked(w: &mut World) -> usize {
     w.promise.order.as_ref().map_or(0, |(leader, ..)| *leader)
 }
 
-/// The words of a Sentinel's reply to `SENTINEL <line>`.
+/// The text of a Sentinel's reply to `SENTINEL <line>`.
 fn say(w: &mut World, s: usize, line: &str) -> String {
     let reply = w.ask(s, &["SENTINEL"].into_iter().chain(line.split(' ')).collect::<Vec<_>>());
     let items = reply.as_slice().unwrap_or(std::slice::from_ref(&reply)).iter();

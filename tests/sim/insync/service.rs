@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// down-after and 300 ms. The time until a client next tries to write is part of it.
+/// The bound for an outage: down-after plus 300 ms. It includes the time until a client next tries to write.
 const BOUND: Us = 1300 * MS;
 
 #[test]

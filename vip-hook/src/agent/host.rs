@@ -1,4 +1,4 @@
-//! What the agent needs of its host. [`Platform`](crate::platform) is it on Linux; tests play one.
+//! What the agent needs of its host. [`Platform`](crate::platform) implements it on Linux; tests use a mock.
 
 use std::future::Future;
 use std::net::IpAddr;
@@ -12,51 +12,52 @@ use crate::core::types::{Action, AddressState, VirtualAddress};
 pub enum HostEvent {
     /// An address or its interface changed.
     Address {
-        /// Which.
+        /// The claimed address.
         address: VirtualAddress,
-        /// What is so now.
+        /// The address's current state.
         state: AddressState,
     },
     /// Another host said that it has an address.
     Claimed {
-        /// Which.
+        /// The claimed address.
         address: VirtualAddress,
-        /// Its link-layer address.
+        /// The other host's link-layer address.
         by: [u8; 6],
     },
 }
 
-/// The host. All but [`Host::next`] is short.
+/// The host's operations. All but [`Host::next`] return quickly.
 pub trait Host {
-    /// Watches and fences these addresses from now on. What no longer belongs to them was dropped before.
+    /// Watches and fences these addresses from now on. Addresses that are no longer among them have been dropped
+    /// before.
     ///
     /// # Errors
-    /// What the kernel refused.
+    /// The kernel's refusal.
     fn configure(&mut self, addresses: &[VirtualAddress]) -> Result<(), String>;
 
-    /// Does something with an address.
+    /// Carries out an action on an address.
     ///
     /// # Errors
-    /// What the kernel refused, or a [`Action::Hold`] whose time is over.
+    /// The kernel's refusal, or a [`Action::Hold`] whose time is over.
     fn act(&mut self, address: &VirtualAddress, action: Action) -> Result<(), String>;
 
-    /// What is so of an address now.
+    /// The current state of an address.
     ///
     /// # Errors
-    /// What the kernel refused.
+    /// The kernel's refusal.
     fn state(&mut self, address: &VirtualAddress) -> Result<AddressState, String>;
 
-    /// Removes what a predecessor left on this host, other than the addresses to be kept; what was done, one sentence
-    /// for each.
+    /// Removes what a predecessor left on this host, other than the addresses to be kept. Returns one sentence for each
+    /// thing done.
     fn remove_leftovers(&mut self, keep: &[VirtualAddress]) -> Vec<Result<String, String>>;
 
     /// The addresses of this host's interfaces, without loopback and link-local ones.
     ///
     /// # Errors
-    /// What the kernel refused.
+    /// The kernel's refusal.
     fn own_addresses(&mut self) -> Result<Vec<IpAddr>, String>;
 
-    /// What the kernel does for an agent that dies.
+    /// The protection that the kernel gives if the agent dies.
     fn fence(&self, lease: Duration) -> Fence;
 
     /// Waits for the next event. May be dropped while it waits; nothing is lost.

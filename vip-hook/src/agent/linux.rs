@@ -81,7 +81,7 @@ impl Host for Linux {
     }
 }
 
-/// What the kernel does, for a reader.
+/// Describes the kernel's fence for `status`.
 pub(crate) fn fence(fence: &platform::Fence) -> Fence {
     Fence { in_kernel: matches!(fence, platform::Fence::Kernel), text: fence.to_string() }
 }

@@ -1,9 +1,9 @@
 //! The agent: one thread, one state machine a master, and what connects them to sockets, timers and the host.
 //!
-//! Each connection has a task of its own; what they hear goes through one bounded queue to the loop below, which owns
-//! all state, so that nothing needs a lock. What is done to the host is done right there: these are short exchanges
-//! with the kernel, and their order matters. The loop empties the queue before it lets a timer fire, and when one has
-//! come, it first gives the readers a turn: an answer that has arrived is never taken for missing, even after this
+//! Each connection has a task of its own; what they receive goes through one bounded queue to the loop below, which
+//! owns all state, so that nothing needs a lock. What is done to the host is done right there: these are short
+//! exchanges with the kernel, and their order matters. The loop empties the queue before it lets a timer fire, and when
+//! one has come, it first lets the readers run: an answer that has arrived is never taken for missing, even after this
 //! process was stopped for a while.
 
 pub mod host;
@@ -40,23 +40,23 @@ use crate::control::{Reply, Request};
 use crate::core::Holder;
 use crate::core::types::{Action, Hint, Input, Level, Now, Output, VirtualAddress};
 
-/// Names a master's part of the agent; one that was taken out of the configuration and put in again has a new one.
+/// The id of a master within the agent. A master that is removed from the configuration and added again gets a new one.
 type MasterId = u64;
-/// Names the links to one Sentinel.
+/// The id of the links to one Sentinel.
 type LinkId = u64;
 
-/// What the tasks tell the loop.
+/// An event that a task sends to the loop.
 #[derive(Debug)]
 enum Event {
-    /// Something for the state machine of a master.
+    /// An input for the state machine of a master.
     Input { master: MasterId, input: Input },
     /// A Sentinel is connected anew.
     Reconnected { link: LinkId },
     /// A Sentinel published something about a master of that name.
     Hint { link: LinkId, name: String, hint: Hint },
-    /// A verb of the command line asks for something.
+    /// A request from a subcommand of the command line.
     Call(Call),
-    /// A master's file was written, or not.
+    /// A write of a master's state file has ended.
     Stored { master: MasterId, result: Result<(), String> },
     /// SIGHUP.
     Reload,
@@ -64,37 +64,37 @@ enum Event {
     Stop,
 }
 
-/// Where tasks send what happens. Who fills it has to wait: that bounds what peers can make us hold.
+/// The queue on which tasks send events. Senders wait when it is full, which bounds what peers can make us hold.
 type Events = Sender<Event>;
-/// How many events wait at most.
+/// The capacity of the event queue.
 const QUEUE: usize = 1024;
 
 /// A request, and where its reply goes.
 #[derive(Debug)]
 struct Call {
     request: Request,
-    /// Who asks, for the log.
+    /// The caller, for the log.
     peer: String,
     reply: oneshot::Sender<Reply>,
 }
 
-/// What is the same for all masters that share a connection.
+/// The endpoint and login, which are the same for all masters that share a connection.
 type LinkKey = (Endpoint, Login);
 
-/// One master's part.
+/// The agent's state for one master.
 struct Running {
     id: MasterId,
     config: config::Master,
     holder: Holder,
     node: NodeLink,
-    /// In the order of its Sentinels.
+    /// The master's links, in the order of its Sentinels.
     links: Vec<LinkId>,
     store: Store,
-    /// It ends when nothing of it is left on this host.
+    /// Whether the master is being removed; it ends when nothing of it is left on this host.
     leaving: bool,
     /// The addresses that this host answers for, as far as the host has confirmed it.
     on: BTreeSet<usize>,
-    /// When that changed last.
+    /// When `on` last changed.
     changed: Option<Now>,
 }
 
@@ -113,28 +113,28 @@ struct Agent<H> {
     queue: Receiver<Event>,
     service: Service,
     started: Now,
-    /// When the loop shows that it is alive and looks at what nobody tells it.
+    /// When the loop next notifies the watchdog and checks the things that raise no event.
     pulse: Now,
-    /// When the host may be listened to again, after it could not be.
+    /// When reading the host's events may be retried after a failure.
     host_at: Now,
-    /// What the host was last told to watch.
+    /// The addresses that the host was last told to watch.
     watched: Vec<VirtualAddress>,
-    /// The addresses of this host, but for the virtual ones.
+    /// The addresses of this host, except the virtual ones.
     own: Vec<IpAddr>,
     stopping: Option<Now>,
 }
 
-/// How often the loop looks at what nobody tells it of, at least.
+/// The maximum interval at which the loop checks the things that raise no event.
 const PULSE: Duration = Duration::from_secs(1);
-/// How long the kernel must take for something on this host for that to be told.
+/// The duration above which a kernel operation is logged as slow.
 const SLOW: Duration = Duration::from_millis(50);
-/// By how much the loop must be late for it to be told: it costs a part of each lease.
+/// The lateness above which the loop logs a warning: it costs a part of each lease.
 const LATE: Duration = Duration::from_millis(100);
-/// How long the end may take; then the kernel's lease has ended what could not be dropped.
+/// The timeout for shutting down. By then the kernel's lease has ended whatever could not be dropped.
 const STOP_LIMIT: Duration = Duration::from_secs(3);
-/// How long the end waits for the disk.
+/// How long the shutdown waits for the disk.
 const SAVE_LIMIT: Duration = Duration::from_secs(2);
-/// The pause after the host could not be listened to.
+/// The pause after a failure to read the host's events.
 const HOST_PAUSE: Duration = Duration::from_secs(1);
 
 impl<H: Host> Agent<H> {
@@ -163,7 +163,7 @@ impl<H: Host> Agent<H> {
         }
     }
 
-    /// Runs until told to end, and everything has been let go of.
+    /// Runs until told to stop and all addresses have been released.
     async fn run(mut self) {
         self.begin();
         let status = self.status_line();
@@ -183,7 +183,7 @@ impl<H: Host> Agent<H> {
             if late >= LATE {
                 log::warning!("This process was kept from running for {} ms", late.as_millis());
             }
-            // Asked after each event too: whoever floods us must not keep the timers from firing.
+            // Check the timers after each event too, so that a flood of events cannot keep them from firing.
             if clock::now() >= self.due() {
                 tokio::task::yield_now().await;
                 self.take_waiting();
@@ -194,7 +194,7 @@ impl<H: Host> Agent<H> {
         self.end().await;
     }
 
-    /// Takes what is in the queue, at most once its length.
+    /// Handles the queued events, at most one queue's length of them.
     fn take_waiting(&mut self) {
         for _ in 0..QUEUE {
             let Ok(event) = self.queue.try_recv() else { return };
@@ -295,7 +295,7 @@ impl<H: Host> Agent<H> {
         self.with_holder(master, |holder, now| holder.handle(now, input));
     }
 
-    /// Has a state machine do something, and carries out what follows.
+    /// Calls `act` on a master's state machine, and carries out the outputs.
     fn with_holder(&mut self, master: MasterId, act: impl FnOnce(&mut Holder, Now)) {
         let Some(running) = self.masters.get_mut(&master) else { return };
         act(&mut running.holder, clock::now());
@@ -368,7 +368,7 @@ impl<H: Host> Agent<H> {
         self.masters.values().all(|running| running.holder.settled()) || clock::now() >= limit
     }
 
-    /// Sees to it that the Sentinels have heard of the release, and that the disk has everything.
+    /// Makes sure that the Sentinels have received the release, and that the state is on disk.
     async fn end(mut self) {
         for running in self.masters.values_mut() {
             if !running.holder.settled() {
@@ -383,7 +383,7 @@ impl<H: Host> Agent<H> {
         if !in_time || !self.masters.values().all(|running| running.store.is_saved()) {
             log::warning!("The state is not on disk; the agent does not wait for it any longer");
         }
-        // What they still tell, nobody waits for.
+        // Further events from the links are of no interest.
         self.queue.close();
         let mut closing = tokio::task::JoinSet::new();
         for link in std::mem::take(&mut self.links).into_values() {
@@ -393,7 +393,7 @@ impl<H: Host> Agent<H> {
         log::notice!("The agent ends");
     }
 
-    /// Writes what could not be written before.
+    /// Retries the state writes that failed.
     fn save_again(&mut self) {
         for (id, running) in &mut self.masters {
             running.store.retry(*id, &self.events);
@@ -419,7 +419,7 @@ impl Running {
         Subject { name: self.name(), ip, port: self.config.port }
     }
 
-    /// Asks one of its Sentinels.
+    /// Sends a question to one of the master's Sentinels.
     fn ask(&self, links: &BTreeMap<LinkId, SentinelLink>, question: Question) {
         if let Some(link) = self.links.get(question.sentinel).and_then(|id| links.get(id)) {
             link.ask(question);
@@ -431,7 +431,7 @@ impl Running {
         self.holder.addresses().all(|(index, _)| self.on.contains(&index))
     }
 
-    /// Whether it answers for none.
+    /// Whether this host answers for none of the addresses.
     fn is_off(&self) -> bool {
         self.on.is_empty()
     }
@@ -440,7 +440,7 @@ impl Running {
     fn note(&mut self, index: usize, action: Action, succeeded: bool) {
         let changed = match (action, succeeded) {
             (Action::Hold { .. }, true) => self.on.insert(index),
-            // What could not be renewed answers no more when its lease is over.
+            // An address that could not be renewed stops answering when its lease is over.
             (Action::Hold { .. }, false) | (Action::Drop, true) => self.on.remove(&index),
             (Action::Drop, false) | (Action::Announce | Action::Probe, _) => false,
         };

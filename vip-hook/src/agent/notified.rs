@@ -14,13 +14,13 @@ use crate::clock;
 use crate::control::{NOTIFY_LIMIT, Notification, Reply, Request};
 use crate::core::types::{Hint, Input, Now};
 
-/// A script call whose end is waited for.
+/// A script call that waits for its outcome.
 #[derive(Debug)]
 pub(super) struct Waiting {
     master: MasterId,
     to_us: bool,
     since: Now,
-    /// When the caller is asked to call again.
+    /// The deadline at which the caller is asked to call again.
     pub(super) until: Now,
     reply: oneshot::Sender<Reply>,
 }
@@ -130,7 +130,7 @@ impl<H: Host> Agent<H> {
         self.waiting.push(Waiting { master: id, to_us, since: now, until: now + NOTIFY_LIMIT, reply });
     }
 
-    /// Answers the calls of which the end is there.
+    /// Answers the waiting calls whose outcome is known.
     pub(super) fn settle_calls(&mut self) {
         let now = clock::now();
         let (masters, stopping) = (&self.masters, self.stopping.is_some());
@@ -187,7 +187,8 @@ impl Waiting {
         Reply::Done { text }
     }
 
-    /// Says when it happened, which may be before the call: the agent has other ways to hear of a failover.
+    /// Describes a change and when it happened, which may be before the call: the agent has other ways to learn of a
+    /// failover.
     fn happened(&self, running: &Running, what: &str, long_ago: &str) -> String {
         let Some(at) = running.changed else { return long_ago.into() };
         match at.checked_sub(self.since) {
@@ -200,10 +201,10 @@ impl Waiting {
     }
 }
 
-/// After so long a call is not about that change any more.
+/// The age beyond which a change is not attributed to a call.
 const LONG_AGO: Duration = Duration::from_secs(30);
 
-/// The user does not want it to be taken, so there is nothing to wait for.
+/// Whether the user has barred taking the addresses, so that there is nothing to wait for.
 fn is_barred(running: &Running) -> bool {
     let view = running.holder.view(clock::now());
     view.maintenance || view.released

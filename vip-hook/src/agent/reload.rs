@@ -18,9 +18,10 @@ use crate::core::Holder;
 use crate::core::types::{Input, VirtualAddress};
 
 impl<H: Host> Agent<H> {
-    /// Starts with the configuration that it has.
+    /// Starts serving the current configuration.
     pub(super) fn begin(&mut self) {
-        // Before the fence is about the configured addresses alone: these may still be on the host, behind it.
+        // Remove leftovers before the fence is narrowed to the configured addresses: they may still be on the host,
+        // behind it.
         let kept: Vec<VirtualAddress> = self.config.addresses().cloned().collect();
         for done in self.host.remove_leftovers(&kept) {
             match done {
@@ -36,7 +37,7 @@ impl<H: Host> Agent<H> {
         self.name_links();
     }
 
-    /// Takes the file into use as it is now, or says why not and goes on as before.
+    /// Reloads the configuration file, or logs why that fails and goes on as before.
     pub(super) fn reload(&mut self) {
         if self.stopping.is_some() {
             return;
@@ -111,7 +112,7 @@ impl<H: Host> Agent<H> {
         self.name_links();
     }
 
-    /// The master of that name, unless it is on its way out.
+    /// The master of that name, unless it is being removed.
     pub(super) fn running(&self, name: &str) -> Option<&Running> {
         self.masters.values().find(|running| running.config.name == name && !running.leaving)
     }
@@ -119,7 +120,7 @@ impl<H: Host> Agent<H> {
     fn add_master(&mut self, master: config::Master) {
         let store = match Store::open(&self.config.state_dir, &master.name) {
             Ok(store) => store,
-            // It could be read a moment ago.
+            // This is unlikely: the state file was readable a moment ago.
             Err(error) => return log::warning!("Master {} is not served: {error}", master.name),
         };
         let id = self.new_id();
@@ -140,7 +141,7 @@ impl<H: Host> Agent<H> {
             changed: None,
         };
         self.masters.insert(id, running);
-        // Before anything else: what a predecessor may have left decides what may be told of.
+        // Report the addresses first: what a predecessor left decides whether a release may be announced.
         self.tell_addresses(id, 0);
         if maintenance {
             self.input(id, Input::Maintenance(true));
@@ -148,7 +149,7 @@ impl<H: Host> Agent<H> {
         self.with_holder(id, |holder, now| holder.handle_timeout(now));
     }
 
-    /// Tells a master what is so of its addresses, from this index on.
+    /// Passes the state of a master's addresses to its state machine, from index `first` on.
     fn tell_addresses(&mut self, id: MasterId, first: usize) {
         let Some(running) = self.masters.get(&id) else { return };
         let new = running.holder.addresses().filter(|(index, _)| *index >= first);
@@ -180,7 +181,7 @@ impl<H: Host> Agent<H> {
         self.tell_addresses(id, first);
     }
 
-    /// What has to be looked at from time to time.
+    /// Runs the periodic checks of the host.
     pub(super) fn follow_host(&mut self) {
         self.watch_addresses();
         let follows = |running: &Running| !running.leaving && running.config.host_addresses.is_none();
@@ -199,7 +200,8 @@ impl<H: Host> Agent<H> {
         }
     }
 
-    /// Reads the addresses of this host, but for the virtual ones; false if they cannot be read, and stay as they were.
+    /// Reads the addresses of this host, except the virtual ones. Returns false, and keeps the old ones, if they cannot
+    /// be read.
     fn read_own_addresses(&mut self) -> bool {
         match self.host.own_addresses() {
             Ok(mut own) => {
@@ -216,7 +218,7 @@ impl<H: Host> Agent<H> {
         }
     }
 
-    /// Has the host watch the addresses of all masters, also those that are being let go of.
+    /// Makes the host watch the addresses of all masters, including those that are being released.
     fn watch_addresses(&mut self) {
         let mut addresses: Vec<VirtualAddress> = self.config.addresses().cloned().collect();
         for (_, address) in self.masters.values().flat_map(|running| running.holder.addresses()) {
@@ -232,7 +234,7 @@ impl<H: Host> Agent<H> {
         }
     }
 
-    /// As which addresses the Sentinels may know this host.
+    /// The addresses under which the Sentinels may know this host.
     fn host_addresses(&self, master: &config::Master) -> Vec<IpAddr> {
         master.host_addresses.clone().unwrap_or_else(|| self.own.clone())
     }
@@ -253,7 +255,7 @@ impl<H: Host> Agent<H> {
         id
     }
 
-    /// Lets everybody see in the Sentinels' CLIENT LIST with which leases this host counts.
+    /// Names the links so that the Sentinels' CLIENT LIST shows which leases this host uses.
     fn name_links(&self) {
         for (id, link) in &self.links {
             let users =

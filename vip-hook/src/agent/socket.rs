@@ -1,8 +1,8 @@
 //! The agent's Unix socket: from systemd, or made here.
 //!
-//! A file that nobody listens to any more is what an agent left that was killed, and is replaced; which of two agents
-//! that start at once may do so, a lock in the state directory decides. Who may connect may ask for everything, so the
-//! mode of the file is what protects it; who asked is logged.
+//! A socket file that nobody listens on any more was left by a killed agent, and is replaced; a lock in the state
+//! directory decides which of two agents that start at once may do so. Any client that can connect may ask for
+//! everything, so the mode of the file is what protects it; the caller is logged.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Read, Write};
@@ -28,16 +28,16 @@ use super::{Call, Event, Events};
 use crate::config::Config;
 use crate::control::{self, LONGEST_REQUEST, Reply};
 
-/// Connections at once; more have to wait.
+/// The maximum number of simultaneous connections; more have to wait.
 const CONNECTIONS: usize = 64;
-/// Connections that wait to be taken; the kernel makes more of them wait.
+/// The listen backlog; the kernel makes further connections wait.
 const BACKLOG: i32 = 128;
-/// How long a connection may say nothing.
+/// The idle timeout of a connection.
 const IDLE_LIMIT: Duration = Duration::from_secs(10);
-/// After how long without a free file descriptor it is tried again.
+/// The pause before accepting again when no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The one agent of a state directory, for as long as this lives.
+/// The lock that makes this process the only agent of a state directory, until it is dropped.
 #[derive(Debug)]
 pub(super) struct OnlyOne {
     _lock: Flock<File>,
@@ -47,7 +47,7 @@ impl OnlyOne {
     /// Makes this process the one agent.
     ///
     /// # Errors
-    /// Another one runs, or the directory cannot be written.
+    /// Another agent runs, or the directory cannot be written.
     pub(super) fn claim(state_dir: &Path) -> Result<OnlyOne, String> {
         fs::create_dir_all(state_dir).map_err(|e| {
             format!("{}: {e}; it must be a directory that this user may write", state_dir.display())
@@ -95,7 +95,7 @@ impl Socket {
     /// Takes the socket from systemd, or makes it.
     ///
     /// # Errors
-    /// What keeps it from being made.
+    /// The reason why the socket cannot be created.
     pub(super) fn open(config: &Config) -> Result<Socket, String> {
         let given =
             ListenFd::from_env().take_unix_listener(0).map_err(|e| format!("the socket of systemd: {e}"))?;
@@ -150,7 +150,7 @@ impl Drop for Served {
     fn drop(&mut self) {
         self.task.abort();
         if let Some(path) = &self.made {
-            // Somebody else may have removed it.
+            // Somebody else may have removed the socket file.
             let _ = fs::remove_file(path);
         }
     }
@@ -174,7 +174,7 @@ fn bind(path: &Path, group: Option<&str>) -> Result<StdListener, String> {
         |folder: &&Path| !folder.as_os_str().is_empty() && matches!(folder.try_exists(), Ok(false));
     let missing: Vec<&Path> = path.ancestors().skip(1).take_while(is_missing).collect();
     for folder in missing.into_iter().rev() {
-        // Whatever the umask says: who may not enter it may not use the socket.
+        // Set the folder's mode regardless of the umask: a user who may not enter it cannot use the socket.
         fs::create_dir(folder)
             .and_then(|()| fs::set_permissions(folder, Permissions::from_mode(0o755)))
             .map_err(|e| format!("{}: {e}", folder.display()))?;
@@ -185,7 +185,7 @@ fn bind(path: &Path, group: Option<&str>) -> Result<StdListener, String> {
         .map_err(|e| format!("socket-group: {e}; the agent's user must be in that group"))
         .and_then(|()| fs::set_permissions(path, Permissions::from_mode(0o660)).map_err(text));
     if opened.is_err() {
-        // It serves nobody.
+        // Remove the socket file: nobody could use it.
         let _ = fs::remove_file(path);
     }
     opened.map(|()| listener)
@@ -201,7 +201,7 @@ fn listen(path: &Path) -> io::Result<StdListener> {
     Ok(StdListener::from(socket))
 }
 
-/// Removes the socket of an agent that is no more.
+/// Removes the socket of an agent that no longer runs.
 fn remove_stale(path: &Path) -> Result<(), String> {
     let found = match fs::symlink_metadata(path) {
         Ok(found) => found,

@@ -13,7 +13,7 @@ use super::{Agent, Event, Events};
 use crate::config::Config;
 use crate::platform::capabilities;
 
-/// What systemd shows until the agent serves.
+/// The status that systemd shows until the agent serves.
 const STARTING: &str = "The agent is starting";
 
 /// Why the agent could not start.
@@ -30,7 +30,7 @@ impl From<String> for StartError {
 /// Runs the agent on this host until SIGTERM or SIGINT.
 ///
 /// # Errors
-/// What keeps it from starting.
+/// The reason why the agent cannot start.
 pub fn run(config: Config, config_file: &Path) -> Result<(), StartError> {
     // Capabilities belong to threads, and there is one so far.
     let missing = capabilities::missing().map_err(|e| e.to_string())?;
@@ -43,7 +43,7 @@ pub fn run(config: Config, config_file: &Path) -> Result<(), StartError> {
         .build()
         .map_err(|e| format!("cannot start the event loop: {e}"))?;
     let ended = runtime.block_on(async {
-        // While it may still give files to the group.
+        // Open the socket while the process may still change a file's group.
         let socket = Socket::open(&config)?;
         capabilities::keep_only_needed().map_err(|e| e.to_string())?;
         let host = Linux::open()?;

@@ -24,8 +24,8 @@ impl<H: Host> Agent<H> {
         }
     }
 
-    /// One line for `systemctl status`: first what is wrong with the configuration, then each master's addresses, whether
-    /// this host answers for them, and why. Of very many masters the first ones are told of.
+    /// One line for `systemctl status`: first what is wrong with the configuration, then each master's addresses,
+    /// whether this host answers for them, and why. Of very many masters only the first are shown.
     pub(super) fn status_line(&self) -> String {
         let held = self.masters.values().filter(|running| running.is_on()).count();
         let mut line = format!("Holds {held} of {} masters", self.masters.len());
@@ -49,7 +49,7 @@ impl<H: Host> Agent<H> {
         line
     }
 
-    /// What the kernel does, said for the longest lease.
+    /// The kernel's protection, described for the longest lease.
     pub(super) fn fence(&self) -> Fence {
         let longest = self.config.masters.iter().map(|master| master.lease).max();
         self.host.fence(longest.unwrap_or_default())

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Event, Events, MasterId};
 
-/// What is kept of a master.
+/// The stored state of a master.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct Record {
@@ -60,7 +60,7 @@ impl Store {
         self.write(master, events);
     }
 
-    /// A writing ended. What could not be written is written again by [`Store::retry`], or with the next change.
+    /// Handles the end of a write. A failed one is repeated by [`Store::retry`], or with the next change.
     pub(super) fn written(&mut self, master: MasterId, events: &Events, succeeded: bool) {
         self.writing = false;
         if succeeded {
@@ -70,7 +70,7 @@ impl Store {
         }
     }
 
-    /// Writes what could not be written before.
+    /// Retries a write that failed.
     pub(super) fn retry(&mut self, master: MasterId, events: &Events) {
         self.write(master, events);
     }
@@ -88,7 +88,7 @@ impl Store {
         });
     }
 
-    /// Whether something is being written.
+    /// Whether a write is under way.
     pub(super) fn is_busy(&self) -> bool {
         self.writing
     }

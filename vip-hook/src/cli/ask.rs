@@ -15,9 +15,9 @@ use crate::agent::links::answers;
 use crate::config::{Endpoint, Login};
 use crate::core::types::NodeRole;
 
-/// How long each step may take.
+/// The timeout for each step of a query.
 pub(super) const LIMIT: Duration = Duration::from_millis(500);
-/// SENTINEL REPLICAS of a large deployment is the longest.
+/// The size limits for replies. SENTINEL REPLICAS of a large deployment is the longest.
 const LIMITS: Limits = Limits {
     parts: ValueLimits {
         max_blob_len: 256 << 10,
@@ -66,7 +66,7 @@ impl Peer {
     }
 }
 
-/// What the local node says of itself.
+/// The role that the local node reports.
 pub(super) fn role(node: &Endpoint, login: &Login) -> NodeRole {
     match Peer::connect(node, login)
         .and_then(|mut peer| Ok((peer.ask(answers::ABOUT_SET)?, peer.ask(&["ROLE"])?)))
@@ -76,7 +76,7 @@ pub(super) fn role(node: &Endpoint, login: &Login) -> NodeRole {
     }
 }
 
-/// What a node or a Sentinel says of its process; `None` if this user may not ask.
+/// The INFO of a node or a Sentinel about its process; `None` if this user may not ask.
 pub(super) fn info(peer: &mut Peer) -> Option<String> {
     let info = peer.ask(&["INFO", "server"]).ok()?;
     Some(String::from_utf8_lossy(info.as_bytes()?).into_owned())
@@ -90,12 +90,12 @@ pub(super) fn info_number(info: &str, name: &str) -> Option<u64> {
 /// The fields of one SENTINEL reply about an instance.
 pub(super) type Fields = BTreeMap<String, String>;
 
-/// What one Sentinel says of a master.
+/// One Sentinel's report about a master.
 #[derive(Debug)]
 pub(super) struct Told {
     /// The master's address, by GET-MASTER-ADDR-BY-NAME.
     pub(super) address: SocketAddr,
-    /// SENTINEL MASTER.
+    /// The fields of SENTINEL MASTER.
     pub(super) master: Fields,
 }
 

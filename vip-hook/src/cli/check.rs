@@ -1,7 +1,7 @@
 //! `check`: what will not work, found before a failover finds it.
 //!
-//! It looks at the file, at this host, and at what the Sentinels say. Each finding says what is so, why it matters and
-//! what to do.
+//! It checks the file, this host, and what the Sentinels say. Each finding says what is so, why it matters and what to
+//! do.
 
 mod access;
 mod node;
@@ -28,16 +28,16 @@ enum Severity {
     Note,
     /// It works, but not in every case.
     Warning,
-    /// It does not work so.
+    /// It does not work as configured.
     Error,
 }
 
-/// Something that was found.
+/// A finding of `check`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 struct Finding {
     severity: Severity,
-    /// What it is about: a master's name, or empty for the whole.
+    /// The finding's subject: a master's name, or empty for the whole.
     about: String,
     text: String,
 }
@@ -45,11 +45,11 @@ struct Finding {
 /// After this time the parts of a deployment know each other: a Sentinel asks a master for its replicas every ten seconds.
 const ACQUAINTED: Duration = Duration::from_secs(11);
 
-/// All that was found.
+/// All findings.
 #[derive(Debug, Default)]
 struct Findings {
     certain: Vec<Finding>,
-    /// What a deployment shows at its start as well, before its parts know each other.
+    /// Findings that are normal at the start of a deployment, before its parts know each other.
     unless_new: Vec<Finding>,
 }
 
@@ -58,12 +58,12 @@ impl Findings {
         self.certain.push(Finding { severity, about: about.into(), text: text.into() });
     }
 
-    /// Something that is wrong only where it stays so.
+    /// Adds a finding that counts only if the deployment is not new.
     fn add_unless_new(&mut self, severity: Severity, about: &str, text: impl Into<String>) {
         self.unless_new.push(Finding { severity, about: about.into(), text: text.into() });
     }
 
-    /// Decides on what was found of a master by the age of the youngest part of its deployment.
+    /// Decides on a master's provisional findings, by the age of the youngest part of its deployment.
     fn judge(&mut self, about: &str, age: Option<Duration>) {
         let found = std::mem::take(&mut self.unless_new);
         match age.filter(|age| *age < ACQUAINTED) {
@@ -163,7 +163,8 @@ fn check_file(config: &Config, file: &Path, findings: &mut Findings) {
     }
 }
 
-/// A running agent knows best what it can do; for one that is not running, this process stands in. What it says.
+/// Checks the agent, and returns its status. A running agent knows best what it can do; for one that is not running,
+/// this process stands in.
 fn check_agent(config: &Config, findings: &mut Findings) -> Option<Status> {
     match control::call(&config.socket, &Request::Status) {
         Ok(Reply::Status(status)) => {
@@ -258,7 +259,7 @@ fn check_addresses(master: &Master, findings: &mut Findings) {
     }
 }
 
-/// What a majority of so few can bear.
+/// Checks how many failures the configured number of Sentinels can tolerate.
 fn check_majority(master: &Master, findings: &mut Findings) {
     let all = master.sentinels.len();
     let needed = all / 2 + 1;

@@ -19,11 +19,11 @@ use crate::config::{Config, DEFAULT_FILE};
 use crate::control::{self, Reply, Request};
 use crate::output;
 
-/// It is done.
+/// The exit code for success.
 const DONE: u8 = 0;
-/// It is not done; it may be when it is tried again.
+/// The exit code for a failure that a retry may fix.
 const RETRY: u8 = 1;
-/// The call or the configuration makes no sense; trying again does not help.
+/// The exit code for an invalid call or configuration; a retry does not help.
 const MISUSE: u8 = 2;
 
 /// Moves virtual IP addresses to the host of the master, and never lets two hosts have one.
@@ -258,7 +258,7 @@ fn with_verb(mut args: Vec<OsString>) -> Vec<OsString> {
     args
 }
 
-/// What is wrong where Sentinel calls this program with an event and its description, as notification scripts are.
+/// The error for a call with an event and its description, which is how Sentinel calls notification scripts.
 fn notification_script(args: &[OsString]) -> Option<String> {
     let [program, event, description] = args else { return None };
     let (event, description) = (event.to_str()?, description.to_str()?);
@@ -298,7 +298,7 @@ fn agent(config: Config, file: &Path) -> u8 {
     }
 }
 
-/// Asks for something of which only the outcome is to be said.
+/// Sends the agent a request of which only the outcome is printed.
 fn ask_agent(socket: &Path, request: &Request) -> u8 {
     match control::call(socket, request) {
         Ok(reply) => say(&reply),
@@ -309,7 +309,7 @@ fn ask_agent(socket: &Path, request: &Request) -> u8 {
     }
 }
 
-/// Prints an outcome; the exit code.
+/// Prints an outcome, and returns the exit code.
 fn say(reply: &Reply) -> u8 {
     match reply {
         Reply::Done { text } => {
@@ -375,7 +375,7 @@ mod tests {
                 ("mymaster", Role::Leader, "10.0.0.2", 6380)
             );
         }
-        // Also of a master that is named as a verb is.
+        // This also works for a master that has the name of a subcommand.
         let mut status = SEVEN;
         (status[0], status[1]) = ("status", "observer");
         let Verb::Notify(args) = parse(&status).unwrap().verb else { panic!() };
@@ -399,7 +399,7 @@ mod tests {
             let error = parse(&args).expect_err(&format!("{args:?}")).to_string();
             assert!(error.contains(said), "{args:?}: {error}");
         }
-        // A master may be called as a role is.
+        // A master may have the name of a role.
         assert!(matches!(parse(&["release", "leader"]).unwrap().verb, Verb::Release(_)));
     }
 

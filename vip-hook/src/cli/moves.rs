@@ -1,4 +1,4 @@
-//! Moves addresses without an agent, as the known scripts do: adds and announces, or removes.
+//! Moves addresses without an agent, as the commonly used scripts do: adds and announces, or removes.
 //!
 //! It has no proof and no lease, so it keeps none of the promises; it is done only where the configuration asks for it.
 
@@ -11,13 +11,13 @@ use crate::config::{Config, Master};
 use crate::core::types::VirtualAddress;
 use crate::platform::{Platform, capabilities};
 
-/// When an address that was added is announced, from then.
+/// The times at which a newly added address is announced, counted from when it was added.
 const ANNOUNCEMENTS: [Duration; 3] =
     [Duration::ZERO, Duration::from_millis(200), Duration::from_millis(1000)];
-/// Nobody is there to renew, so it stays until another call removes it: ten years.
+/// The lifetime of an address that no agent renews: ten years, so that it stays until another call removes it.
 const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// Carries an event out here; what was done, or why it could not be.
+/// Carries out an event on this host. Returns what was done, or why it could not be.
 pub(super) fn run(config: &Config, master: &Master, args: &NotifyArgs) -> Result<String, String> {
     let missing = capabilities::missing().map_err(|e| e.to_string())?;
     if let Some(advice) = capabilities::advice(&missing) {

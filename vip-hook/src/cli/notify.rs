@@ -6,7 +6,7 @@ use super::{DONE, MISUSE, NotifyArgs, RETRY, moves, say};
 use crate::config::{Config, WithoutAgent};
 use crate::control::{self, CallError, Notification, Request};
 
-/// The event as the agent is told of it.
+/// The event as a request to the agent.
 pub(super) fn request(args: &NotifyArgs) -> Request {
     let variable = |name: &str| env::var(name).ok().filter(|text| !text.is_empty());
     Request::Notify(Notification {
@@ -17,14 +17,14 @@ pub(super) fn request(args: &NotifyArgs) -> Request {
         from_port: args.from_port,
         to_ip: args.to_ip.clone(),
         to_port: args.to_port,
-        // An epoch that is none says nothing; the event counts without it.
+        // An invalid epoch is ignored; the event counts without it.
         config_epoch: variable("SENTINEL_CONFIG_EPOCH").and_then(|text| text.parse().ok()),
         event_id: variable("SENTINEL_EVENT_ID"),
         reason: variable("SENTINEL_REASON"),
     })
 }
 
-/// Tells the agent; without one, does what the configuration asks for.
+/// Notifies the agent; without one, does what the configuration asks for.
 pub(super) fn run(config: &Config, args: &NotifyArgs) -> u8 {
     match control::call(&config.socket, &request(args)) {
         Ok(reply) => say(&reply),

@@ -21,11 +21,11 @@ struct Plan {
     next: String,
 }
 
-/// For all masters.
+/// The plans for all masters.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 struct Plans {
-    /// Why it was not the agent who said this.
+    /// The reason why the agent could not be asked, if it was not.
     without_agent: Option<String>,
     masters: Vec<Plan>,
 }
@@ -75,7 +75,7 @@ fn of_agent(master: &control::Master) -> Plan {
     }
 }
 
-/// What follows from the answers of node and Sentinels now.
+/// The plan that follows from the current answers of the node and the Sentinels.
 fn asked(config: &Config, master: &Master) -> Plan {
     let mut own = match &master.host_addresses {
         Some(given) => given.clone(),

@@ -28,16 +28,16 @@ pub(super) fn run(socket: &Path, args: &StatusArgs) -> u8 {
     }
 }
 
-/// A status for a program.
+/// The status as JSON, for programs.
 #[derive(Serialize)]
 struct Json<'a> {
     #[serde(flatten)]
     status: &'a Status,
-    /// What needs to be looked at.
+    /// The problems that need attention.
     trouble: Vec<String>,
 }
 
-/// A status for a person.
+/// The status as text, for people.
 struct Text<'a>(&'a Status);
 
 impl Display for Text<'_> {
@@ -56,8 +56,7 @@ impl Display for Text<'_> {
     }
 }
 
-/// What somebody should look at: that this host holds nothing as a replica, or because the user wishes so, is not among
-/// it.
+/// The problems that need attention. Holding nothing as a replica, or by the user's wish, is not one.
 fn troubles(status: &Status) -> Vec<String> {
     let mut troubles = Vec::new();
     if status.config_error.is_some() {
@@ -118,7 +117,7 @@ fn write_master(f: &mut fmt::Formatter<'_>, master: &Master) -> fmt::Result {
     Ok(())
 }
 
-/// In a few words.
+/// A master's state in a few words.
 pub(super) fn summary(master: &Master) -> String {
     let all_on = master.addresses.iter().all(|address| address.on);
     let mut words = match (master.holds, master.remaining_ms) {
@@ -195,7 +194,7 @@ mod tests {
         }
     }
 
-    /// A change of a status, and the words of the trouble that it is, if it is one.
+    /// A change to a status, and the text of the trouble that it causes, if any.
     type Case = (fn(&mut Status), Option<&'static str>);
 
     #[test]

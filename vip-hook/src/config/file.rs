@@ -14,15 +14,15 @@ use super::scalar::{
 use super::{Config, DEFAULT_SOCKET, DEFAULT_STATE_DIR, Login, Master};
 use crate::core::types::{OnConflict, OnQuorumLoss, VirtualAddress};
 
-/// More are certainly a mistake, and each costs a connection.
+/// The maximum number of Sentinels. More are certainly a mistake, and each costs a connection.
 const MAX_SENTINELS: usize = 64;
-/// Likewise.
+/// The maximum number of masters; more are certainly a mistake.
 const MAX_MASTERS: usize = 1024;
-/// Likewise, for one master.
+/// The maximum number of addresses of one master; more are certainly a mistake.
 const MAX_ADDRESSES: usize = 256;
-/// What a Unix socket's address has room for (unix(7)).
+/// The maximum length of a Unix socket's path (unix(7)).
 const MAX_SOCKET: usize = 107;
-/// A password file is one short line.
+/// The maximum size of a password file, which is one short line.
 const MAX_PASSWORD_FILE: u64 = 4096;
 
 #[derive(Debug, Deserialize)]
@@ -73,7 +73,7 @@ struct FileAddress {
     interface: Word<Interface>,
 }
 
-/// The keys of a login, and where they stand.
+/// The keys of a login, and their location in the file.
 struct LoginKeys<'a> {
     place: &'a str,
     keys: [&'static str; 3],
@@ -153,7 +153,7 @@ impl File {
         })
     }
 
-    /// A master with a login of its own uses nothing of that at the top.
+    /// The login for a master's Sentinels. A master with its own login uses nothing of the top-level one.
     fn sentinel_login(&self, place: &str, master: &FileMaster) -> Result<Login, String> {
         let own = LoginKeys {
             place,

@@ -1,8 +1,8 @@
 //! What the user wants: `vip-hook.yaml`, read into values that are valid as they are.
 //!
-//! A key that nobody knows, a value that is not allowed and two keys that contradict each other are errors, and the
-//! file is then refused as a whole. What stands wrong by itself is reported with line and column; what is wrong
-//! between two keys, with the path to one of them.
+//! An unknown key, a value that is not allowed and two keys that contradict each other are errors, and the file is then
+//! refused as a whole. An error in a single value is reported with line and column; a conflict between two keys, with
+//! the path to one of them.
 
 mod file;
 mod scalar;
@@ -22,11 +22,11 @@ pub use text::decode;
 
 use crate::core::types::{OnConflict, OnQuorumLoss, Settings, VirtualAddress};
 
-/// Where the configuration is if nobody says otherwise.
+/// The default path of the configuration.
 pub const DEFAULT_FILE: &str = "/etc/redoubt/vip-hook.yaml";
-/// Where the agent listens for the other verbs if the configuration does not say.
+/// The default socket on which the agent listens for the other subcommands.
 pub const DEFAULT_SOCKET: &str = "/run/redoubt/vip-agent.sock";
-/// Where the agent keeps what must survive it if the configuration does not say.
+/// The default directory for the agent's persistent state.
 pub const DEFAULT_STATE_DIR: &str = "/var/lib/redoubt-vip";
 
 /// A whole configuration.
@@ -36,11 +36,11 @@ pub struct Config {
     pub socket: PathBuf,
     /// The group that may use the socket.
     pub socket_group: Option<String>,
-    /// Where epochs are kept.
+    /// The directory in which epochs are stored.
     pub state_dir: PathBuf,
-    /// What is logged.
+    /// The log level.
     pub log_level: log::Level,
-    /// Where; standard output if nowhere.
+    /// The log file; standard output if `None`.
     pub logfile: Option<PathBuf>,
     /// What `notify` does where no agent answers.
     pub without_agent: WithoutAgent,
@@ -51,23 +51,23 @@ pub struct Config {
 /// One master and its addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Master {
-    /// Its name in the Sentinels.
+    /// The master's name in the Sentinels.
     pub name: String,
-    /// Where the local node is.
+    /// The local node's endpoint.
     pub node: Endpoint,
-    /// How to log in there.
+    /// The login for the Sentinels.
     pub node_login: Login,
     /// The node's port as the Sentinels know it.
     pub port: u16,
-    /// As which addresses the Sentinels may know this host; those of its interfaces if not given.
+    /// The addresses under which the Sentinels may know this host; those of its interfaces if not given.
     pub host_addresses: Option<Vec<IpAddr>>,
-    /// Where the Sentinels are; at least one.
+    /// The Sentinels' endpoints; at least one.
     pub sentinels: Vec<Endpoint>,
-    /// How to log in there.
+    /// The login for the Sentinels.
     pub sentinel_login: Login,
     /// The virtual addresses; at least one.
     pub addresses: Vec<VirtualAddress>,
-    /// How long a proof is worth something.
+    /// How long a proof permits holding the addresses.
     pub lease: Duration,
     /// What to do without a majority.
     pub on_quorum_loss: OnQuorumLoss,
@@ -95,7 +95,7 @@ impl Login {
 }
 
 impl fmt::Debug for Login {
-    // A password has no place in a log.
+    // Formats the login without the password, which must not reach a log.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let password = self.password.as_ref().map(|_| "…");
         f.debug_struct("Login").field("user", &self.user).field("password", &password).finish()
@@ -108,7 +108,7 @@ impl fmt::Debug for Login {
 pub struct ConfigError {
     /// The file.
     pub file: PathBuf,
-    /// The rest.
+    /// The error's description.
     pub text: String,
 }
 
@@ -133,8 +133,8 @@ impl Config {
         text::decode(&bytes).and_then(|text| Config::parse(&text)).map_err(error)
     }
 
-    /// The agent's socket by a file that is otherwise not valid, or may not be read, since who runs with what it was
-    /// before can still be spoken to. `None` where there is no such file.
+    /// The agent's socket according to a file that is otherwise invalid or unreadable, since an agent that runs with
+    /// the earlier configuration can still be asked. `None` if there is no such file.
     pub fn socket_of(path: &Path) -> Option<PathBuf> {
         let text = match std::fs::read(path) {
             Ok(bytes) => text::decode(&bytes).unwrap_or_default(),
@@ -166,7 +166,7 @@ impl Config {
         self.masters.iter().flat_map(|master| &master.addresses)
     }
 
-    /// What is to be said at the start of everybody who uses this configuration: what it gives up.
+    /// The warnings to show at every start with this configuration: the guarantees that it gives up.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         for master in &self.masters {
@@ -188,7 +188,7 @@ impl Config {
         warnings
     }
 
-    /// What each value allows and another forbids.
+    /// Checks for values that are valid alone but conflict with each other.
     fn check_between(&self) -> Result<(), String> {
         if self.masters.is_empty() {
             return Err("masters: expected at least one".into());
@@ -250,8 +250,8 @@ pub fn from_yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String
     })
 }
 
-/// What is wrong with a text, and where. The parser leaves the place out where that is the very first character, and
-/// of a key that stands there twice it gives the place of what both stand in.
+/// Describes a parse error with its position. The parser omits the position if it is the very first character, and for
+/// a duplicate key it gives that of the enclosing mapping.
 fn located(error: &serde_yaml::Error, yaml: &str) -> String {
     let text = error.to_string();
     let place = error.location().map(|at| (at.line(), at.column())).unwrap_or((1, 1));
@@ -264,7 +264,7 @@ fn located(error: &serde_yaml::Error, yaml: &str) -> String {
     format!("{bare} at line {line} column {column}")
 }
 
-/// Where a key stands for the second time in the mapping that begins at a line and a column (from 1).
+/// The position of a key's second occurrence in the mapping that begins at a line and a column (from 1).
 fn second(yaml: &str, (first, column): (usize, usize), key: &str) -> Option<(usize, usize)> {
     let is_key = |line: &&str| {
         let (before, rest) = line.split_at_checked(column - 1).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The values of a configuration file, each parsed where it stands, so that an error has its line and column.
+//! The values of a configuration file, each parsed in place, so that an error has its line and column.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -12,14 +12,14 @@ use crate::core::types::{OnConflict, OnQuorumLoss, is_of_a_host};
 
 /// A value that is written as one word.
 pub(super) trait Scalar: Sized {
-    /// What is allowed, to follow "expected".
+    /// A description of the allowed values, to follow "expected".
     const ALLOWED: &'static str;
 
-    /// The value, if the text is one.
+    /// Parses the value; `None` if the text is not one.
     fn parse(text: &str) -> Option<Self>;
 }
 
-/// A [`Scalar`] as it stands in the file.
+/// A [`Scalar`] as it is written in the file.
 #[derive(Clone, Debug)]
 pub(super) struct Word<T>(pub(super) T);
 
@@ -38,12 +38,12 @@ impl<'de, T: Scalar> Deserialize<'de> for Word<T> {
                 T::parse(text).map(Word).ok_or_else(|| E::invalid_value(de::Unexpected::Str(text), &self))
             }
         }
-        // As a string whatever it looks like: a password of digits keeps its leading zero.
+        // Read every value as a string, whatever it looks like: a password of digits keeps its leading zero.
         deserializer.deserialize_str(Words(std::marker::PhantomData))
     }
 }
 
-/// Where a server listens.
+/// A server's host and port.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Endpoint {
     /// An address, or a name that is looked up at each attempt to connect.
@@ -144,7 +144,7 @@ impl Scalar for MasterName {
         "the name of a master in the Sentinels: letters, digits and .-_, at most 200 of them";
 
     fn parse(text: &str) -> Option<Self> {
-        // Of the same letters as Sentinel allows, so that it can also name a file.
+        // Allow the same characters as Sentinel, so that the name can also name a file.
         let good = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_');
         ((1..=200).contains(&text.len()) && text.bytes().all(good)).then(|| MasterName(text.into()))
     }
@@ -169,7 +169,7 @@ impl Scalar for Interface {
 pub(super) struct Text(pub(super) String);
 
 impl fmt::Debug for Text {
-    // It may be a password.
+    // Hides the text, which may be a password.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Text(…)")
     }
@@ -264,7 +264,7 @@ impl Scalar for LeaseMs {
     const ALLOWED: &'static str = "milliseconds from 200 to 10000";
 
     fn parse(text: &str) -> Option<Self> {
-        // Below, one lost packet ends a lease; above, a failover has long happened.
+        // Below this range one lost packet ends a lease; above it a failover has long happened.
         text.parse().ok().filter(|ms| (200..=10_000).contains(ms)).map(Duration::from_millis).map(LeaseMs)
     }
 }

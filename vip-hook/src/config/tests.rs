@@ -1,4 +1,4 @@
-//! Files as users write them: the one that is shipped, and each mistake with the words it gets.
+//! Files as users write them: the one that is shipped, and each mistake with the error it gets.
 
 use super::*;
 
@@ -25,7 +25,7 @@ fn the_shipped_file_loads_as_it_is() {
     assert!(config.warnings().is_empty());
 }
 
-/// What stands behind `#` in the shipped file is what the key is worth without it, or valid at least.
+/// A value commented out with `#` in the shipped file is the key's default, or at least valid.
 #[test]
 fn every_key_is_in_the_shipped_file_and_its_example_is_valid() {
     let keys: Vec<&str> = SHIPPED
@@ -88,7 +88,7 @@ fn every_key_is_in_the_shipped_file_and_its_example_is_valid() {
     assert_eq!(config.socket_group.as_deref(), Some("redoubt"));
 }
 
-/// A key that is commented out has no space after the sign, a sentence has.
+/// Whether a line is a commented-out key: it has no space after the `#`, while a sentence has.
 fn is_key(line: &str) -> bool {
     line.split_once(':').is_some_and(|(key, _)| key.bytes().all(|b| b.is_ascii_lowercase() || b == b'-'))
 }
@@ -98,7 +98,7 @@ const LONG_SOCKET: &str = "socket: /xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx
 
 #[test]
 fn errors_say_what_where_and_what_is_allowed() {
-    // What is replaced in the small file, by what, and the whole error.
+    // Each case: the text to replace in the small file, its replacement, and the whole error.
     let table = [
         ("sentinels:", "sentinel:", "unknown field `sentinel`, expected one of", "at line 1 column 1"),
         (
@@ -382,7 +382,7 @@ fn a_file_of_the_first_release_loads_whole() {
     assert_eq!(config, expected);
 }
 
-/// As editors save it.
+/// Files are read alike however an editor saved them.
 #[test]
 fn the_encoding_and_the_line_ends_of_a_file_make_no_difference() {
     let dir = tempfile::tempdir().unwrap();

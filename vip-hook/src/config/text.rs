@@ -5,7 +5,7 @@ use redoubt_wire::directives::{decoded, odd_character};
 /// Decodes a file.
 ///
 /// # Errors
-/// Where it is no text, and what to do.
+/// The position at which the file is not valid text, and what to do.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let text = decoded(bytes);
     if let Some(at) = text.iter().position(|byte| *byte == 0) {
@@ -31,7 +31,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
     }
 }
 
-/// What a person does not see in a text that the parser refuses: the first such thing, with its line.
+/// The first invisible cause of a parse error in a text, with its line.
 pub(super) fn invisible(text: &str) -> Option<String> {
     if text.trim().is_empty() {
         return Some("the file is empty; the examples have one to begin with".into());

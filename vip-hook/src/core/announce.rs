@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::types::Now;
 
-/// When announcements follow after taking, in milliseconds.
+/// The times of the announcements after an address is taken, in milliseconds.
 const SERIES_MS: [u64; 5] = [0, 200, 1000, 2000, 5000];
 
 /// The announcements of one address.
@@ -30,13 +30,13 @@ impl Announcements {
         self.failed = false;
     }
 
-    /// Whether one is due now, which it then counts as sent.
+    /// Whether an announcement is due now; if so, it counts as sent.
     pub(super) fn take_due(&mut self, now: Now, interval: Duration) -> bool {
         if self.next.is_none_or(|next| now < next) {
             return false;
         }
         self.step += 1;
-        // A process that was late sends one, not all that it missed.
+        // A process that was late sends one announcement, not all that it missed.
         while SERIES_MS.get(self.step).is_some_and(|ms| self.began + Duration::from_millis(*ms) <= now) {
             self.step += 1;
         }
@@ -47,12 +47,12 @@ impl Announcements {
         true
     }
 
-    /// One failed: another is due with the next round.
+    /// Notes a failed announcement: another is due with the next round.
     pub(super) fn failed(&mut self) {
         self.failed = self.next.is_some();
     }
 
-    /// A round has renewed the lease.
+    /// Returns whether a failed announcement is to be repeated, now that a round has renewed the lease.
     pub(super) fn retry(&mut self) -> bool {
         std::mem::take(&mut self.failed)
     }

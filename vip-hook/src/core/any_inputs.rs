@@ -59,8 +59,8 @@ fn any_input() -> impl Strategy<Value = Input> {
 }
 
 proptest! {
-    /// Whatever comes, also answers to what was never asked: it does not panic, it holds by a lease that is not over,
-    /// and it does not ask to be woken for nothing.
+    /// For any inputs, even answers to what was never asked, the holder does not panic, holds only under a live lease,
+    /// and does not ask to be woken for nothing.
     #[test]
     fn any_inputs_in_any_order(
         inputs in proptest::collection::vec((0..60u64, any_input()), 0..200),

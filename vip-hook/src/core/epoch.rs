@@ -17,7 +17,7 @@ use super::types::Now;
 /// How long all configured Sentinels must agree on a lower epoch.
 pub(super) const OVERRIDE_AFTER: Duration = Duration::from_secs(10);
 
-/// How old an answer may be that still speaks for its Sentinel in such an agreement.
+/// The maximum age of an answer that still counts towards an agreement on a lower epoch.
 pub(super) const ANSWER_SPEAKS: Duration = Duration::from_secs(1);
 
 /// The highest epoch, and an agreement on a lower one.
@@ -42,15 +42,15 @@ impl Epochs {
         self.highest
     }
 
-    /// Takes note of an epoch that a Sentinel said; whether it is the highest so far.
+    /// Notes an epoch that a Sentinel reported. Returns whether it is the highest so far.
     pub(super) fn see(&mut self, epoch: u64) -> bool {
         let rose = epoch > self.highest;
         self.highest = self.highest.max(epoch);
         rose
     }
 
-    /// Takes note of the one epoch that all configured Sentinels say now (`None`: they do not agree, or not all
-    /// answer). The epoch that was the highest until now, if this agreement has just replaced it.
+    /// Notes the one epoch that all configured Sentinels report now (`None`: they do not agree, or not all answer).
+    /// Returns the previous highest epoch if this agreement has just replaced it.
     pub(super) fn agreed(&mut self, now: Now, all: Option<u64>) -> Option<u64> {
         let Some(epoch) = all.filter(|epoch| *epoch < self.highest) else {
             self.lower = None;

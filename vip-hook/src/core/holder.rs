@@ -27,31 +27,31 @@ pub struct Holder {
     pub(super) slots: BTreeMap<usize, Slot>,
     next_index: usize,
     pub(super) rounds: Rounds,
-    /// When the Sentinels are asked next without a proof in view.
+    /// When the Sentinels are next queried while no proof is being sought.
     pub(super) next_look: Now,
     pub(super) votes: Votes,
     pub(super) epochs: Epochs,
     pub(super) probe: Probe,
-    /// What the node said last, and when.
+    /// The node's last reported role, and when it came.
     pub(super) node: Option<(Now, NodeRole)>,
-    /// Since when it says that.
+    /// The time since which the node has reported that role.
     pub(super) node_since: Now,
-    /// The proof that stands.
+    /// The current proof.
     pub(super) proof: Option<Proof>,
-    /// A majority names this host, though some of it may not count yet.
+    /// Whether a majority names this host, though some of its votes may not count yet.
     pub(super) in_sight: bool,
     /// The addresses are ours to answer for, by [`Holder::proof`].
     pub(super) held: bool,
     /// A predecessor's addresses wait for the first round to decide on them.
     pub(super) adopting: bool,
     pub(super) maintenance: bool,
-    /// Let go by the user's wish, until this node was a replica in between.
+    /// Whether the user has released the addresses; it lasts until this node has been a replica.
     pub(super) released: bool,
-    /// What Sentinels may have vouched for since they were last told of a release.
+    /// The host addresses that Sentinels may have vouched for since they were last told of a release.
     pub(super) asked_about: BTreeSet<IpAddr>,
-    /// They are to be told as soon as every address is off.
+    /// Whether the Sentinels are to be told of a release as soon as every address is off.
     pub(super) releasing: bool,
-    /// Why the addresses were let go last.
+    /// When and why the addresses were last released.
     pub(super) let_go_because: Option<(Now, String)>,
     pub(super) planted: Planted,
     pub(super) born: Now,
@@ -59,15 +59,15 @@ pub struct Holder {
     out: VecDeque<Output>,
 }
 
-/// What permits holding.
+/// A proof: the permission to hold the addresses until its lease ends.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Proof {
     /// The end of the lease.
     pub(super) until: Now,
-    /// Since when a proof has stood without a gap.
+    /// The time since which there has been a proof without a gap.
     pub(super) since: Now,
     pub(super) epoch: u64,
-    /// How many Sentinels it rests on.
+    /// The number of Sentinels that the proof rests on.
     pub(super) votes: usize,
 }
 
@@ -115,7 +115,7 @@ impl Holder {
         self.slots.get(&index).map(|slot| &slot.address)
     }
 
-    /// What it works by.
+    /// The holder's current settings.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
@@ -126,7 +126,7 @@ impl Holder {
         !self.held && !self.releasing && self.slots.values().all(Slot::is_off) && self.out.is_empty()
     }
 
-    /// Takes note of what happened. `now` never goes back.
+    /// Handles an input. `now` never goes back.
     pub fn handle(&mut self, now: Now, input: Input) {
         let now = self.enter(now);
         match input {
@@ -147,17 +147,17 @@ impl Holder {
         self.go_on(now);
     }
 
-    /// Does what only time makes due.
+    /// Runs the timers that are due.
     pub fn handle_timeout(&mut self, now: Now) {
         let now = self.enter(now);
         self.go_on(now);
     }
 
-    /// What is to be done next, until there is nothing.
+    /// The next output to carry out, or `None` when there is none left.
     pub fn poll_output(&mut self) -> Option<Output> {
         loop {
             let output = self.out.pop_front()?;
-            // The address may have been let go of while what came before was carried out.
+            // The address may have been released while earlier outputs were carried out.
             let is_on = |index: &usize| self.slots.get(index).is_some_and(|slot| slot.on);
             match &output {
                 Output::Platform { index, action: Action::Announce } if !is_on(index) => {}
@@ -174,8 +174,8 @@ impl Holder {
         [proof, probe].into_iter().flatten().chain(slots).fold(self.rounds.wake(), Now::min)
     }
 
-    /// Works by other settings of the same master from now on. An address that stays as it was is not touched.
-    /// `kept`: for each Sentinel of the new list, which of the old list it is, if the connection to it stays.
+    /// Switches to new settings for the same master. An address that stays as it was is not touched. `kept` gives, for
+    /// each Sentinel of the new list, its index in the old list if the connection to it stays.
     ///
     /// The lease goes on to its end as it was proven. Where the list of Sentinels changes, add or remove one at a time
     /// on all hosts: the argument of `core` needs the majorities of all hosts to share a Sentinel.
@@ -195,7 +195,7 @@ impl Holder {
             let known = self.slots.iter_mut().find(|(_, slot)| slot.address == *address);
             let index = match known {
                 Some((_, slot)) if !slot.leaving => continue,
-                // Taken out and put in again before it was removed.
+                // The address was taken out of the settings and put back before it was removed.
                 Some((index, slot)) => {
                     slot.leaving = false;
                     *index
@@ -217,7 +217,7 @@ impl Holder {
         self.go_on(now);
     }
 
-    /// The clock never goes back, and a lease that is over is over before anything else is looked at.
+    /// Keeps the clock from going back, and ends an expired lease before anything else is checked.
     fn enter(&mut self, now: Now) -> Now {
         self.now = self.now.max(now);
         self.expire(self.now);
@@ -258,7 +258,7 @@ impl Holder {
         self.rounds.hint();
     }
 
-    /// To the rules this is maintenance that nobody ends.
+    /// Gives up the addresses for good. The rules treat this as maintenance that never ends.
     fn leave_for_good(&mut self, now: Now, why: &str) {
         self.maintenance = true;
         self.probe.stop();
@@ -288,7 +288,8 @@ impl Holder {
         }
     }
 
-    /// The period while clients wait for something of which no event tells. It grows with the time since the node's role changed.
+    /// The polling period while clients wait for a change that no event announces. It grows with the time since the
+    /// node's role changed.
     pub(super) fn eager_period(&self, longest: Duration) -> Duration {
         (self.now.saturating_sub(self.node_since) / 8).min(longest)
     }

@@ -5,11 +5,11 @@ use super::probe::Claim;
 use super::slot::{DROP_RETRY, RESTORE_SPACING, Slot};
 use super::types::{Action, AddressState, Level, Now};
 
-/// How often an address is defended at most (RFC 5227, 2.4 (c): DEFEND_INTERVAL).
+/// The minimum interval between defences of an address (RFC 5227, 2.4 (c): DEFEND_INTERVAL).
 const DEFEND_INTERVAL: std::time::Duration = std::time::Duration::from_secs(10);
 
 impl Holder {
-    /// The actions whose time has come.
+    /// Carries out the address actions that are due.
     pub(super) fn go_on_with_slots(&mut self, now: Now) {
         let indices: Vec<usize> = self.slots.keys().copied().collect();
         for index in indices {
@@ -63,7 +63,7 @@ impl Holder {
         }
     }
 
-    /// No proof stands, and nothing is held: what a predecessor left goes.
+    /// Removes what a predecessor left, when there is no proof and nothing is held.
     pub(super) fn drop_leftovers(&mut self) {
         let is_left = |slot: &Slot| slot.may_be_on && slot.drops_under_way == 0 && slot.retry_drop.is_none();
         let indices: Vec<usize> =
@@ -105,7 +105,7 @@ impl Holder {
             Action::Drop => {
                 slot.drops_failed = 0;
                 slot.drops_under_way = slot.drops_under_way.saturating_sub(1);
-                // Only the last of several says something about now; and one that a new hold follows says nothing.
+                // Only the last of several removals shows the current state, and not if a new hold follows it.
                 let gone = slot.drops_under_way == 0 && (!held || slot.leaving);
                 if gone {
                     slot.may_be_on = false;
@@ -122,7 +122,7 @@ impl Holder {
         let address = format!("{} on {}", slot.address.address, slot.address.interface);
         let text = match what {
             Action::Hold { .. } => {
-                // It is tried again with each renewal.
+                // Holding is retried with each renewal.
                 slot.on = false;
                 format!("{address} cannot be held: {error}")
             }
@@ -173,7 +173,7 @@ impl Holder {
                 }
             }
         } else if state.present && state.ours && slot.is_off() {
-            // A predecessor's; it may go on if the first round proves that it should.
+            // The address is a predecessor's; it may stay if the first round proves that it should.
             slot.may_be_on = true;
             if !self.adopting {
                 self.drop_address(index);

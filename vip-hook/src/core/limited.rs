@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::types::Now;
 
-/// How often such a line is written at most.
+/// The minimum interval between two lines of one kind.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// One kind of line.
+/// The rate limiter for one kind of log line.
 #[derive(Debug, Default)]
 pub(super) struct Limited {
     next: Option<Now>,

@@ -14,7 +14,7 @@ pub(super) enum Mistake {
     LeaseFromAnswer,
     /// Only taking asks for the age of votes, going on does not.
     NoAgeOnRenewal,
-    /// The release is told before the address is off, and the round that was under way goes on to count.
+    /// The release is sent before the address is off, and the round that was under way still counts.
     EarlyRelease,
 }
 

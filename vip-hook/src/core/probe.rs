@@ -15,19 +15,19 @@ use std::time::Duration;
 
 use super::types::{Now, OnConflict};
 
-/// The pace of questions.
+/// The interval between probes.
 const PACE: Duration = Duration::from_millis(20);
 
-/// How long nobody must have answered.
+/// How long probes must have gone unanswered before an address is taken.
 const QUIET: Duration = Duration::from_millis(100);
 
-/// How long an event that may lead to a takeover keeps questions going.
+/// How long probing goes on after an event that may lead to a takeover.
 const HINT_LASTS: Duration = Duration::from_secs(3);
 
-/// How often it is asked again while somebody answers, where conflicts keep from taking.
+/// The interval between probes while another host answers, if conflicts prevent taking.
 const BLOCKED_PERIOD: Duration = Duration::from_secs(1);
 
-/// An answer or another claim.
+/// Another host's answer to a probe, or other claim of an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Claim {
     pub(super) at: Now,
@@ -35,41 +35,41 @@ pub(super) struct Claim {
     pub(super) by: [u8; 6],
 }
 
-/// What the questions permit.
+/// The decision that the probes permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Not yet.
+    /// It is too early to take the addresses.
     Wait,
     /// Nobody answers, or it would not matter.
     Take,
-    /// This one answers, and the settings say to wait until it does not.
+    /// The host of this claim answers, and the settings say to wait until it stops.
     Blocked(Claim),
 }
 
-/// The questions about one master's addresses, asked together.
+/// The probes for one master's addresses, which are sent together.
 #[derive(Debug, Default)]
 pub(super) struct Probe {
     hinted_until: Option<Now>,
-    /// Since when questions have gone out without a gap.
+    /// The time since which probes have gone out without a gap.
     running_since: Option<Now>,
     last_sent: Option<Now>,
     last_claim: Option<Claim>,
-    /// The first question after the proof.
+    /// The time of the first probe after the proof.
     first_after_proof: Option<Now>,
-    /// Somebody answered, where that keeps from taking.
+    /// Set while another host's answer prevents taking.
     blocked: Option<Blocked>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Blocked {
-    /// When the next single question is due.
+    /// When the next single probe is due.
     next: Now,
-    /// When the last one went out.
+    /// When the last probe went out.
     asked: Option<Now>,
 }
 
 impl Probe {
-    /// A takeover may follow.
+    /// Starts probing, since a takeover may follow.
     pub(super) fn hint(&mut self, now: Now) {
         self.hinted_until = Some(now + HINT_LASTS);
     }
@@ -86,27 +86,27 @@ impl Probe {
         self.blocked.is_some()
     }
 
-    /// Somebody answers for what was held until now: ask at leisure.
+    /// Switches to slow probing, since another host answers for what was held until now.
     pub(super) fn block(&mut self, now: Now) {
         self.blocked = Some(Blocked { next: now + BLOCKED_PERIOD, asked: None });
     }
 
-    /// The addresses are taken, or will not be.
+    /// Stops probing: the addresses are taken, or will not be.
     pub(super) fn stop(&mut self) {
         *self = Probe::default();
     }
 
-    /// The addresses are taken, and who else answers for them is still to be found.
+    /// Keeps probing after the addresses are taken, to find other hosts that answer for them.
     pub(super) fn outlast_taking(&mut self, now: Now) {
         *self = Probe { hinted_until: Some(now + QUIET), ..Probe::default() };
     }
 
-    /// There is no proof (any more).
+    /// Notes that there is no proof, or no longer one.
     pub(super) fn proof_gone(&mut self) {
         self.first_after_proof = None;
     }
 
-    /// Whether a question is due for each address. `wanted`: a proof is there or in sight; `proven`: it is there.
+    /// Whether a probe is due for each address. `wanted`: there is a proof or one is expected; `proven`: there is one.
     pub(super) fn take_due(&mut self, now: Now, wanted: bool, proven: bool) -> bool {
         if self.hinted_until.is_some_and(|until| now >= until) {
             self.hinted_until = None;
@@ -138,7 +138,7 @@ impl Probe {
         }
     }
 
-    /// What a proof that has stood since `proven_since` permits now.
+    /// The decision now, for a proof that has existed since `proven_since`.
     pub(super) fn verdict(&mut self, now: Now, proven_since: Now, on_conflict: OnConflict) -> Verdict {
         if let Some(blocked) = self.blocked {
             let nobody = blocked.quiet_at(self.last_claim).is_some_and(|at| now >= at);
@@ -166,7 +166,7 @@ impl Probe {
         }
     }
 
-    /// When to look again. `proven_since`: if a proof stands.
+    /// When to check again. `proven_since` is set if there is a proof.
     pub(super) fn wake(&self, wanted: bool, proven_since: Option<Now>) -> Option<Now> {
         let verdict = proven_since.and_then(|since| match (self.blocked, self.last_claim) {
             (Some(blocked), claim) => blocked.quiet_at(claim),
@@ -181,7 +181,7 @@ impl Probe {
 }
 
 impl Blocked {
-    /// When it is certain that nobody has answered the last question, if nobody has.
+    /// The time at which it is certain that nobody has answered the last probe, if nobody has.
     fn quiet_at(self, last_claim: Option<Claim>) -> Option<Now> {
         let asked = self.asked?;
         last_claim.is_none_or(|claim| claim.at < asked).then_some(asked + QUIET)
@@ -253,7 +253,7 @@ mod tests {
         run(&mut probe, 100..250, true, &claims);
         assert_eq!(probe.verdict(ms(200), ms(150), OnConflict::Release), Verdict::Wait);
         assert_eq!(probe.verdict(ms(250), ms(150), OnConflict::Release), Verdict::Blocked(claim));
-        // From then on one question a second, and nobody answering one of them is enough.
+        // From then on there is one probe a second, and one unanswered probe is enough.
         run(&mut probe, 250..1300, true, &[1251]);
         assert_eq!(probe.last_sent, Some(ms(1250)));
         assert_eq!(probe.verdict(ms(1400), ms(150), OnConflict::Release), Verdict::Wait);

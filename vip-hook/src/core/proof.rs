@@ -14,12 +14,12 @@ use super::votes::{Tally, needed_age};
 /// defence and not the first.
 const EARLY: Duration = Duration::from_millis(15);
 
-/// How often at least a host is asked about that a majority names, and that waits for another's lease to end: the other may tell
-/// of its release at any time.
+/// The maximum interval between rounds while a majority names this host but another's lease has yet to end: the other
+/// may announce its release at any time.
 const RIPENING_PERIOD: Duration = Duration::from_millis(25);
 
-/// How often the Sentinels are asked where the node is no master: often enough for their answers to speak for them
-/// ([`ANSWER_SPEAKS`](super::epoch::ANSWER_SPEAKS)).
+/// The interval at which the Sentinels are asked while the node is not a master: short enough that their answers stay
+/// current ([`ANSWER_SPEAKS`](super::epoch::ANSWER_SPEAKS)).
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
 
 impl Holder {
@@ -65,8 +65,8 @@ impl Holder {
         }
     }
 
-    /// Who holds nothing asks the Sentinels now and then all the same, and waits for no answer: so that it knows the
-    /// epoch when its turn comes, and its user what its turn would depend on. Answers count for epochs alone.
+    /// Asks the Sentinels now and then although nothing is held, without waiting for answers. So the host knows the
+    /// epoch when it becomes master, and `status` shows what that would depend on. The answers count only for epochs.
     fn look_at_sentinels(&mut self, now: Now, round: u64) {
         if now < self.next_look {
             return;
@@ -123,7 +123,7 @@ impl Holder {
         }
     }
 
-    /// Looks at the answers of the round in flight. `over`: no more are waited for.
+    /// Evaluates the answers of the round in flight. `over`: no more are waited for.
     fn count(&mut self, now: Now, over: Option<Over>) {
         let Some(round) = self.rounds.current() else { return };
         let tally = self.votes.tally(&self.settings, round.id, self.epochs.highest(), self.age_of_votes());
@@ -139,7 +139,7 @@ impl Holder {
             self.let_go(now, Level::Notice, "the Sentinels name another host");
             self.end_without_proof();
         } else if over.is_some() || tally.answered == sentinels {
-            // A round that a hint cut short has not heard everybody.
+            // A round that a hint cut short lacks some answers.
             let was = self.in_sight && over == Some(Over::Cut);
             self.in_sight = was || tally.ripe_at(majority).is_some();
             if over != Some(Over::Cut) {
@@ -153,8 +153,8 @@ impl Holder {
         }
     }
 
-    /// Whether no majority can name this host, since so many name another. Who holds on without a majority looks for
-    /// one that names another.
+    /// Whether so many Sentinels name another host that no majority can name this one. A host that holds on without a
+    /// majority requires a majority for another.
     fn has_lost(&self, tally: &Tally) -> bool {
         match self.settings.on_quorum_loss {
             OnQuorumLoss::Release => tally.other + self.votes.majority() > self.votes.len(),
@@ -172,8 +172,8 @@ impl Holder {
         }
     }
 
-    /// A majority names this host and only age is missing: the next round is due the moment it is there, and before
-    /// that now and then where the old owner's release may make it old at once.
+    /// Schedules the next round when a majority names this host and its votes are only too young: at the moment they
+    /// are old enough, and now and then before that if the old owner's release may age them at once.
     fn ask_when_ripe(&mut self, began: Now, tally: &Tally, majority: usize) {
         if let Some(ripe) = tally.ripe_at(majority) {
             self.rounds.not_later_than(ripe);
@@ -209,7 +209,7 @@ impl Holder {
     }
 
     /// `on-quorum-loss: hold`: a holder without a majority goes on while its node is a master and no majority names
-    /// another (that has been looked at before).
+    /// another (which has been checked before).
     fn hold_on(&mut self, began: Now) {
         if self.settings.on_quorum_loss != OnQuorumLoss::Hold || !self.held {
             return;
@@ -232,7 +232,7 @@ impl Holder {
         }
     }
 
-    /// The addresses but for those that are on their way out.
+    /// The addresses, except those that are being removed.
     fn in_settings(&self) -> Vec<usize> {
         self.slots.iter().filter(|(_, slot)| !slot.leaving).map(|(index, _)| *index).collect()
     }
@@ -272,7 +272,7 @@ impl Holder {
         }
     }
 
-    /// Since when a proof has stood on which the addresses may be taken.
+    /// The time since which there has been a proof on which the addresses may be taken.
     pub(super) fn takeable_since(&self) -> Option<Now> {
         self.proof.filter(|_| !self.held && self.permitted()).map(|proof| proof.since)
     }
@@ -294,9 +294,9 @@ impl Holder {
         }
     }
 
-    /// Takes if the proof that has stood since then may be acted on now.
+    /// Takes the addresses if the proof, which has existed since `since`, may be acted on now.
     fn decide(&mut self, now: Now, since: Now) {
-        // What a predecessor held until a moment ago on this very host need not be asked for.
+        // Addresses that a predecessor held on this host until a moment ago need no probing.
         let adopted = !self.probe.is_blocked() && self.slots.values().all(|slot| slot.may_be_on);
         let verdict =
             if adopted { Verdict::Take } else { self.probe.verdict(now, since, self.settings.on_conflict) };
@@ -333,7 +333,7 @@ impl Holder {
         self.renew();
     }
 
-    /// Lets go of everything now. What was proven, and what is being asked, counts no more.
+    /// Releases all addresses now. Earlier proofs and pending questions no longer count.
     pub(super) fn let_go(&mut self, now: Now, level: Level, why: &str) {
         if self.proof.take().is_some() {
             self.probe.proof_gone();
@@ -355,13 +355,13 @@ impl Holder {
         }
     }
 
-    /// Tells the Sentinels, once every address is certainly off.
+    /// Announces the release to the Sentinels, once every address is certainly off.
     ///
     /// From here on no answer to an earlier question counts: a Sentinel that has read this forgets that it vouched for
     /// this host, so another may hold at once.
     pub(super) fn tell_released(&mut self, now: Now) {
         let early = self.planted.is(Mistake::EarlyRelease);
-        // A predecessor that was killed may have left an address with some of its lease, of which netlink tells.
+        // A killed predecessor may have left an address with some of its lease, so wait for netlink's report.
         let heir = now < self.born + needed_age(&self.settings);
         let certainly_off = |slot: &Slot| slot.is_off() && (!heir || slot.state.is_some());
         let off = early || self.slots.values().all(certainly_off);

@@ -2,28 +2,29 @@
 //!
 //! One round is in flight at most. It ends as soon as its outcome is certain: a slow or dead Sentinel delays neither
 //! the proof nor the next round. A hint makes the next round follow at once, and cuts a round short that waits for
-//! somebody slow: what the hint tells of is newer than what this round was told. A round that follows a cut one is not
-//! cut, so a stream of hints cannot keep every round from its end.
+//! somebody slow: the hint's news is newer than this round's answers. A round that follows a cut one is not cut, so a
+//! stream of hints cannot keep every round from its end.
 
 use std::time::Duration;
 
 use super::types::{Now, QUESTION_LIMIT};
 
-/// How often a node is asked that is not a master: how long a switch goes unnoticed of which no event tells.
+/// The interval at which a node that is not a master is asked. It bounds how long a switch without an event goes
+/// unnoticed.
 pub(super) const IDLE_PERIOD: Duration = Duration::from_millis(200);
 
-/// Rounds begin no faster than this, whatever hints come.
+/// The minimum interval between rounds, whatever hints come.
 const SPACING: Duration = Duration::from_millis(5);
 
 /// How long a round goes on after asking the Sentinels when it need not be awaited to its end.
 const CUT_AFTER: Duration = Duration::from_millis(20);
 
-/// Whose answers are awaited.
+/// The answers that a round waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The local node's.
+    /// The round waits for the local node's answer.
     Node,
-    /// The Sentinels', asked at this time.
+    /// The round waits for the Sentinels, which were asked at this time.
     Sentinels { asked: Now },
 }
 
@@ -31,11 +32,11 @@ pub(super) enum Stage {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Round {
     pub(super) id: u64,
-    /// From here its lease counts.
+    /// The start of the round, from which its lease counts.
     pub(super) began: Now,
     pub(super) stage: Stage,
     cuttable: bool,
-    /// From here on it waits for nobody: only time is missing, or somebody who may be dead.
+    /// The time from which the round waits for no more answers: only age is missing, or a Sentinel that may be dead.
     enough_at: Option<Now>,
 }
 
@@ -64,7 +65,7 @@ impl Rounds {
         self.last_id
     }
 
-    /// Another round shall follow at once.
+    /// Makes another round follow at once.
     pub(super) fn hint(&mut self) {
         self.hinted = true;
     }
@@ -89,7 +90,7 @@ impl Rounds {
         }
     }
 
-    /// What is answered is enough to know when a round will bring a proof: the others get little time.
+    /// Notes that the answers so far show when a round will bring a proof, so the other Sentinels get little more time.
     pub(super) fn enough(&mut self) {
         if let Some(round) = &mut self.current
             && let Stage::Sentinels { asked } = round.stage
@@ -146,7 +147,7 @@ impl Rounds {
         if self.hinted { soonest } else { self.due.max(soonest) }
     }
 
-    /// When to look again.
+    /// When to check again.
     pub(super) fn wake(&self) -> Now {
         match self.current {
             Some(round) => {
@@ -171,10 +172,10 @@ impl Round {
 /// Why a round ends without all its answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Over {
-    /// No answer counts any more.
+    /// The time limit has passed; no further answer counts.
     Limit,
     /// A majority names this host, and only the age of its votes is missing.
     Enough,
-    /// A hint wants the next one.
+    /// A hint asks for the next round.
     Cut,
 }

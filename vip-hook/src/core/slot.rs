@@ -8,42 +8,42 @@ use super::announce::Announcements;
 use super::limited::Limited;
 use super::types::{Action, AddressState, Now, VirtualAddress};
 
-/// The pace of what is repeated against something that works against it: putting a wiped address back.
+/// The minimum interval between attempts to restore an address that something else keeps removing.
 pub(super) const RESTORE_SPACING: Duration = Duration::from_millis(20);
 
-/// When a failed removal is tried again, after once at once.
+/// The delay before a failed removal is retried, after one immediate retry.
 pub(super) const DROP_RETRY: Duration = Duration::from_millis(50);
 
-/// One address.
+/// The state of one virtual address on this host.
 #[derive(Debug)]
 pub(super) struct Slot {
     pub(super) address: VirtualAddress,
-    /// No longer in the settings: forgotten as soon as it is off.
+    /// Whether the address is no longer in the settings; it is forgotten as soon as it is off.
     pub(super) leaving: bool,
-    /// It may be on the interface by our doing: it was told to be, or a predecessor left it.
+    /// Whether we may have put the address on the interface: the platform was told to, or a predecessor left it.
     pub(super) may_be_on: bool,
-    /// The platform has confirmed that it is on.
+    /// Whether the platform has confirmed that the address is on.
     pub(super) on: bool,
     /// Removals that are not answered yet.
     pub(super) drops_under_way: usize,
-    /// Removals that failed since the last that did not.
+    /// The number of failed removals since the last successful one.
     pub(super) drops_failed: usize,
     pub(super) retry_drop: Option<Now>,
-    /// What netlink said last.
+    /// The address's state as netlink last reported it.
     pub(super) state: Option<AddressState>,
     pub(super) restore: Option<Now>,
     pub(super) last_restore: Option<Now>,
-    /// Announce once as soon as it is back.
+    /// Whether to announce the address once as soon as it is back.
     pub(super) announce_when_on: bool,
     pub(super) announcements: Announcements,
     pub(super) last_defence: Option<Now>,
     /// The last failure of the platform, until the same thing succeeds.
     pub(super) error: Option<(Discriminant<Action>, String)>,
-    /// A failure was logged, and not yet that it is over.
+    /// Whether a failure was logged, and its end not yet.
     pub(super) failure_told: bool,
     pub(super) wiped_log: Limited,
     pub(super) claim_log: Limited,
-    /// Of each kind of failure.
+    /// The log rate limiter for each kind of failure.
     pub(super) error_logs: HashMap<Discriminant<Action>, Limited>,
 }
 
@@ -71,7 +71,7 @@ impl Slot {
         }
     }
 
-    /// Whether it is certainly off, as far as it is ours.
+    /// Whether the address is certainly off, as far as it is ours.
     pub(super) fn is_off(&self) -> bool {
         !self.may_be_on && self.drops_under_way == 0
     }
@@ -81,7 +81,7 @@ impl Slot {
         self.state.is_some_and(|state| state.present && !state.ours)
     }
 
-    /// It is held no more: nothing of what goes with holding is due.
+    /// Cancels the pending work of holding, once the address is no longer held.
     pub(super) fn rest(&mut self) {
         self.on = false;
         self.restore = None;

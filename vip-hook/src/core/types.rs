@@ -11,14 +11,14 @@ pub type Now = Duration;
 pub struct Settings {
     /// The name by which the Sentinels know the master.
     pub master: String,
-    /// As which addresses the Sentinels may know the local node.
+    /// The addresses under which the Sentinels may know the local node.
     pub host_addresses: Vec<IpAddr>,
     /// The port of the local node, as the Sentinels know it.
     pub port: u16,
     /// How many Sentinels are configured; they are named by their index.
     pub sentinels: usize,
     /// The virtual addresses; all move together. [`Holder`](super::Holder) names each by an index that stays the same
-    /// while it lives: first their places here, and new ones for what a reload adds.
+    /// while it lives: first their positions here, and new ones for what a reload adds.
     pub addresses: Vec<VirtualAddress>,
     /// How long a proof permits holding, from the sending of its first request. The same on all hosts of a master:
     /// each waits for the others' leases by its own figure.
@@ -36,7 +36,7 @@ pub struct Settings {
 pub struct VirtualAddress {
     /// The address.
     pub address: IpAddr,
-    /// Its prefix length; 32 or 128 unless the user asks for another. It brings no route.
+    /// The prefix length; 32 or 128 unless the user asks for another. It brings no route.
     pub prefix_len: u8,
     /// The interface's name.
     pub interface: String,
@@ -59,7 +59,7 @@ pub fn is_of_a_host(address: IpAddr, prefix_len: u8) -> bool {
     }
 }
 
-/// What a holder does that can no longer reach a majority of the Sentinels.
+/// What a holder does when it can no longer reach a majority of the Sentinels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnQuorumLoss {
     /// Lets go before the lease ends. The only choice under which no two hosts hold the address.
@@ -77,52 +77,52 @@ pub enum OnConflict {
     Release,
 }
 
-/// What happened outside.
+/// An event that the driver passes to the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
     /// The local node's answer to [`Output::AskNode`], or that there was none within the bound.
     Node {
         /// The round that asked.
         round: u64,
-        /// What it said.
+        /// The Sentinel's answer.
         role: NodeRole,
     },
     /// A Sentinel's answer to [`Output::AskSentinel`] or [`Output::LookAtSentinel`], or that there was none.
     Sentinel {
         /// The round that asked.
         round: u64,
-        /// Which Sentinel.
+        /// The Sentinel's index.
         sentinel: usize,
-        /// What it said.
+        /// The Sentinel's answer.
         answer: Answer,
     },
     /// The connection to a Sentinel was made anew: what a classic one said before counts no more, nor does what it may
     /// still say to a question from before.
     SentinelReconnected {
-        /// Which Sentinel.
+        /// The Sentinel's index.
         sentinel: usize,
     },
     /// Something that makes a new round due: an event of a Sentinel, a call by a script, a change of an interface.
     Hint(Hint),
     /// An address or its interface changed under us, as netlink tells.
     Address {
-        /// Which address.
+        /// The address's index.
         index: usize,
-        /// What is so now.
+        /// The address's current state.
         state: AddressState,
     },
     /// Another host claimed an address (ARP or neighbour advertisement), also in answer to [`Output::Probe`].
     Claimed {
-        /// Which address.
+        /// The address's index.
         index: usize,
-        /// Its link-layer address.
+        /// The other host's link-layer address.
         by: [u8; 6],
     },
     /// The user's wish: nothing is taken while maintenance is on; what is held is let go.
     Maintenance(bool),
     /// This host has no part in the addresses from now on: they are let go of, and nothing is taken again.
     Leave {
-        /// Why, for the log.
+        /// The reason, for the log.
         why: &'static str,
     },
     /// The user's wish, once: let go now, and do not take again before another host was master in between.
@@ -130,23 +130,23 @@ pub enum Input {
     /// An action of the platform was carried out. Every [`Output::Platform`] is answered by exactly one of this and
     /// [`Input::Failed`].
     Done {
-        /// Which address.
+        /// The address's index.
         index: usize,
-        /// What was done.
+        /// The action that was carried out.
         what: Action,
     },
     /// An action of the platform failed; the text says what and why.
     Failed {
-        /// Which address.
+        /// The address's index.
         index: usize,
-        /// What was tried.
+        /// The action that failed.
         what: Action,
-        /// Why it failed.
+        /// The error's text.
         error: String,
     },
 }
 
-/// What the local node says of itself.
+/// The role that the local node reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeRole {
     /// `ROLE` answered master.
@@ -163,21 +163,21 @@ pub enum NodeRole {
     Unknown(String),
 }
 
-/// What one Sentinel says.
+/// One Sentinel's answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// A redoubt-sentinel vouches for this host.
     Vouched {
-        /// Its configuration epoch of the master.
+        /// The Sentinel's configuration epoch of the master.
         epoch: u64,
-        /// How long before the answer it last vouched for another address, or started.
+        /// How long before the answer the Sentinel last vouched for another address, or started.
         other: Duration,
     },
-    /// A redoubt-sentinel does not; the reason is as it gave it.
+    /// A redoubt-sentinel refuses to vouch for this host.
     Refused {
-        /// Its configuration epoch of the master.
+        /// The Sentinel's configuration epoch of the master.
         epoch: u64,
-        /// Its words, e.g. `other-master 10.0.0.3 6379`.
+        /// The Sentinel's reason, e.g. `other-master 10.0.0.3 6379`.
         reason: String,
     },
     /// A classic Sentinel names this address.
@@ -196,7 +196,7 @@ pub enum Answer {
 pub enum Hint {
     /// `+odown` of our master: a takeover may follow, so the probe starts.
     Odown,
-    /// `+try-failover` of our master, likewise.
+    /// `+try-failover` of our master: a takeover may follow, so the probe starts.
     TryFailover,
     /// `+switch-master` of our master.
     SwitchMaster,
@@ -209,30 +209,30 @@ pub enum Hint {
     Other,
 }
 
-/// What is so of one virtual address on this host.
+/// The state of one virtual address on this host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AddressState {
     /// The interface is there and its carrier is up.
     pub link_up: bool,
     /// The address is on the interface.
     pub present: bool,
-    /// It carries the mark of this program, so it was added by this agent or a predecessor.
+    /// The address carries this program's mark, so it was added by this agent or a predecessor.
     pub ours: bool,
 }
 
-/// What the driver and the platform shall do.
+/// An action for the driver or the platform to carry out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Send `ROLE` to the local node; answer with [`Input::Node`] within [`QUESTION_LIMIT`].
     AskNode {
-        /// Comes back with the answer.
+        /// The round's number, which comes back with the answer.
         round: u64,
     },
     /// Ask a Sentinel, with `VOUCH` or as a classic one; answer with [`Input::Sentinel`] within [`QUESTION_LIMIT`].
     AskSentinel {
-        /// Comes back with the answer.
+        /// The round's number, which comes back with the answer.
         round: u64,
-        /// Which Sentinel.
+        /// The Sentinel's index.
         sentinel: usize,
         /// Which of the host's addresses to ask about (a redoubt-sentinel is asked about one).
         address: IpAddr,
@@ -240,23 +240,23 @@ pub enum Output {
     /// Ask a Sentinel whom it names, with questions of which it remembers nothing; answer as to
     /// [`Output::AskSentinel`], or not at all.
     LookAtSentinel {
-        /// Comes back with the answer.
+        /// The round's number, which comes back with the answer.
         round: u64,
-        /// Which Sentinel.
+        /// The Sentinel's index.
         sentinel: usize,
     },
     /// Tell every redoubt-sentinel that this host holds the addresses no more (`SENTINEL VOUCH … RELEASE`), on the
     /// connection on which it was asked: only so can no later vouch be taken back by it.
     TellReleased {
-        /// As which address it held them.
+        /// The host address under which this host held the addresses.
         address: IpAddr,
     },
     /// Do something on this host. The actions of one address are carried out in the order they came, and each is
     /// answered by [`Input::Done`] or [`Input::Failed`].
     Platform {
-        /// Which address.
+        /// The address's index.
         index: usize,
-        /// What.
+        /// The action to carry out.
         action: Action,
     },
     /// Write the highest configuration epoch to disk; a lower one than before if the deployment was rebuilt.
@@ -264,22 +264,22 @@ pub enum Output {
         /// The epoch.
         epoch: u64,
     },
-    /// Say something, with the level of a log line.
+    /// Write a log line.
     Log {
-        /// How loud.
+        /// The log level.
         level: Level,
-        /// A whole sentence.
+        /// The line's text, a whole sentence.
         text: String,
     },
 }
 
-/// What is done to an address on this host.
+/// An action on an address on this host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Add the address if it is not there, and let it answer until `until`; also renews. After `until` the kernel
     /// itself must see to it that it answers no more. Carried out so late that `until` is over, it must fail.
     Hold {
-        /// On the clock of [`Now`].
+        /// The end of the lease, on the clock of [`Now`].
         until: Now,
     },
     /// Stop answering at once (end the kernel's lease first), then remove the address.
@@ -290,18 +290,18 @@ pub enum Action {
     Probe,
 }
 
-/// How loud a log line is.
+/// The level of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
-    /// For those who look for a reason.
+    /// Details for troubleshooting.
     Debug,
-    /// What a running system says.
+    /// Normal events of a running system.
     Notice,
-    /// Somebody should look.
+    /// A problem that needs attention.
     Warning,
 }
 
-/// How long an answer is waited for; what comes later counts for nothing. The state machine sees to it by itself.
+/// The timeout for an answer; a later one counts for nothing. The state machine enforces it itself.
 pub const QUESTION_LIMIT: Duration = Duration::from_millis(100);
 
 /// By how much the time since a Sentinel named another host must exceed the lease: what clocks, timers and the

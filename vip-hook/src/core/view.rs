@@ -15,52 +15,52 @@ pub struct View {
     pub master: String,
     /// Whether this host holds the addresses.
     pub holds: bool,
-    /// For how much longer, without a new proof; `None` where there is no proof to begin with (`on-quorum-loss: hold`).
+    /// How long the hold lasts without a new proof; `None` if there is no proof to begin with (`on-quorum-loss: hold`).
     pub remaining: Option<Duration>,
     /// The highest configuration epoch seen.
     pub epoch: u64,
-    /// What the local node said last, and its age.
+    /// The local node's last reported role, and the age of that report.
     pub node: Option<(Duration, NodeRole)>,
-    /// What each Sentinel said last.
+    /// Each Sentinel's last answer.
     pub sentinels: Vec<SentinelView>,
-    /// Each address.
+    /// The state of each address.
     pub addresses: Vec<AddressView>,
     /// Whether maintenance is on.
     pub maintenance: bool,
     /// Whether the user asked for a release that still counts.
     pub released: bool,
-    /// Why it holds, or does not: one sentence that says what is missing.
+    /// The reason why the host holds the addresses, or does not: one sentence that says what is missing.
     pub why: String,
-    /// What it does next: one sentence.
+    /// The holder's next step, in one sentence.
     pub next: String,
 }
 
 /// One Sentinel's last answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SentinelView {
-    /// Its age and itself; `None` if it was never asked or never answered.
+    /// The answer with its age; `None` if the Sentinel was never asked or never answered.
     pub answer: Option<(Duration, Answer)>,
-    /// Whether it counts for this host.
+    /// Whether the answer counts for this host.
     pub counts: bool,
 }
 
 /// One address on this host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddressView {
-    /// As in inputs and outputs.
+    /// The address's index, as in inputs and outputs.
     pub index: usize,
-    /// What it is.
+    /// The virtual address.
     pub address: VirtualAddress,
-    /// Whether the platform has confirmed that this host answers for it.
+    /// Whether the platform has confirmed that this host answers for the address.
     pub on: bool,
-    /// What netlink said last.
+    /// The address's state as netlink last reported it.
     pub state: Option<AddressState>,
-    /// What the platform could not do, until it can.
+    /// The platform's last failure on the address, until that action succeeds.
     pub error: Option<String>,
 }
 
 impl Holder {
-    /// What a person should know.
+    /// The holder's state, for people.
     pub fn view(&self, now: Now) -> View {
         let age = |at: Now| now.saturating_sub(at);
         let votes = self.votes.last_votes(&self.settings, self.epochs.highest());
@@ -139,7 +139,7 @@ impl Holder {
         }
     }
 
-    /// What is missing for a proof.
+    /// A description of what is missing for a proof.
     pub(super) fn why_no_proof(&self, now: Now) -> String {
         match &self.node {
             None => return "the local node has not been asked yet".into(),
@@ -225,13 +225,13 @@ impl Holder {
     }
 }
 
-/// Whether an answer is of now, for a reader.
+/// Whether an answer is recent enough to be shown as current.
 fn is_fresh(now: Now, at: Now) -> bool {
     now.saturating_sub(at) < Duration::from_secs(1)
 }
 
 impl Answer {
-    /// The words of a Sentinel that does not vouch.
+    /// The reason given by a Sentinel that does not vouch.
     fn complaint(&self) -> Option<&str> {
         match self {
             Answer::Refused { reason, .. } | Answer::Nothing(reason) => Some(reason),

@@ -1,7 +1,7 @@
 //! What the Sentinels say, and what each answer counts for.
 //!
 //! An answer counts for the round that asked for it and for no other: a proof is one round (see `core`). What is kept
-//! beyond is for the eyes of people, but for two things: since when a classic Sentinel has named this host without a
+//! beyond that is only for display, except for two things: since when a classic Sentinel has named this host without a
 //! break, and under which of its addresses a Sentinel knows it.
 
 use std::net::{IpAddr, SocketAddr};
@@ -13,59 +13,60 @@ use super::types::{Answer, MARGIN, Now, Settings};
 /// What one answer counts for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Vote {
-    /// For this host.
+    /// A vote for this host.
     Good,
-    /// For this host, but it counts only from then on: the Sentinel may have named another until just now.
+    /// A vote for this host that counts only from `old_at` on: the Sentinel may have named another until just now.
     Young { old_at: Now },
-    /// For another host.
+    /// A vote for another host.
     Other,
-    /// An epoch below the highest seen.
+    /// An answer with an epoch below the highest seen.
     Stale,
-    /// For nobody at present.
+    /// A refusal: the Sentinel votes for nobody at present.
     Refused,
     /// No answer.
     Nothing,
 }
 
-/// The answers of a round, counted. What has not been answered yet is in none of them.
+/// The counted answers of a round. Sentinels that have not answered yet are in none of the counts.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     pub(super) good: usize,
     pub(super) other: usize,
     pub(super) answered: usize,
-    /// When the votes that are too young are old enough; the earliest first.
+    /// The times at which the votes that are too young become old enough; the earliest first.
     pub(super) young: Vec<Now>,
-    /// Whether one of these comes from a Sentinel that lets itself be told of a release.
+    /// Whether one of the young votes comes from a Sentinel that accepts releases.
     pub(super) young_may_ripen_early: bool,
 }
 
 impl Tally {
-    /// When a majority would stand if nothing but time passed.
+    /// The time at which there would be a majority if nothing but time passed.
     pub(super) fn ripe_at(&self, majority: usize) -> Option<Now> {
         let missing = majority.checked_sub(self.good + 1)?;
         self.young.get(missing).copied()
     }
 }
 
-/// What is known of one Sentinel.
+/// The known state of one Sentinel.
 #[derive(Debug)]
 pub(super) struct Voter {
-    /// Its last answer: which round asked, when it came, what it said.
+    /// The Sentinel's last answer: the round that asked, the time of arrival, and the answer.
     last: Option<(u64, Now, Answer)>,
-    /// The last epoch it said, and when.
+    /// The last epoch that the Sentinel reported, and when.
     epoch: Option<(Now, u64)>,
     agreement: Option<Agreement>,
-    /// Up to this round it may have been asked over another connection, or another Sentinel in its place, and the
-    /// answer may still come.
+    /// The last round whose question may have gone over another connection, or to another Sentinel at this index, and
+    /// may still be answered.
     asked_before: u64,
-    /// Under which address it is asked about this host.
+    /// The host address that the Sentinel is asked about.
     ask_about: IpAddr,
 }
 
-/// A classic Sentinel's answers that named this host, since one came that did not, or none could be trusted.
+/// An unbroken series of a classic Sentinel's answers that named this host. An answer that does not, or cannot be
+/// trusted, ends it.
 #[derive(Debug)]
 struct Agreement {
-    /// What the last of them named.
+    /// The address that the last answer of the series named.
     address: SocketAddr,
     epoch: u64,
     since: Now,
@@ -78,7 +79,7 @@ pub(super) struct Votes {
 }
 
 impl Votes {
-    /// None of them has said anything yet.
+    /// Starts with no answer from any Sentinel.
     pub(super) fn new(settings: &Settings) -> Self {
         Votes { voters: (0..settings.sentinels).map(|_| Voter::new(settings, 0)).collect() }
     }
@@ -114,7 +115,8 @@ impl Votes {
         self.voters.iter().map(|voter| voter.last.as_ref().map(|(_, at, answer)| (*at, answer)))
     }
 
-    /// Keeps an answer; whether the same question should be asked again under another of the host's addresses.
+    /// Records an answer. Returns whether the same question should be asked again under another of the host's
+    /// addresses.
     pub(super) fn note(
         &mut self,
         settings: &Settings,
@@ -130,7 +132,7 @@ impl Votes {
         let mut ask_again = false;
         voter.epoch = answer.epoch().map(|epoch| (now, epoch)).or(voter.epoch);
         match &answer {
-            // May be another's word, or one from before a restart: begins and breaks nothing.
+            // The answer may be another Sentinel's, or from before a restart, so it neither begins nor breaks a series.
             Answer::Names { .. } if round <= voter.asked_before => {}
             Answer::Names { address, .. } if !is_ours(settings, *address) => voter.agreement = None,
             Answer::Names { address, epoch } => match &mut voter.agreement {
@@ -155,7 +157,7 @@ impl Votes {
         ask_again
     }
 
-    /// The connection is a new one: the Sentinel may have been restarted, with another idea.
+    /// Notes a new connection: the Sentinel may have been restarted, and name another master.
     pub(super) fn reconnected(&mut self, sentinel: usize, last_round: u64) {
         if let Some(voter) = self.voters.get_mut(sentinel) {
             voter.agreement = None;
@@ -163,7 +165,7 @@ impl Votes {
         }
     }
 
-    /// What a Sentinel said in this round counts for; `None` while it has not answered.
+    /// The vote that a Sentinel's answer in this round counts as; `None` while it has not answered.
     fn judge(
         &self,
         settings: &Settings,
@@ -222,7 +224,7 @@ impl Voter {
         Voter { last: None, epoch: None, agreement: None, asked_before: last_round, ask_about }
     }
 
-    /// The same Sentinel, maybe in another place of the list, and for a host with other addresses.
+    /// Carries a Sentinel's state over to new settings, in which its index and the host's addresses may differ.
     fn changed(self, settings: &Settings, last_round: u64) -> Self {
         let fresh = Voter::new(settings, last_round);
         let known = settings.host_addresses.contains(&self.ask_about);
@@ -241,7 +243,8 @@ impl Voter {
         match answer {
             Answer::Vouched { other, .. } if *other >= age => Vote::Good,
             Answer::Vouched { other, .. } => Vote::Young { old_at: at + (age - *other) },
-            // What a refusal names is this host under another address only until the next question.
+            // A refusal that names this host under another address is no vote for another host: the next question uses
+            // that address.
             Answer::Refused { reason, .. } => match reason.split_whitespace().next() {
                 Some("other-master") if named_in(reason, settings).is_none() => Vote::Other,
                 _ => Vote::Refused,
@@ -280,7 +283,7 @@ fn named_in(reason: &str, settings: &Settings) -> Option<IpAddr> {
 }
 
 impl Answer {
-    /// The configuration epoch in it.
+    /// The configuration epoch in the answer.
     pub fn epoch(&self) -> Option<u64> {
         match self {
             Answer::Vouched { epoch, .. } | Answer::Refused { epoch, .. } | Answer::Names { epoch, .. } => {

@@ -20,13 +20,13 @@ use super::netlink::message::{
 };
 use crate::core::types::VirtualAddress;
 
-/// What IFA_PROTO says of an address of ours (`V`; `ip address` shows `proto 86`). The kernel itself uses 1 to 3;
+/// The IFA_PROTO value that marks our addresses (`V`; `ip address` shows `proto 86`). The kernel itself uses 1 to 3;
 /// before Linux 5.18 it did not keep this.
 pub const PROTOCOL: u8 = 86;
 
 /// Event and answer: an address is there, or changed.
 pub const RTM_NEWADDR: u16 = 20;
-/// Event: an address went.
+/// Event: an address was removed.
 pub const RTM_DELADDR: u16 = 21;
 const RTM_GETADDR: u16 = 22;
 
@@ -41,7 +41,7 @@ const IFA_F_NODAD: u32 = 0x02;
 const IFA_F_NOPREFIXROUTE: u32 = 0x200;
 const RT_SCOPE_UNIVERSE: u8 = 0;
 const RT_SCOPE_HOST: u8 = 254;
-/// `struct ifaddrmsg`.
+/// The size of `struct ifaddrmsg`.
 const FIXED_BYTES: usize = 8;
 const FOREVER: u32 = u32::MAX;
 
@@ -50,13 +50,13 @@ const FOREVER: u32 = u32::MAX;
 pub struct Assigned {
     /// The address.
     pub address: IpAddr,
-    /// Its prefix length.
+    /// The address's prefix length.
     pub prefix_len: u8,
-    /// The index of its interface.
+    /// The index of the address's interface.
     pub interface: u32,
-    /// Who put it there; 0 if nobody says.
+    /// The IFA_PROTO mark of the program that added the address; 0 if there is none.
     pub protocol: u8,
-    /// For how long it stays, in seconds; `None`: for ever.
+    /// The address's remaining lifetime, in seconds; `None`: for ever.
     pub valid_s: Option<u32>,
 }
 
@@ -111,12 +111,13 @@ pub fn list(connection: &mut Connection) -> Result<Vec<Assigned>, Errno> {
 #[derive(Debug)]
 pub struct Addresses {
     connection: Connection,
-    /// What was added here, for kernels that do not keep IFA_PROTO: interface, address, prefix length.
+    /// The addresses that this process added, for kernels that do not keep IFA_PROTO: interface, address, prefix
+    /// length.
     added: HashSet<(u32, IpAddr, u8)>,
 }
 
 impl Addresses {
-    /// Opens the way to the kernel.
+    /// Wraps a netlink connection to the kernel.
     pub fn open(connection: Connection) -> Addresses {
         Addresses { connection, added: HashSet::new() }
     }
@@ -136,13 +137,13 @@ impl Addresses {
         Ok(())
     }
 
-    /// Lets an address of ours stay for another `valid_s` seconds; adds it if it has just gone.
+    /// Lets an address of ours stay for another `valid_s` seconds; adds it if it has just disappeared.
     pub fn renew(&mut self, address: &VirtualAddress, interface: u32, valid_s: u32) -> Result<()> {
         self.set(address, interface, valid_s, NLM_F_CREATE | NLM_F_REPLACE)
             .map_err(PlatformError::kernel(format!("cannot renew {}", place(address))))
     }
 
-    /// Removes an address that is ours, wherever it is; whether it was there.
+    /// Removes an address that is ours, wherever it is. Returns whether it was there.
     pub fn remove(&mut self, found: &Assigned) -> Result<bool> {
         if !self.is_ours(found) {
             return Err(PlatformError::Refused(format!(
@@ -155,7 +156,7 @@ impl Addresses {
         let request = Builder::one(RTM_DELADDR, 0, &fixed, |a| a.bytes(IFA_LOCAL, &bytes));
         let removed = match self.connection.request(request) {
             Ok(()) => true,
-            // It went by itself, or with its interface.
+            // The address expired by itself, or was removed with its interface.
             Err(Errno::EADDRNOTAVAIL | Errno::ENODEV) => false,
             Err(errno) => {
                 let what = format!("cannot remove {}/{}", found.address, found.prefix_len);

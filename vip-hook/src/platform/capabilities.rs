@@ -8,7 +8,7 @@ use nix::sys::prctl::set_no_new_privs;
 
 use super::error::{PlatformError, Result};
 
-/// What the agent needs.
+/// The capabilities that the agent needs.
 pub const NEEDED: [Capability; 2] = [Capability::CAP_NET_ADMIN, Capability::CAP_NET_RAW];
 
 /// Which of the needed capabilities are not effective in this thread.
@@ -17,7 +17,7 @@ pub fn missing() -> Result<Vec<Capability>> {
     Ok(NEEDED.into_iter().filter(|needed| !effective.contains(needed)).collect())
 }
 
-/// What to tell somebody whose process lacks capabilities; `None` if it lacks nothing.
+/// Advice for a user whose process lacks capabilities; `None` if it lacks nothing.
 pub fn advice(missing: &[Capability]) -> Option<String> {
     if missing.is_empty() {
         return None;

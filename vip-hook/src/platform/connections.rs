@@ -15,7 +15,7 @@ use super::netlink::{Connection, Family};
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const SOCK_DESTROY: u16 = 21;
 const ESTABLISHED: u32 = 1 << 1;
-/// The next holder waits meanwhile, and so do the leases of other masters.
+/// The time limit for resetting connections. The next holder waits meanwhile, and so do the leases of other masters.
 const LIMIT: Duration = Duration::from_millis(50);
 
 /// Ports, addresses, interface and cookie of a socket.
@@ -39,7 +39,7 @@ pub(super) fn reset(address: IpAddr) -> Result<(), Errno> {
         })?;
         for id in found.iter().take_while(|_| Instant::now() < deadline) {
             match kernel.request(request(SOCK_DESTROY, id)) {
-                // It has ended meanwhile.
+                // The connection has ended meanwhile.
                 Ok(()) | Err(Errno::ENOENT) => {}
                 Err(errno) => return Err(errno),
             }

@@ -1,4 +1,4 @@
-//! What the platform says when something does not work: what was tried, where, and the kernel's word for it.
+//! The platform's errors: what was tried, where, and the kernel's error.
 
 use std::io;
 
@@ -13,12 +13,12 @@ pub enum PlatformError {
     /// The kernel refused or a socket failed.
     #[error("{what}: {source}")]
     Kernel {
-        /// What was tried, with the address and the interface.
+        /// The operation that failed, with the address and the interface.
         what: String,
-        /// The kernel's answer.
+        /// The kernel's error.
         source: io::Error,
     },
-    /// The state of the host forbids it; the text says what and what to do.
+    /// The state of the host forbids the operation; the text says why and what to do.
     #[error("{0}")]
     Refused(String),
 }

@@ -1,4 +1,4 @@
-//! What is so of an interface that matters for a virtual address, and what is wrong with it: for `check`.
+//! The facts about an interface that matter for a virtual address, and what is wrong with it: for `check`.
 
 use std::net::IpAddr;
 
@@ -15,31 +15,31 @@ pub enum Severity {
     Note,
     /// It may work, but not in every case.
     Warning,
-    /// The address cannot work so.
+    /// The address cannot work as configured.
     Error,
 }
 
-/// Something that was found.
+/// A finding about an interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// How bad it is.
+    /// The finding's severity.
     pub severity: Severity,
-    /// What it is and what to do, a sentence.
+    /// The problem and what to do, in a sentence.
     pub text: String,
 }
 
-/// What is so of one interface.
+/// The facts about one interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
     /// The interface, if it is there.
     pub link: Option<Link>,
-    /// The addresses on it.
+    /// The addresses on the interface.
     pub on_it: Vec<Assigned>,
-    /// Where the virtual address is, with the interface's name.
+    /// The interfaces that currently have the virtual address, by name.
     pub virtual_on: Vec<(String, Assigned)>,
     /// Other interfaces that would answer ARP for an address of this one (up, Ethernet, no port of another).
     pub others: Vec<String>,
-    /// The kernel's settings; the stricter of the interface's and everybody's where that is the rule.
+    /// The kernel's settings; the stricter of the interface's and the `all` value, where the kernel combines them so.
     pub settings: Settings,
 }
 
@@ -89,7 +89,7 @@ pub fn facts(address: &VirtualAddress) -> Result<Facts> {
 }
 
 impl Settings {
-    /// What cannot be read counts as the kernel's default, IPv6 as absent.
+    /// Reads an interface's settings. An unreadable one counts as the kernel's default, and IPv6 as absent.
     fn read(interface: &str) -> Settings {
         let number = |family: &str, interface: &str, name: &str| -> Option<u32> {
             let path = format!("/proc/sys/net/{family}/conf/{interface}/{name}");
@@ -108,7 +108,7 @@ impl Settings {
     }
 }
 
-/// What is wrong, or worth knowing, about an address with these facts.
+/// The findings about an address with these facts.
 pub fn findings(address: &VirtualAddress, facts: &Facts) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut say = |severity, text: String| findings.push(Finding { severity, text });

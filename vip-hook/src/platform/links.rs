@@ -1,4 +1,4 @@
-//! The host's interfaces, as rtnetlink tells of them.
+//! The host's interfaces, as rtnetlink reports them.
 
 use nix::errno::Errno;
 
@@ -8,32 +8,32 @@ use super::netlink::message::{Builder, Message, attributes, text, u32_of};
 
 /// Event and answer: an interface is there, or changed.
 pub const RTM_NEWLINK: u16 = 16;
-/// Event: an interface went.
+/// Event: an interface was removed.
 pub const RTM_DELLINK: u16 = 17;
 const RTM_GETLINK: u16 = 18;
 
 const IFF_UP: u32 = 0x1;
 const IFF_LOWER_UP: u32 = 0x1_0000;
-/// `struct ifinfomsg`.
+/// The size of `struct ifinfomsg`.
 const FIXED_BYTES: usize = 16;
 const AF_UNSPEC: u8 = 0;
 
 /// An interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
-    /// The number by which the kernel knows it; one that goes and comes again gets another.
+    /// The kernel's index of the interface; one that is removed and created again gets another.
     pub index: u32,
-    /// Its name.
+    /// The interface's name.
     pub name: String,
-    /// It is set up.
+    /// Whether the interface is up.
     pub up: bool,
-    /// It is set up and has a carrier.
+    /// Whether the interface is up and has a carrier.
     pub carrier: bool,
-    /// Its link-layer address, if it has one of Ethernet's length.
+    /// The interface's link-layer address, if it has one of Ethernet's length.
     pub mac: Option<Mac>,
-    /// The interface that it belongs to, e.g. a bridge or a bond.
+    /// The interface that this one belongs to, e.g. a bridge or a bond.
     pub master: Option<u32>,
-    /// What it is to that, e.g. `bridge`.
+    /// The kind of the interface that this one belongs to, e.g. `bridge`.
     pub master_kind: Option<String>,
 }
 
@@ -46,7 +46,7 @@ impl Link {
         const IFLA_LINKINFO: u16 = 18;
         const IFLA_INFO_SLAVE_KIND: u16 = 4;
         let fixed = payload.first_chunk::<FIXED_BYTES>()?;
-        // A port that leaves a bridge is told of as a deletion, in the bridges' family.
+        // A port that leaves a bridge is reported as a deletion, in the bridges' family.
         if fixed[0] != AF_UNSPEC {
             return None;
         }

@@ -1,4 +1,4 @@
-//! Linux: addresses, the kernel's lease, ARP and neighbour discovery, behind one door.
+//! Linux: addresses, the kernel's lease, ARP and neighbour discovery, behind one interface.
 //!
 //! [`Platform`] does what the state machine wants done to this host and tells it what happens there. Its calls are
 //! short exchanges with the kernel; only [`Platform::next`] waits. It needs CAP_NET_ADMIN and CAP_NET_RAW, no program
@@ -8,7 +8,7 @@
 //! - [`addresses`]: adds, renews and removes them; their lifetime is the second line of defence.
 //! - [`packet`] with [`frames`]: announcements, probes, and the claims of others.
 //! - [`monitor`]: what else changes interfaces and addresses.
-//! - [`facts`] and [`capabilities`]: what `check` looks at.
+//! - [`facts`] and [`capabilities`]: what `check` inspects.
 
 pub mod addresses;
 pub mod capabilities;
@@ -44,9 +44,9 @@ use crate::core::types::{AddressState, Now, VirtualAddress};
 /// By how much the kernel may end an address's lifetime early: it rounds its timers (`ADDRCONF_TIMER_FUZZ`, a quarter
 /// of a second).
 const LIFETIME_FUZZ: Duration = Duration::from_millis(300);
-/// By how much it may end it late: its work is put off to the next whole second.
+/// By how much the kernel may end an address's lifetime late: its work is put off to the next whole second.
 const LIFETIME_DELAY_S: u32 = 1;
-/// How often a list that changed while it was read is read again.
+/// The number of attempts to read a list that changes while it is read.
 const LIST_ATTEMPTS: usize = 10;
 
 /// This host, as far as virtual addresses go.
@@ -56,7 +56,7 @@ pub struct Platform {
     monitor: Monitor,
     addresses: Addresses,
     fence: Result<fence::Kernel, String>,
-    /// On which interfaces the fence stands, with the index that each had.
+    /// The interfaces on which the fence is installed, with the index that each had.
     fenced: HashMap<String, u32>,
     /// Until when the kernel keeps each address by its lifetime alone.
     kept: HashMap<VirtualAddress, Now>,
@@ -64,27 +64,27 @@ pub struct Platform {
     ndp: Option<PacketSocket>,
 }
 
-/// What happened on this host.
+/// An event on this host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// An address or its interface changed; told once for each address after [`Platform::configure`].
+    /// An address or its interface changed; also reported once for each address after [`Platform::configure`].
     Address {
-        /// Which.
+        /// The claimed address.
         address: VirtualAddress,
-        /// What is so now.
+        /// The address's current state.
         state: AddressState,
     },
     /// Another host says that it has the address.
     Claimed {
-        /// Which.
+        /// The claimed address.
         address: VirtualAddress,
-        /// Its link-layer address.
+        /// The other host's link-layer address.
         by: Mac,
     },
 }
 
 impl Platform {
-    /// Opens all ways to the kernel and installs the fence for these addresses. No address is touched. Fails without
+    /// Opens all sockets to the kernel and installs the fence for these addresses. No address is touched. Fails without
     /// CAP_NET_RAW or netlink; without nf_tables it goes on, and [`Platform::fence`] says so.
     ///
     /// Without addresses, the fence of a predecessor stays as it is until [`Platform::configure`] says what to guard:
@@ -139,7 +139,7 @@ impl Platform {
         Ok(())
     }
 
-    /// What the kernel does for an agent that dies while it holds an address under a lease of this length.
+    /// The protection that the kernel gives if the agent dies while it holds an address under a lease of this length.
     pub fn fence(&self, lease: Duration) -> Fence {
         match &self.fence {
             Ok(_) => Fence::Kernel,
@@ -171,7 +171,7 @@ impl Platform {
         }
         let kept = self.keep(address, interface, until);
         if kept.is_err() {
-            // The first failure is the one to tell.
+            // The first failure is the one to report.
             let _ = self.close_fence(address);
         }
         kept
@@ -182,7 +182,7 @@ impl Platform {
         let was_open = self.fence.as_ref().is_ok_and(|fence| fence.is_open(address.address));
         let closed = self.close_fence(address);
         if was_open {
-            // Where the kernel cannot, clients find out by their timeouts.
+            // If the kernel cannot reset connections, clients find out by their timeouts.
             let _ = connections::reset(address.address);
         }
         self.kept.remove(address);
@@ -237,7 +237,7 @@ impl Platform {
         }
     }
 
-    /// What is so of an address now.
+    /// The current state of an address.
     pub fn state(&mut self, address: &VirtualAddress) -> Result<AddressState> {
         self.monitor.catch_up()?;
         Ok(self.marked(address, self.monitor.state(address)))
@@ -292,7 +292,7 @@ impl Platform {
             return Ok(());
         }
         self.kept.insert(address.clone(), now + Duration::from_secs(valid_s.into()));
-        // Without a fence it is the address alone that answers: time may have gone by.
+        // Without a fence the address answers as soon as it is added, so check that the lease has not ended meanwhile.
         if self.fence.is_err() && clock::now() >= until {
             self.release(address)?;
             return Err(PlatformError::Refused(format!(
@@ -341,7 +341,7 @@ impl Platform {
         let link = self.link_of(address)?;
         let refused =
             |why| PlatformError::Refused(format!("cannot {what} {}: the interface {why}", place(address)));
-        // The kernel takes what it will not send, and says nothing.
+        // The kernel silently accepts frames that it cannot send.
         if !link.carrier {
             return Err(refused(if link.up { "has no carrier" } else { "is down" }));
         }
@@ -359,7 +359,7 @@ impl Platform {
     }
 }
 
-/// Removes the fence from this host, for who removes the product. Whether there was one.
+/// Removes the fence from this host, for uninstalling. Returns whether there was one.
 pub fn uninstall_fence() -> Result<bool> {
     let mut fence = fence::Kernel::open().map_err(PlatformError::Refused)?;
     fence.uninstall()
@@ -373,8 +373,7 @@ pub fn fence_available(lease: Duration) -> Fence {
     }
 }
 
-/// The lifetime that an address is given for a proof of which this much is left: it ends after the proof, though the
-/// kernel rounds.
+/// The lifetime to give an address when `left` remains of its proof: it ends after the proof, though the kernel rounds.
 fn lifetime_s(left: Duration) -> u32 {
     let whole = left.as_secs().saturating_add(u64::from(left.subsec_nanos() > 0));
     u32::try_from(whole.saturating_add(1)).unwrap_or(u32::MAX - 1).min(u32::MAX - 1)

@@ -1,8 +1,8 @@
-//! What the kernel tells of interfaces and of our addresses, as a picture that is kept up to date.
+//! What the kernel reports of interfaces and of our addresses, as a picture that is kept up to date.
 //!
 //! A netlink socket brings each change. When it overflowed (ENOBUFS), or the kernel's list changed while it was read,
-//! the picture is made anew; what is then different is told as if each change had been heard. News that comes while the
-//! picture is made may be in it already: the last of it is as true as the picture, so it does no harm.
+//! the picture is made anew; what is then different is reported as if each change had been received. News that comes
+//! while the picture is made may be in it already: the last of it is as true as the picture, so it does no harm.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -22,7 +22,7 @@ use crate::core::types::{AddressState, VirtualAddress};
 /// RTNLGRP_LINK, RTNLGRP_IPV4_IFADDR and RTNLGRP_IPV6_IFADDR.
 const GROUPS: u32 = 1 << 0 | 1 << 4 | 1 << 8;
 
-/// The picture and where its changes come from.
+/// The current picture of interfaces and addresses, and the socket that brings its changes.
 #[derive(Debug)]
 pub struct Monitor {
     events: AsyncFd<Connection>,
@@ -31,12 +31,12 @@ pub struct Monitor {
     /// The watched addresses wherever they are on this host.
     assigned: Vec<Assigned>,
     watched: Vec<VirtualAddress>,
-    /// What was last told of each watched address.
+    /// The last reported state of each watched address.
     told: Vec<Option<AddressState>>,
 }
 
 impl Monitor {
-    /// Starts to listen, then looks. Needs a tokio runtime, but no privilege.
+    /// Subscribes to changes, then reads the current state. Needs a tokio runtime, but no privilege.
     pub fn open(watched: Vec<VirtualAddress>) -> Result<Monitor> {
         let what = "cannot listen to changes of interfaces and addresses";
         let connection = Connection::open(Family::Route, GROUPS).map_err(PlatformError::kernel(what))?;
@@ -54,14 +54,14 @@ impl Monitor {
         Ok(monitor)
     }
 
-    /// Watches these addresses from now on; each one's state is told anew.
+    /// Watches these addresses from now on; each one's state is reported anew.
     pub fn watch(&mut self, watched: Vec<VirtualAddress>) -> Result<()> {
         self.told = vec![None; watched.len()];
         self.watched = watched;
         self.look()
     }
 
-    /// Takes in what has happened, without waiting.
+    /// Applies the pending changes, without waiting.
     pub fn catch_up(&mut self) -> Result<()> {
         loop {
             match self.events.get_mut().receive() {
@@ -90,13 +90,13 @@ impl Monitor {
         }
     }
 
-    /// Passes over what is still in a socket that overflowed: it is older than what was lost, so also than the picture
+    /// Discards the messages still in a socket that overflowed: they are older than those lost, and so than the picture
     /// that is made next.
     fn forget_unread(&mut self) {
         while matches!(self.events.get_mut().receive(), Ok(Some(_)) | Err(Errno::ENOBUFS)) {}
     }
 
-    /// Waits until a watched address's state is other than what was told last. May be dropped while it waits.
+    /// Waits until a watched address's state differs from the last one reported. May be dropped while it waits.
     pub async fn changed(&mut self) -> Result<(VirtualAddress, AddressState)> {
         loop {
             self.catch_up()?;
@@ -127,17 +127,17 @@ impl Monitor {
         self.links.values().any(|link| link.mac == Some(mac))
     }
 
-    /// Where an address is on this host.
+    /// The assignments of an address on this host.
     pub fn assigned(&self, address: IpAddr) -> impl Iterator<Item = &Assigned> {
         self.assigned.iter().filter(move |found| found.address == address)
     }
 
-    /// What is so of an address.
+    /// The state of an address.
     pub fn state(&self, address: &VirtualAddress) -> AddressState {
         state(&self.links, &self.assigned, address)
     }
 
-    /// Makes the picture anew.
+    /// Rebuilds the picture of interfaces and addresses from the kernel's lists.
     fn look(&mut self) -> Result<()> {
         let what = "cannot list interfaces and addresses";
         self.links = links::list(&mut self.requests)

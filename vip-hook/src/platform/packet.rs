@@ -22,9 +22,9 @@ use super::sys::{self, link_addr};
 
 const ETHERTYPE_ARP: u16 = 0x0806;
 const ETHERTYPE_IPV6: u16 = 0x86dd;
-/// No claim is longer; the rest of a longer frame is cut off.
+/// The maximum length of a claim; the rest of a longer frame is cut off.
 const LONGEST_FRAME: usize = 512;
-/// More addresses than this are not told apart in the kernel; its programs have 4096 instructions at most.
+/// The maximum number of addresses that the kernel's filter tells apart; its programs have 4096 instructions at most.
 const FILTERED_ADDRESSES: usize = 1000;
 
 /// A socket for one protocol.
@@ -34,18 +34,18 @@ pub struct PacketSocket {
     ethertype: u16,
 }
 
-/// A claim and where it was heard.
+/// A claim, and the interface on which it was received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heard {
     /// The index of the interface.
     pub interface: u32,
-    /// What was claimed.
+    /// The claim.
     pub claim: Claim,
 }
 
 impl PacketSocket {
-    /// A socket that hears claims of those of the addresses that are of the same kind as `like`. Needs
-    /// CAP_NET_RAW, and a tokio runtime.
+    /// A socket that receives claims of those addresses that are of the same family as `like`. Needs CAP_NET_RAW, and a
+    /// tokio runtime.
     pub fn open(like: IpAddr, addresses: &[IpAddr]) -> Result<PacketSocket> {
         let (ethertype, name) = if like.is_ipv4() {
             (ETHERTYPE_ARP, "ARP")
@@ -89,7 +89,7 @@ impl PacketSocket {
             match ready.try_io(|socket| Ok(self.receive(socket.get_ref())?)) {
                 Ok(Ok(Some(heard))) => return Ok(heard),
                 Ok(Ok(None)) => {}
-                // The interface went down: there is nothing to hear until it is up again.
+                // The interface went down: nothing is received until it is up again.
                 Ok(Err(error)) if error.raw_os_error() == Some(Errno::ENETDOWN as i32) => {}
                 Ok(Err(error)) => return Err(failed(error)),
                 Err(_would_block) => {}
@@ -127,7 +127,7 @@ fn filter(ethertype: u16, addresses: &[IpAddr]) -> Vec<SockFilter> {
         })
         .collect();
     if ethertype == ETHERTYPE_ARP {
-        // The sender's address.
+        // Load the ARP sender's address.
         program.push(statement(LOAD_WORD, 14));
     } else {
         // Next header ICMPv6, type neighbour advertisement, then the last four bytes of the target.

@@ -22,7 +22,7 @@ mod sealed {
     pub trait Sealed: std::os::fd::AsRawFd {}
 }
 
-/// What owns one descriptor for as long as it lives.
+/// A type that owns one descriptor for as long as it lives.
 pub(super) trait OwnsDescriptor: sealed::Sealed {}
 
 impl sealed::Sealed for Connection {}

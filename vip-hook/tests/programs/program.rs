@@ -53,12 +53,12 @@ impl Setup {
         self.command(args).output().unwrap()
     }
 
-    /// Plays an agent that takes one request and replies with this line. The request.
+    /// Mocks an agent that takes one request and replies with this line. Returns the request.
     fn agent(&self, reply: &'static str) -> JoinHandle<String> {
         self.agent_of(vec![reply], |mut requests| requests.remove(0))
     }
 
-    /// As [`Setup::agent`], after it was asked whether it is there. Both requests.
+    /// As [`Setup::agent`], but the mock answers a ping first. Returns both requests.
     fn agent_after_a_ping(&self, reply: &'static str) -> JoinHandle<Vec<String>> {
         self.agent_of(vec!["{\"reply\":\"pong\",\"version\":\"0\",\"pid\":1}\n", reply], |requests| requests)
     }
@@ -170,7 +170,7 @@ fn misuse_is_not_to_be_tried_again() {
 #[test]
 fn an_agent_that_hangs_is_told_from_one_that_is_not_there() {
     let setup = Setup::new("without-agent: move");
-    // It takes the connection and says nothing, as a stopped process does.
+    // This listener takes the connection and says nothing, as a stopped process does.
     let _listener = UnixListener::bind(setup.socket()).unwrap();
     let output = setup.run(&SEVEN);
     assert_eq!(code(&output), 1);
@@ -194,7 +194,7 @@ fn a_socket_that_this_user_may_not_use_is_no_sign_of_no_agent() {
     }
     let output = match command.output() {
         Ok(output) => output,
-        // A build directory that others may not enter.
+        // Other users may not be allowed to enter the build directory.
         Err(error) => return assert_eq!(error.kind(), std::io::ErrorKind::PermissionDenied),
     };
     assert_eq!(code(&output), 1);
@@ -361,7 +361,7 @@ fn release_and_maintenance_say_what_the_agent_says() {
     }
 }
 
-/// Plays a node and a Sentinel in one: replies to each command that begins so with these words. The port.
+/// Mocks a node and a Sentinel in one, with `replies` giving the reply to each command. Returns the port.
 fn play(replies: impl Fn(&str) -> Option<Vec<String>> + Send + Sync + 'static) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -369,7 +369,7 @@ fn play(replies: impl Fn(&str) -> Option<Vec<String>> + Send + Sync + 'static) -
         for stream in listener.incoming() {
             let mut stream = stream.unwrap();
             let mut requests = ValueReader::new(Limits::default());
-            // One client after the other.
+            // Serve one client after the other.
             while let Ok(request) = requests.read(&mut stream) {
                 let words = request.as_slice().unwrap().iter();
                 let words: Vec<_> =
@@ -471,7 +471,7 @@ fn what_the_sentinels_say_is_held_against_the_configuration() {
     );
 }
 
-/// A configuration with one played server as the node and the only Sentinel.
+/// A configuration with one mock server as the node and the only Sentinel.
 fn with_played(replies: impl Fn(&str) -> Option<Vec<String>> + Send + Sync + 'static) -> Setup {
     let (setup, port) = (Setup::new(""), play(replies));
     let text = std::fs::read_to_string(setup.file()).unwrap();
@@ -546,7 +546,7 @@ fn a_script_that_the_sentinels_user_cannot_execute_is_found() {
     let hook = setup.dir.path().join("redoubt-vip-hook");
     std::fs::write(&hook, "").unwrap();
     let script = hook.display().to_string();
-    // As if this test were the Sentinel.
+    // Report this test's own pid, as if it were the Sentinel.
     let info = format!("$\n# Server\r\nredoubt_version:0\r\nprocess_id:{}\r\n", std::process::id());
     let port = play(move |command| match command {
         "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster" => words("127.0.0.1 1234"),

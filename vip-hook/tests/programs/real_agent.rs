@@ -1,6 +1,6 @@
 //! The agent as it runs on a host: with the kernel's addresses and fence, systemd's socket and signals.
 //!
-//! Each test makes a user and network namespace of its own by running itself again under `unshare -rn`, and plays the
+//! Each test makes a user and network namespace of its own by running itself again under `unshare -rn`, and mocks the
 //! node and the Sentinels in there, or starts Redis's.
 
 use std::io::Write;
@@ -116,7 +116,7 @@ fn takes_the_socket() {
     )
     .unwrap();
     let listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
-    // The shell puts it where systemd does, and keeps its process for the agent.
+    // The shell passes the socket as descriptor 3, as systemd does, and then becomes the agent.
     let script = "exec 3<&0 0</dev/null; LISTEN_FDS=1 LISTEN_PID=$$ exec \"$0\" agent --config \"$1\"";
     let child = Command::new("sh")
         .args(["-c", script, env!("CARGO_BIN_EXE_redoubt-vip-hook")])
@@ -190,7 +190,7 @@ fn takes_keeps_and_lets_go() {
 
     is_master.store(true, Ordering::SeqCst);
     until("they are back", &log, || addresses().contains(VIP));
-    // What a killed one leaves, the next one takes over.
+    // The next agent takes over what a killed one leaves.
     agent.0.kill().unwrap();
     agent.0.wait().unwrap();
     assert!(addresses().contains(VIP));
@@ -264,7 +264,7 @@ fn follows_under_redis_sentinel() {
                 .unwrap();
             ask.stdout.starts_with(b"OK")
         };
-        // It needs to know the replica, and an end of the failover before.
+        // The Sentinel must first know the replica, and have finished the previous failover.
         until("a failover begins", &log, fail_over);
         let master = || {
             let ask = ["-p", "26379", "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"];
@@ -280,7 +280,7 @@ struct Agent(Child);
 
 impl Drop for Agent {
     fn drop(&mut self) {
-        // It may have ended.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -301,7 +301,7 @@ fn signal(child: &Child, signal: Signal) {
     kill(Pid::from_raw(i32::try_from(child.id()).unwrap()), signal).unwrap();
 }
 
-/// What a verb prints.
+/// Runs a subcommand, and returns its output.
 fn verb(file: &Path, args: &[&str]) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_redoubt-vip-hook"));
     let output = command.args(args).env("REDOUBT_VIP_CONFIG", file).output().unwrap();
@@ -327,7 +327,7 @@ fn until(what: &str, log: &dyn Fn() -> String, is_so: impl Fn() -> bool) {
     }
 }
 
-/// Plays a node, or a Sentinel that names the node at `named`; the port.
+/// Mocks a node, or a Sentinel that names the node at `named`. Returns the port.
 fn play(is_master: &Arc<AtomicBool>, named: u16) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();

@@ -1,4 +1,5 @@
-//! Who may use the agent's socket, by the kernel's word: real users, of the group that `socket-group` names and not.
+//! Who may use the agent's socket, as the kernel enforces it: real users, of the group that `socket-group` names and
+//! not.
 //!
 //! Needs root, and setpriv and unshare (util-linux).
 
@@ -12,7 +13,7 @@ use nix::unistd::{Gid, Group, geteuid};
 
 /// A user that has no entry anywhere: only its groups count.
 const USER: u32 = 54_321;
-/// Its own group, which has nothing to do with the socket.
+/// The test user's own group, which has nothing to do with the socket.
 const OWN_GROUP: u32 = 54_321;
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -25,7 +26,7 @@ struct Setup {
 impl Setup {
     fn new() -> Setup {
         assert!(geteuid().is_root(), "only root can be other users");
-        // The first that is not root's; every system has some.
+        // Use the first group that is not root's; every system has some.
         let groups = (1..1000).filter_map(|gid| Group::from_gid(Gid::from_raw(gid)).ok().flatten());
         let group = groups.into_iter().next().expect("a group has an id from 1 to 999");
         let setup = Setup { dir: tempfile::tempdir().unwrap(), group };
@@ -46,7 +47,7 @@ impl Setup {
         self.dir.path().join("vip-hook.yaml")
     }
 
-    /// In folders that are not there yet.
+    /// The socket's path, in folders that do not exist yet.
     fn socket(&self) -> PathBuf {
         self.dir.path().join("run/vip/agent.sock")
     }
@@ -71,7 +72,7 @@ impl Setup {
         command
     }
 
-    /// What a verb comes to for a user with this group beside its own.
+    /// Runs a subcommand as a user with this group beside its own. Returns the exit code and the output.
     fn verb(&self, group: Option<Gid>, args: &[&str]) -> (i32, String) {
         let groups = group.map_or("--clear-groups".into(), |gid| format!("--groups={gid}"));
         let output: Output = Command::new("setpriv")
@@ -95,7 +96,7 @@ struct Agent(Child);
 
 impl Drop for Agent {
     fn drop(&mut self) {
-        // It may have ended.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -125,7 +126,7 @@ fn as_root_members_of_the_group_use_the_socket_and_others_are_told_of_it() {
         setup.socket().display(),
         setup.group.name
     );
-    // The configuration of the last round would have it done without an agent, if there were none.
+    // With `without-agent: move` the hook would move the addresses itself if there were no agent.
     for top in ["", "without-agent: move"] {
         setup.configure(top);
         for args in [&["status"][..], &["plan"], &["maintenance", "on"], &["release"], &SEVEN] {

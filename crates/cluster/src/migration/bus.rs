@@ -24,8 +24,8 @@ impl Migrations {
 }
 
 impl Cluster {
-    /// Whether we keep a slot against a newer claim. The source of a migration claims the slot until it hears of us, and may get a
-    /// new epoch just before.
+    /// Whether we keep a slot against a newer claim. The source of a migration claims the slot until it learns of our
+    /// claim, and may get a new epoch just before.
     pub(crate) fn defends(&self, slot: u16, against: Key) -> bool {
         self.table.defended.as_ref().is_some_and(|taken| taken.contains(slot))
             && self.table.owner(slot) == Some(self.me)
@@ -39,7 +39,7 @@ impl Host<'_> {
         &self.bus.members[self.bus.me]
     }
 
-    /// A member whose handshake is over.
+    /// Looks up a member whose handshake is complete.
     pub(super) fn node(&self, id: NodeId) -> Option<&Node> {
         Some(&self.bus.members[self.bus.members.find(&id)?]).filter(|node| !node.handshake)
     }
@@ -56,7 +56,7 @@ impl Host<'_> {
         self.me().is_master()
     }
 
-    /// Whether this node may speak for its shard now.
+    /// Whether this node may make decisions for its shard now.
     pub(super) fn may_decide(&self) -> bool {
         self.is_master() && self.data.may_write() && !self.bus.is_in_doubt()
     }
@@ -80,17 +80,17 @@ impl Host<'_> {
         owner.is_none_or(|owner| self.node(node).is_some_and(|node| node.shard == owner.shard))
     }
 
-    /// The replicas that could take our place.
+    /// The replicas that could replace this node.
     fn replicas(&self) -> impl Iterator<Item = (Key, &Node)> {
         self.bus.members.replicas_of(self.bus.me).filter(|(_, node)| !node.has_failed())
     }
 
-    /// Whether they all have the stream up to `mark`.
+    /// Whether all replicas that could replace this node have the stream up to `mark`.
     pub(super) fn is_kept(&self, mark: Mark) -> bool {
         self.data.is_kept(mark, self.replicas().count())
     }
 
-    /// Who speaks for the shard of `peer` now; nobody if `peer` was forgotten, or has joined our shard.
+    /// The node that now represents the shard of `peer`; `None` if `peer` was forgotten, or has joined our shard.
     pub(super) fn successor(&self, peer: NodeId) -> Option<NodeId> {
         let node = self.node(peer)?;
         let mut head = node.master().map_or(node, |master| &self.bus.members[master]);
@@ -121,8 +121,8 @@ impl Host<'_> {
         bus.finish();
     }
 
-    /// Whether our `nodes.conf` and our replicas agree with us on which of the slots are ours. Replicas that have not said so
-    /// are asked.
+    /// Whether our `nodes.conf` and our replicas agree with us on which of the slots are ours. Replicas that have not
+    /// confirmed it are asked.
     pub(super) fn shard_agrees(&mut self, slots: &SlotSet) -> bool {
         let ours = self.own().common(slots);
         if self.bus.disk.told().slots.common(slots) != ours {

@@ -9,10 +9,10 @@ use crate::id::NodeId;
 use crate::mistakes::Mistake;
 
 impl Migrations {
-    /// Begins a migration for each target and its slots, or none. Returns their names.
+    /// Starts a migration for each target and its slots, either all or none. Returns their names.
     ///
     /// # Errors
-    /// What the operator is told.
+    /// The error message for the operator.
     pub fn export(
         &mut self,
         host: &mut Host<'_>,
@@ -51,9 +51,9 @@ impl Migrations {
         }
     }
 
-    /// The one owner of slots that this node is free to move.
+    /// The single owner of the slots, provided that this node is free to move them.
     pub(super) fn source_of(&self, host: &Host<'_>, slots: &SlotSet) -> Result<NodeId, String> {
-        /// Each has a thread and a connection.
+        /// The limit on concurrent migrations: each has a thread and a connection.
         const MOST_AT_ONCE: usize = 256;
         if !host.is_master() {
             return Err("Slot migration can only be used on primary nodes.".into());
@@ -79,7 +79,7 @@ impl Migrations {
         source.ok_or_else(|| "No slot ranges specified".into())
     }
 
-    /// The target and its replicas have just confirmed all keys, and few writes are left to send.
+    /// Called when the target and its replicas have just confirmed all keys, and few writes are left to send.
     pub(super) fn caught_up(&mut self, host: &mut Host<'_>, name: Name) {
         if !matches!(self.poll_output(host, name), Next::Copy) || !host.may_decide() {
             return;
@@ -107,13 +107,13 @@ impl Migrations {
     }
 }
 
-/// Says what to do, or changes the phase.
+/// Returns the driver's next action for a source job, or changes the job's phase.
 pub(super) fn step(job: &mut Job, records: &[Record], host: &mut Host<'_>) -> Option<Next> {
     if job.phase.can_stop() {
         return step_before_handover(job, records, host);
     }
     let successor = host.successor(job.peer);
-    // TAKE belongs behind the keys, on their connection.
+    // TAKE must follow the keys on the same connection.
     if job.phase != Phase::Holding {
         job.peer = successor.unwrap_or(job.peer);
     }
@@ -165,10 +165,10 @@ pub(super) fn answered(job: &mut Job, host: &Host<'_>, answer: Answer) {
         (Phase::Waiting, Answer::Ok) => job.enter(Phase::Copying, now),
         (Phase::Copying | Phase::Offering(_), Answer::Ok) => {}
         (phase, answer) if phase.can_stop() => job.fail(now, &answer.complaint()),
-        // A target that has not heard it asks us.
+        // Any answer ends the job: a target that missed DONE will ask us.
         (Phase::Closing, _) => job.end(now, Outcome::Success, ""),
         (Phase::Holding | Phase::InDoubt, Answer::Taken) => job.enter(Phase::Given, now),
-        // A successor that is another program has the slots only if the bus says so.
+        // A successor that is not a Redoubt node has the slots only if the bus says so.
         (Phase::Holding | Phase::InDoubt | Phase::Given, Answer::NotTaken | Answer::Foreign)
             if host.owns_any(&job.slots) =>
         {

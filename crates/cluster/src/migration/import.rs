@@ -11,10 +11,10 @@ use super::{
 use crate::mistakes::Mistake;
 
 impl Migrations {
-    /// Has the owner of the slots send them here. Returns the migration's name.
+    /// Asks the owner of the slots to send them here. Returns the migration's name.
     ///
     /// # Errors
-    /// What the operator is told.
+    /// The error message for the operator.
     pub fn import(&mut self, host: &mut Host<'_>, slots: SlotSet) -> Result<Name, String> {
         let source = self.source_of(host, &slots)?;
         if source == host.bus.id() {
@@ -28,7 +28,7 @@ impl Migrations {
     /// The job that stores what the source sends.
     ///
     /// # Errors
-    /// What the source is told if there is none.
+    /// The answer for the source if there is no such job.
     pub fn receiving(&mut self, name: Name) -> Result<&mut Job, Answer> {
         match self.jobs.iter().position(|job| job.name == name && job.phase == Phase::Receiving) {
             Some(at) => Ok(&mut self.jobs[at]),
@@ -121,7 +121,7 @@ impl Migrations {
         match self.job(request.name) {
             Some(job) if job.phase == Phase::Serving => return Answer::Taken,
             Some(job) if job.phase.has_taken() => return Answer::Open,
-            // TAKE may still be on its way.
+            // TAKE may still be in flight, so fail the job before answering.
             Some(job) if !host.planted(Mistake::LateTake) => {
                 job.fail(host.now, "The handover was interrupted")
             }
@@ -141,7 +141,7 @@ impl Migrations {
     }
 }
 
-/// Says what to do, or changes the phase.
+/// Returns the driver's next action for a target job, or changes the job's phase.
 pub(super) fn step(job: &mut Job, records: &mut Vec<Record>, host: &mut Host<'_>) -> Option<Next> {
     let now = host.now;
     let successor = host.successor(job.peer);

@@ -8,20 +8,20 @@ use super::{Host, Mark, Name, Next, Record, Request, Stage, Verb};
 use crate::id::NodeId;
 use crate::{Ms, Now};
 
-/// The pause between two questions about an outcome: it doubles from the first to the last.
+/// The delay between two queries for a migration's outcome. It doubles from the first value up to the last.
 const FIRST_PAUSE_MS: Ms = 20;
 const LAST_PAUSE_MS: Ms = 500;
 
-/// Which of the two nodes this is.
+/// This node's side of a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// The slots leave.
+    /// The slots leave this node.
     Source,
-    /// The slots arrive.
+    /// The slots arrive at this node.
     Target,
 }
 
-/// Where a job stands. The module's head shows the usual order.
+/// The phase of a job. The module documentation shows the usual order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// The source waits for the target to agree.
@@ -32,9 +32,9 @@ pub enum Phase {
     Offering(Mark),
     /// The source holds commands back, and asks the target to take the slots.
     Holding,
-    /// The source does not know whether the target has.
+    /// The source does not know whether the target has taken the slots.
     InDoubt,
-    /// The target has; the source waits for the bus to say so.
+    /// The target has taken the slots; the source waits for the bus to confirm it.
     Given,
     /// The source tells the target that it will ask nothing more.
     Closing,
@@ -50,7 +50,7 @@ pub enum Phase {
     Taking(Option<Mark>),
     /// The target serves the slots, and waits for the bus to say so.
     Serving,
-    /// The outcome is known; what is left over is deleted.
+    /// The outcome is known; leftover keys are being deleted.
     Clearing,
 }
 
@@ -61,7 +61,7 @@ impl Phase {
         matches!(self, Waiting | Copying | Offering(_) | Requesting | Expecting | Receiving)
     }
 
-    /// Whether this side knows who has the slots.
+    /// Whether this side knows which node has the slots.
     pub fn is_decided(self) -> bool {
         matches!(self, Phase::Given | Phase::Closing | Phase::Serving | Phase::Clearing)
     }
@@ -76,9 +76,9 @@ impl Phase {
 pub enum Outcome {
     /// The target owns the slots.
     Success,
-    /// An operator stopped it.
+    /// An operator cancelled the migration.
     Cancelled,
-    /// Something else did.
+    /// The migration was stopped by something other than an operator.
     Failed,
 }
 
@@ -93,13 +93,13 @@ pub(super) enum Saving {
 /// Figures for operators, which the driver keeps.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Progress {
-    /// Keys that were sent.
+    /// The number of keys sent.
     pub keys_done: u64,
-    /// Keys in the slots.
+    /// The number of keys in the slots.
     pub keys_total: u64,
     /// Bytes of keys and writes that were sent.
     pub bytes_done: u64,
-    /// How long the other keys will take at the present speed.
+    /// The estimated time for the remaining keys, at the current speed.
     pub eta_ms: Option<u64>,
     /// An operator has paused the copy.
     pub paused: bool,
@@ -107,36 +107,36 @@ pub struct Progress {
     pub write_pause_us: u64,
 }
 
-/// A migration.
+/// One side's state of a migration.
 #[derive(Clone, Debug)]
 pub struct Job {
-    /// Its name, the same on both nodes.
+    /// The migration's name, the same on both nodes.
     pub name: Name,
-    /// Which of them this is.
+    /// Whether this node is the source or the target.
     pub side: Side,
-    /// The other one, or its successor.
+    /// The other node of the migration, or its successor.
     pub peer: NodeId,
-    /// What moves.
+    /// The slots being moved.
     pub slots: Arc<SlotSet>,
-    /// Where it stands.
+    /// The job's current phase.
     pub phase: Phase,
-    /// How it ended.
+    /// The job's outcome, once it is known.
     pub outcome: Option<Outcome>,
-    /// Why it ended so, or the last error on the way.
+    /// The reason for the outcome, or the last error so far.
     pub message: String,
-    /// How often the other side was asked for the outcome.
+    /// The number of times that the other side was asked for the outcome.
     pub retries: u32,
-    /// When it began.
+    /// When the job began.
     pub created: Now,
-    /// When it entered its phase.
+    /// When the job entered its current phase.
     pub updated: Now,
-    /// When the other side last gave a sign.
+    /// When the other side last showed a sign of life.
     pub heard: Now,
-    /// It has been in its phase for longer than commands may wait.
+    /// The job has been in its phase for longer than commands may wait.
     pub overdue: bool,
-    /// How far it has come.
+    /// The progress of the copy.
     pub progress: Progress,
-    /// From when on `overdue` is counted.
+    /// The time from which `overdue` is counted.
     pub(super) since: Ms,
     /// The source has said that it will ask nothing more.
     pub(super) released: bool,
@@ -174,14 +174,14 @@ impl Job {
         }
     }
 
-    /// Gives up, unless the handover has begun.
+    /// Fails the job, unless the handover has begun.
     pub fn fail(&mut self, now: Now, why: &str) {
         if self.phase.can_stop() {
             self.end(now, Outcome::Failed, why);
         }
     }
 
-    /// Stops at an operator's word, unless the handover has begun. Returns whether it did.
+    /// Cancels the job at an operator's request, unless the handover has begun. Returns whether it did.
     pub fn cancel(&mut self, now: Now) -> bool {
         let stops = self.phase.can_stop();
         if stops {
@@ -221,10 +221,10 @@ impl Job {
     pub(super) fn enter(&mut self, phase: Phase, now: Now) {
         (self.phase, self.updated) = (phase, now);
         if phase == Phase::InDoubt {
-            // Clients have waited since `Holding`.
+            // Keep `since` and ask at once: clients have been waiting since `Holding`.
             self.ask_at = now.ms;
         } else {
-            // Where nothing fails, nobody has to ask.
+            // Delay the first query: without a failure, none is needed.
             (self.since, self.overdue, self.ask_at) = (now.ms, false, now.ms + LAST_PAUSE_MS);
         }
     }
@@ -233,7 +233,7 @@ impl Job {
         Next::Ask(self.peer, self.request(verb, host.bus.id()))
     }
 
-    /// Asks, with a growing pause between the times.
+    /// Repeats a request to the other side, with a growing delay.
     pub(super) fn ask_again(&mut self, host: &Host<'_>, verb: Verb) -> Next {
         if host.now.ms < self.ask_at {
             return Next::Wait;
@@ -243,7 +243,7 @@ impl Job {
         self.ask(host, verb)
     }
 
-    /// Puts this job's record among `records`, in place of an earlier one.
+    /// Puts this job's record into `records`, replacing an earlier one.
     pub(super) fn record(&self, stage: Stage, records: &mut Vec<Record>) {
         records.retain(|record| record.name != self.name);
         records.push(Record { name: self.name, stage, peer: self.peer, slots: self.slots.clone() });

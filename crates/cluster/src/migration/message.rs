@@ -10,35 +10,35 @@ use super::Name;
 use super::record::{parse_ranges, ranges_text};
 use crate::id::NodeId;
 
-/// What every version replies to a verb that it does not know.
+/// The reply of every version to a verb that it does not know.
 const SYNTAX_ERROR: &str = "ERR syntax error";
 
-/// What is asked.
+/// The kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
     /// To the source: send me these slots.
     Export,
     /// To the target: the slots' keys follow on this connection.
     Begin,
-    /// To the target: answer when your replicas have what came so far.
+    /// To the target: answer when your replicas have everything sent so far.
     Sync,
-    /// To the target: that was all, take the slots.
+    /// To the target: all data are sent, take the slots.
     Take,
     /// To the target: I will ask nothing more.
     Done,
     /// To either: an operator has cancelled the migration.
     Cancel,
-    /// To the target's shard: did you take the slots? If not, never do.
+    /// To the target's shard: did you take the slots? If not, never take them.
     Outcome,
-    /// To the source's shard: does your offer stand?
+    /// To the source's shard: is your offer still valid?
     Offer,
-    /// To the target: do you take functions and [`Verb::Save`]? The first release knows neither, nor this verb.
+    /// To the target: do you accept functions and [`Verb::Save`]? The first release knows neither, nor this verb.
     Hello,
     /// To the target: you have all keys; are they on your disk yet?
     Save,
 }
 
-/// In the order of [`Verb`].
+/// The verbs and their names, in the order of [`Verb`].
 const VERBS: [(Verb, &str); 10] = [
     (Verb::Export, "EXPORT"),
     (Verb::Begin, "BEGIN"),
@@ -52,23 +52,23 @@ const VERBS: [(Verb, &str); 10] = [
     (Verb::Save, "SAVE"),
 ];
 
-/// A request.
+/// A request from one node of a migration to the other.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// What is asked.
+    /// The kind of request.
     pub verb: Verb,
-    /// About which migration.
+    /// The name of the migration.
     pub name: Name,
-    /// Who asks.
+    /// The sender's id.
     pub from: NodeId,
-    /// What the migration moves.
+    /// The slots that the migration moves.
     pub slots: Arc<SlotSet>,
-    /// The bytes of data that were sent before it.
+    /// The number of data bytes sent before this request.
     pub bytes_sent: u64,
 }
 
 impl Request {
-    /// The words behind `CLUSTER HANDOVER`.
+    /// The arguments after `CLUSTER HANDOVER`.
     pub fn words(&self) -> [String; 5] {
         let verb = VERBS[self.verb as usize].1;
         [
@@ -80,7 +80,7 @@ impl Request {
         ]
     }
 
-    /// Reads those words.
+    /// Parses the arguments after `CLUSTER HANDOVER`.
     pub fn parse(words: &[&[u8]]) -> Option<Request> {
         let [verb, name, from, slots, bytes_sent] = words else { return None };
         Some(Request {
@@ -93,20 +93,20 @@ impl Request {
     }
 }
 
-/// An answer.
+/// The answer to a migration request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// Done as asked.
+    /// The request was carried out.
     Ok,
     /// The target's shard has the slots.
     Taken,
-    /// It has not, and will not get them by this migration.
+    /// The target's shard does not have the slots, and will not get them by this migration.
     NotTaken,
-    /// The sender has not settled the migration yet. From the source: its offer stands. To SAVE: ask again.
+    /// The sender has not settled the migration yet. From the source: its offer is still valid. To SAVE: ask again.
     Open,
     /// As `NotTaken`, because an operator has cancelled the migration.
     Cancelled,
-    /// The node is another program, which knows nothing of all this.
+    /// The node is not a Redoubt node, and does not know this protocol.
     Foreign,
     /// The node is an older version, which does not know the verb.
     UnknownVerb,
@@ -146,7 +146,7 @@ impl Answer {
         }
     }
 
-    /// Why a migration cannot go on after this answer.
+    /// The message that explains why a migration cannot continue after this answer.
     pub(super) fn complaint(self) -> String {
         match self {
             Answer::Refused(why) => why,

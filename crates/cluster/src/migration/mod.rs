@@ -14,8 +14,8 @@
 //!
 //! Clients wait only during `Holding`: two round trips, and no write of `nodes.conf`.
 //!
-//! A [`Record`] is part of a shard's data: replicas, snapshots and the append-only file have it at the same place as the keys.
-//! So a promoted replica or a restarted master knows what it has to settle. The rules:
+//! A [`Record`] is part of a shard's data: replicas, snapshots and the append-only file have it at the same stream
+//! position as the keys. So a promoted replica or a restarted master knows what it has to settle. The rules:
 //!
 //! 1. **The target's shard decides**, by its record "taken". The target serves when its replicas have that record.
 //! 2. **A source that has offered does not guess.** It, or its successor, serves again only when the master of the target's shard
@@ -23,8 +23,9 @@
 //! 3. **An answer counts when the replicas of its sender have acknowledged a later write.** A replaced master cannot answer.
 //! 4. **The bus follows the records.** The target outbids claims of the source's shard. Each side keeps its record until its
 //!    `nodes.conf` and its replicas know the new owner, and the source keeps the keys for as long.
-//! 5. **The keys are on the target's disk before the source offers them.** A target that restarts from that state finds the record
-//!    "receiving". It keeps the keys if its `nodes.conf` claims the slots; otherwise nobody has heard a claim, and the source has them.
+//! 5. **The keys are on the target's disk before the source offers them.** A target that restarts from that state finds
+//!    the record "receiving". It keeps the keys if its `nodes.conf` claims the slots; otherwise no node has received a
+//!    claim, and the source has them.
 //!
 //! A driver runs each job by itself: it calls [`Migrations::poll_output`], does what that says, and reports back to
 //! [`Migrations::handle`]. A job has no deadline to ask for: after [`Next::Wait`] the driver polls again.
@@ -52,30 +53,30 @@ use super::{Cluster, Ms, Now};
 
 /// The name of a migration has the form of a node's id.
 pub type Name = NodeId;
-/// A place in the stream that a master sends to its replicas.
+/// An offset in the stream that a master sends to its replicas.
 pub type Mark = u64;
 
-/// What migrations need of a node's data.
+/// The interface through which migrations access a node's data.
 pub trait Data {
     /// Whether the stream may grow: the node is a master that has loaded its data, and writes are not paused.
     fn may_write(&self) -> bool;
-    /// Writes the records into the stream, in place of the earlier ones, and asks the replicas to acknowledge that.
+    /// Writes the records into the stream, replacing the earlier ones, and asks the replicas to acknowledge that.
     fn note(&mut self, records: &[Record]) -> Mark;
-    /// Whether so many replicas have acknowledged the stream up to `mark`.
+    /// Whether the given number of replicas have acknowledged the stream up to `mark`.
     fn is_kept(&self, mark: Mark, replicas: usize) -> bool;
     /// The first of these slots that has keys here, hidden or not.
     fn first_with_keys(&self, slots: &SlotSet) -> Option<u16>;
 }
 
-/// The node around the migrations.
+/// The parts of the node that migrations work with.
 pub struct Host<'a> {
-    /// Its membership.
+    /// The node's cluster membership.
     pub bus: &'a mut Cluster,
-    /// Its data.
+    /// The node's data.
     pub data: &'a mut dyn Data,
-    /// The time.
+    /// The current time.
     pub now: Now,
-    /// How long a migration goes on without a sign of the other side (`repl-timeout`).
+    /// How long a migration continues without a sign of life from the other side (`repl-timeout`).
     pub timeout_ms: Ms,
     /// How long commands are held back before they are refused.
     pub pause_timeout_ms: Ms,
@@ -84,7 +85,7 @@ pub struct Host<'a> {
 /// What the driver of a job reports.
 #[derive(Debug)]
 pub enum Input {
-    /// The other side has answered what [`Next::Ask`] asked; `Answer::Refused` also stands for a connection that failed.
+    /// Handles the other side's answer to [`Next::Ask`]. `Answer::Refused` also represents a failed connection.
     Answered(Answer),
     /// On either side: the target has written the keys to its disk, or has failed to for this reason.
     Saved(Result<(), String>),
@@ -92,7 +93,7 @@ pub enum Input {
     CaughtUp,
 }
 
-/// What the driver of a job does next.
+/// The next action for a job's driver.
 #[derive(Debug)]
 pub enum Next {
     /// Send a request to a node, behind all writes that are still to be sent; then report [`Input::Answered`].
@@ -105,29 +106,29 @@ pub enum Next {
     Delete(Arc<SlotSet>),
     /// Poll again in a moment.
     Wait,
-    /// Nothing: the job is over.
+    /// The job is over; there is nothing to do.
     End,
 }
 
-/// Where slots are served, in place of what the bus says.
+/// Where slots are served, overriding what the bus says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Service {
-    /// That is being decided: commands wait.
+    /// The slots' owner is being decided: commands wait.
     Held,
-    /// It has been undecided for too long: commands are refused.
+    /// The slots' owner has been undecided for too long: commands are refused.
     Nowhere,
-    /// At this node.
+    /// The slots are served at this node.
     Here,
-    /// At another node.
+    /// The slots are served at another node.
     At(NodeId),
 }
 
 /// A request of the other side that is not answered yet.
 #[derive(Clone, Debug)]
 pub struct Pending {
-    /// The request.
+    /// The unanswered request.
     pub request: Request,
-    /// The answer, which leaves when the replicas have acknowledged the mark.
+    /// The answer, which is sent when the replicas have acknowledged the mark.
     decided: Option<(Answer, Mark)>,
 }
 
@@ -144,7 +145,7 @@ impl From<Request> for Pending {
     }
 }
 
-/// What a request waits for.
+/// The reason why a request cannot be answered yet.
 pub type Delay = &'static str;
 
 const FOR_REPLICAS: Delay = "a replica of it does not acknowledge its writes";
@@ -153,9 +154,9 @@ const FOR_REPLICAS: Delay = "a replica of it does not acknowledge its writes";
 #[derive(Debug, Default)]
 pub struct Migrations {
     records: Vec<Record>,
-    /// Those under way, oldest first.
+    /// The running jobs, oldest first.
     jobs: Vec<Job>,
-    /// Those that are over, oldest first.
+    /// The finished jobs, oldest first.
     past: Vec<Job>,
 }
 
@@ -175,27 +176,27 @@ impl Migrations {
         &self.jobs
     }
 
-    /// All jobs that are remembered.
+    /// All remembered jobs, running or finished.
     pub fn history(&self) -> impl DoubleEndedIterator<Item = &Job> {
         self.past.iter().chain(&self.jobs)
     }
 
-    /// The same, to be changed.
+    /// Mutable access to all remembered jobs.
     pub fn history_mut(&mut self) -> impl Iterator<Item = &mut Job> {
         self.past.iter_mut().chain(&mut self.jobs)
     }
 
-    /// Forgets all but the newest of the jobs that are over.
+    /// Forgets all finished jobs but the newest `kept`.
     pub fn trim(&mut self, kept: usize) {
         self.past.drain(..self.past.len().saturating_sub(kept));
     }
 
-    /// A job under way.
+    /// Looks up a running job by name.
     pub fn job(&mut self, name: Name) -> Option<&mut Job> {
         self.jobs.iter_mut().find(|job| job.name == name)
     }
 
-    /// Makes a job of each record that has none. A master calls this before it serves after a promotion or a start.
+    /// Creates a job for each record that has none. A master calls this before it serves after a promotion or a start.
     pub fn inherit(&mut self, now: Now) {
         for Record { name, stage, peer, slots } in &self.records {
             if self.jobs.iter().all(|job| job.name != *name) {
@@ -211,7 +212,7 @@ impl Migrations {
         }
     }
 
-    /// The slots that a master serves otherwise than the bus says.
+    /// The slots whose routing on a master overrides what the bus says.
     pub fn services(&self) -> impl Iterator<Item = (&Arc<SlotSet>, Service)> {
         self.jobs.iter().filter_map(|job| {
             let service = match job.phase {
@@ -289,7 +290,7 @@ impl Migrations {
     /// Answers a request of the other side.
     ///
     /// # Errors
-    /// What the answer waits for: call again in a moment.
+    /// The reason why the answer must wait: call again in a moment.
     pub fn answer(&mut self, host: &mut Host<'_>, pending: &mut Pending) -> Result<Answer, Delay> {
         host.bus.look_at_clock(host.now);
         if !host.is_master() {
@@ -327,7 +328,7 @@ impl Migrations {
     }
 }
 
-/// The end of every job: the keys of its slots go unless the slots are ours, and then its record does.
+/// The last step of every job: deletes the keys of its slots unless the slots are ours, and then its record.
 fn clear(job: &Job, records: &mut Vec<Record>, host: &mut Host<'_>) -> Next {
     if !host.is_master() || records.iter().all(|record| record.name != job.name) {
         return Next::End;

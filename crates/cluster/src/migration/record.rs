@@ -9,36 +9,36 @@ use redoubt_wire::slots::SLOT_COUNT;
 use super::Name;
 use crate::id::NodeId;
 
-/// What a shard has done.
+/// How far a shard has got in a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// It has a part of the slots' keys, which nobody may see.
+    /// The shard has some of the slots' keys, which must stay hidden.
     Receiving,
-    /// It has all of them, and may have served them.
+    /// The shard has all of the slots' keys, and may have served them.
     Taken,
-    /// It may have asked the other shard to take the slots.
+    /// The shard may have asked the other shard to take the slots.
     Offered,
 }
 
-/// In the order of [`Stage`].
+/// The stages and their names, in the order of [`Stage`].
 const STAGES: [(Stage, &str); 3] =
     [(Stage::Receiving, "receiving"), (Stage::Taken, "taken"), (Stage::Offered, "offered")];
 
-/// A migration that the master of a shard has to bring to its end.
+/// A migration that the master of a shard has to finish.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Record {
-    /// Its name.
+    /// The migration's name.
     pub name: Name,
-    /// What this shard has done.
+    /// The stage that this shard has reached.
     pub stage: Stage,
-    /// The master of the other shard at that time.
+    /// The master of the other shard when the record was made.
     pub peer: NodeId,
-    /// What moves.
+    /// The slots being moved.
     pub slots: Arc<SlotSet>,
 }
 
 impl Record {
-    /// The text of all records.
+    /// Encodes all records as text.
     pub fn write_all(records: &[Record]) -> String {
         let line = |Record { name, stage, peer, slots }: &Record| {
             format!("{name} {} {peer} {}\n", STAGES[*stage as usize].1, ranges_text(slots))
@@ -46,7 +46,7 @@ impl Record {
         records.iter().map(line).collect()
     }
 
-    /// The records in a text; nothing if it is damaged.
+    /// Parses records from text; `None` if the text is damaged.
     pub fn parse_all(text: &[u8]) -> Option<Vec<Record>> {
         let record = |line: &str| {
             let [name, stage, peer, slots] = line.splitn(4, ' ').collect::<Vec<_>>()[..] else { return None };
@@ -61,12 +61,12 @@ impl Record {
     }
 }
 
-/// Slots as in `0-99 200-200`.
+/// Formats slots as in `0-99 200-200`.
 pub fn ranges_text(slots: &SlotSet) -> String {
     slots.ranges().iter().map(|(first, last)| format!("{first}-{last}")).collect::<Vec<_>>().join(" ")
 }
 
-/// Reads what [`ranges_text`] wrote of a set that is not empty.
+/// Parses the output of [`ranges_text`] for a non-empty set.
 pub(super) fn parse_ranges(text: &str) -> Option<SlotSet> {
     let mut slots = SlotSet::default();
     for range in text.split(' ') {

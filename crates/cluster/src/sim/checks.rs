@@ -1,4 +1,5 @@
-//! The rules that hold in every run, watched on what nodes say and serve, and what all must agree on in the end.
+//! The invariants of every run, checked against what nodes send and serve, and the state that all must agree on in the
+//! end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,15 +23,16 @@ pub(crate) struct Checks {
     pub messages: u64,
     /// The keys that each node has lost in a restart, until it copies a master again.
     pub(super) forgotten: BTreeMap<NodeId, BTreeSet<u32>>,
-    /// To whom a node gave its vote in an epoch.
+    /// The candidate that each node voted for in each epoch.
     votes: BTreeMap<(NodeId, u64), usize>,
     /// The epochs of won elections.
     won: BTreeSet<u64>,
-    /// What masters claimed last.
+    /// Each master's last announced claim.
     told: BTreeMap<NodeId, (u64, Arc<SlotSet>)>,
-    /// Who claimed slots under an epoch.
+    /// The nodes that claimed slots under each epoch.
     claims: BTreeMap<u64, Vec<(NodeId, Arc<SlotSet>)>>,
-    /// A slot of each shard, and since when two masters serve it. There are as many masters that vote.
+    /// One slot of each shard, and since when two masters have been serving it. The length is also the number of voting
+    /// masters.
     doubles: Vec<(u16, Option<Ms>)>,
     longest_double_ms: Ms,
 }
@@ -46,8 +48,8 @@ impl Checks {
             told: BTreeMap::new(),
             claims: BTreeMap::new(),
             doubles: plan.samples().into_iter().map(|slot| (slot, None)).collect(),
-            // Two masters overlap while a message is on its way, and databases are looked after now and then. Who hears
-            // the others but is not heard learns of its successor with their next heartbeats.
+            // Two masters overlap while a message is in flight, and databases are updated only at ticks. A master that
+            // receives but cannot send learns of its successor from the others' next heartbeats.
             longest_double_ms: if plan.classic > 0 {
                 2 * plan.node_timeout_ms
             } else {
@@ -64,7 +66,7 @@ impl Checks {
         self.broken.get_or_insert(format!("at {now}: {what}"));
     }
 
-    /// A node sends a message; `file` is what a power cut would leave it.
+    /// Checks a message that a node sends; `file` is the `nodes.conf` that a power cut would leave it.
     pub fn sent(&mut self, now: Ms, message: &Message, to: usize, file: &str) {
         self.messages += 1;
         let header = &message.header;
@@ -104,7 +106,7 @@ impl Checks {
         others.push((id, slots.clone()));
     }
 
-    /// Elections are seen in the log: each epoch has one winner, and a majority voted for it.
+    /// Checks elections through the log: each epoch has one winner, and a majority voted for it.
     pub fn logged(&mut self, now: Ms, host: usize, text: &str) {
         let epoch = text
             .strip_prefix("configEpoch set to ")
@@ -119,8 +121,8 @@ impl Checks {
         }
     }
 
-    /// A replica is about to replace its data by `theirs`, of the node `from`. No node gives up its data for a master that forgot
-    /// them, or for a stranger, unless a person said so; and in these runs nobody does.
+    /// Checks a replica that is about to replace its data by `theirs`, from the node `from`. No node may give up its
+    /// data for a master that forgot them, or for a stranger, unless an operator said so; and in these runs none does.
     pub(super) fn copies(&mut self, now: Ms, host: usize, replica: &Host, from: NodeId, theirs: &Data) {
         let mut lost = replica.data.beyond(theirs);
         let is_same_master = replica.data.source.is_some_and(|(source, _)| source == from);
@@ -153,7 +155,7 @@ impl Checks {
 }
 
 impl World {
-    /// Whether all nodes see the same cluster, and that is whole; or what is missing.
+    /// Checks that all nodes see the same, complete cluster. The error says what is missing.
     pub fn agreement(&self) -> Result<(), String> {
         let mut first: Option<Vec<Seen>> = None;
         for (at, host) in self.hosts.iter().enumerate() {

@@ -1,10 +1,10 @@
-//! A model of a classic Redis node, as far as others notice: what it tells, when it suspects and votes, and how it stands
-//! for election.
+//! A model of a classic Redis node, as far as others can observe it: what it sends, when it suspects and votes, and how
+//! it runs for election.
 //!
-//! It looks at everything ten times a second, PINGs at half the node timeout, waits half a second and more before it
-//! stands, votes about a master once in two node timeouts, and knows neither refused votes nor unasked reports of
-//! suspicions. It knows the cluster from its file; handshakes and operators' commands are not modelled. The facts are
-//! those of Redis 7.2.
+//! It checks everything ten times a second, PINGs at half the node timeout, waits half a second and more before it
+//! starts an election, votes about a master once in two node timeouts, and knows neither vote refusals nor unsolicited
+//! failure reports. It knows the cluster from its file; handshakes and operators' commands are not modelled. The facts
+//! are those of Redis 7.2.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -352,7 +352,7 @@ impl Classic {
         }
     }
 
-    /// Takes over the sender's role and claims, and tells it if they are out of date.
+    /// Adopts the sender's role and claims, and notifies the sender if they are out of date.
     fn configure(&mut self, id: NodeId, header: &Header) {
         let peer = self.peers.get_mut(&id).unwrap();
         if header.master.is_some() && peer.master.is_none() {

@@ -25,7 +25,7 @@ pub(super) struct Data {
     history: u32,
     /// The histories that this one continues, each with the offset at which it ended.
     earlier: Vec<(u32, u64)>,
-    /// The master that it was last copied from, and which life of that process it was.
+    /// The master that the dataset was last copied from, and the incarnation of that process.
     pub source: Option<(NodeId, u32)>,
 }
 
@@ -49,7 +49,7 @@ impl Data {
     }
 }
 
-/// A replica's connection to a host, in one life of that host's process.
+/// A replica's connection to one incarnation of a host's process.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Upstream {
     to: (usize, u32),
@@ -58,7 +58,7 @@ pub(super) struct Upstream {
 }
 
 impl World {
-    /// Masters take writes, replicas follow.
+    /// Advances the data model by one tick: masters take writes, and replicas copy them.
     pub(super) fn tick(&mut self) {
         for host in 0..self.hosts.len() {
             let node = &self.hosts[host];
@@ -86,7 +86,7 @@ impl World {
         Arc::make_mut(&mut self.hosts[host].data.keys).insert(self.numbers, slot);
     }
 
-    /// The host has become a master, by a start or a promotion.
+    /// Begins a new history on a host that has become a master, by a start or a promotion.
     pub(super) fn begin_history(&mut self, host: usize) {
         self.numbers += 1;
         let data = &mut self.hosts[host].data;
@@ -107,7 +107,7 @@ impl World {
         self.hosts[host].upstream = Some(upstream);
         let Some(id) = self.hosts[master].machine.as_ref().map(Machine::id) else { return };
         if !upstream.in_sync {
-            // A replica of Redis copies whoever answers.
+            // A Redis replica copies any master that answers.
             let is_ours = !self.hosts[host].classic;
             if is_ours && !self.may_copy(host, master, id, upstream.since) {
                 return;
@@ -142,7 +142,7 @@ impl World {
 
     /// Whether a replica synchronises with the node `id`, to which it connected at `since`.
     fn may_copy(&mut self, host: usize, master: usize, id: NodeId, since: Ms) -> bool {
-        // A master of ours tells its id to its replicas. That of Redis is known only from the bus.
+        // A Redoubt master sends its id to its replicas. A Redis master's id is known only from the bus.
         let is_known = if self.hosts[master].classic {
             self.ask(host, |cluster, now| cluster.master_answered_since(now, since)) == Some(true)
         } else {

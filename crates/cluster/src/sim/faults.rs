@@ -8,27 +8,27 @@ use super::world::World;
 use crate::mistakes::Mistake;
 use crate::{Command, Ms, Takeover};
 
-/// Something that happens to the world.
+/// A fault or a recovery in the simulated world.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fault {
-    /// One of the others, at random; and the next one later.
+    /// Injects a random fault, and schedules the next one.
     Any,
     /// A process is killed, and started again later.
     Kill { host: usize },
     /// A process is started again.
     Start { host: usize },
-    /// The host that runs on other files gets its own back.
+    /// The host that runs on other files gets its own files back.
     Unmask,
     /// A script with a stale address has one host meet another.
     Meet { host: usize, with: usize },
-    /// The network is whole again.
+    /// The network partition ends.
     Heal,
-    /// Messages are as quick as usual.
+    /// Message latency returns to normal.
     Calm,
 }
 
 impl World {
-    /// One run: faults, then peace.
+    /// Runs one simulation: a phase with faults, then one without.
     pub fn run(seed: u64, plan: Plan, planted: Option<Mistake>, trace: bool) -> Outcome {
         let mut world = World::new(seed, plan, planted);
         world.trace = trace;
@@ -54,7 +54,7 @@ impl World {
         Outcome { agreed_after_ms, ..world.outcome() }
     }
 
-    /// Waits for what must come true in peace, and says how long it took.
+    /// Waits for a condition that must come true once the faults have ended. Returns how long it took.
     fn demand(&mut self, state: fn(&World) -> Result<(), String>) -> Ms {
         let from = self.now;
         while self.checks.broken.is_none() {
@@ -97,7 +97,7 @@ impl World {
             Fault::Start { host } => self.start(host),
             Fault::Unmask => self.unmask(),
             Fault::Meet { host, with } => {
-                // A new, empty node would be let in, and rightly so.
+                // Only meet a host that serves slots from other files: a new, empty node would rightly be let in.
                 if self.hosts[with].own.is_some() && self.hosts[with].serves(0) {
                     let meet = Command::Meet { ip: self.plan.ip(with).into(), port: 7000, bus_port: None };
                     let done = self.command(host, meet);
@@ -137,7 +137,7 @@ impl World {
                 self.note(host, "stands still");
             }
             7 => {
-                // Where many share their storage, it is slow for all.
+                // Sometimes the hosts share their storage, and it is slow for all of them.
                 let shared = self.rng.random_bool(0.5);
                 let until = self.now + long;
                 let machines = self.hosts.iter_mut().enumerate().filter(|(at, _)| shared || *at == host);

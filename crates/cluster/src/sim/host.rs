@@ -10,38 +10,38 @@ use crate::message::Text;
 use crate::slot_map::SlotMap;
 use crate::{Ms, Now};
 
-/// A machine.
+/// A simulated machine.
 #[derive(Debug)]
 pub(super) struct Host {
-    /// The process, if it runs.
+    /// The node's process, if it is running.
     pub machine: Option<Machine>,
-    /// Whether it is a classic node.
+    /// Whether the host runs the model of a classic Redis node.
     pub classic: bool,
-    /// Counts the lives of the process.
+    /// The incarnation number of the process.
     pub life: u32,
-    /// Without power nobody hears that the process has ended.
+    /// Whether the machine has power. Without it, peers are not notified that the process has ended.
     pub power: bool,
     /// `nodes.conf` as it would be found after a power cut.
     pub file: String,
-    /// A write that is under way.
+    /// The contents of a `nodes.conf` write that is in progress.
     pub writing: Option<String>,
     pub slow_disk_until: Ms,
     pub bad_disk_until: Ms,
-    /// The process stands still until then.
+    /// The process is suspended until this time.
     pub stopped_until: Ms,
-    /// What the wall clock shows beyond virtual time.
+    /// How far the wall clock is ahead of virtual time.
     pub wall_ahead_ms: u64,
-    /// When the timer goes off that was set last.
+    /// When the most recently set timer fires.
     pub timer_at: Option<Ms>,
-    /// Its data. Unless a fault says otherwise, the disk has all of them.
+    /// The node's data. Unless a fault says otherwise, the disk has all of them.
     pub data: Data,
-    /// An older state of them.
+    /// An older snapshot of the node's data.
     pub snapshot: Data,
-    /// Its own files, while it runs on others.
+    /// The host's own files, while it runs on other ones.
     pub own: Option<Files>,
     pub master_ip: Text,
     pub upstream: Option<Upstream>,
-    /// It keeps its data against a master that forgot them.
+    /// The replica keeps its data against a master that forgot them.
     pub holds: bool,
     pub failing_syncs_until: Ms,
     pub master_heard_at: Ms,
@@ -78,7 +78,7 @@ impl Host {
         }
     }
 
-    /// The machine's clocks. The monotonic one began at another time than others did.
+    /// Reads the machine's clocks. Each host's monotonic clock has a different origin.
     pub fn clock(&self, now: Ms) -> Now {
         Now { ms: now, unix_ms: now + self.wall_ahead_ms }
     }

@@ -14,7 +14,7 @@ pub(super) enum Machine {
     Classic(Box<Classic>),
 }
 
-/// How it sees the cluster; the rest of its state is too much to read.
+/// Prints only the node's view of the cluster; the rest of its state is too much to read.
 impl fmt::Debug for Machine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Machine::Ours(cluster) = self {
@@ -41,7 +41,7 @@ pub(super) struct Seen {
     pub id: NodeId,
     pub up: bool,
     pub master: Option<NodeId>,
-    /// Of masters alone.
+    /// The configuration epoch; set only for masters.
     pub epoch: u64,
     pub slots: Arc<SlotSet>,
 }

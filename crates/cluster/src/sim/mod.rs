@@ -2,10 +2,10 @@
 //! disks and clocks that misbehave.
 //!
 //! A run takes everything random from its seed. First comes a time of faults: processes are killed, machines lose
-//! power, the network falls apart, processes stand still, disks are slow or fail, clocks jump, and operators ask for
-//! failovers at bad moments. Then comes peace, after which all must agree. `checks` has the rules that hold meanwhile.
-//! In some runs nodes also come back with less data, on other files or at other addresses (`returns`); `data` is the model of
-//! replication by which such a return could cost the last copy.
+//! power, the network is partitioned, processes are suspended, disks are slow or fail, clocks jump, and operators ask
+//! for failovers at bad moments. Then the faults end, after which all nodes must agree. `checks` has the rules that
+//! hold meanwhile. In some runs nodes also come back with less data, on other files or at other addresses (`returns`);
+//! `data` is the model of replication by which such a return could cost the last copy.
 //!
 //! ```text
 //! REDOUBT_CLUSTER_SEED=17 cargo test -p redoubt-cluster sim::tests::one_seed -- --nocapture
@@ -28,7 +28,7 @@ mod world;
 
 pub(super) use world::World;
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Outcome {
     /// The first rule that was broken, and when.
@@ -37,6 +37,6 @@ pub(super) struct Outcome {
     pub elections: usize,
     /// How many messages were sent.
     pub messages: u64,
-    /// How long it took to agree once there was peace, in milliseconds.
+    /// How long the nodes took to agree after the faults ended, in milliseconds.
     pub agreed_after_ms: u64,
 }

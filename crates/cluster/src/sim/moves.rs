@@ -5,9 +5,9 @@ use super::plan::{Plan, name};
 use crate::nodes_conf::NodesConf;
 use crate::{Config, Ms};
 
-/// Longer than any story takes, so that none ends well only because nodes were given up.
+/// A timeout longer than any story takes, so that none passes only because nodes were given up.
 const TIMEOUT: Ms = 15_000;
-/// By how many places the addresses shift: to ones that nobody had, and to those of other members.
+/// The distances by which addresses shift: to unused addresses, and to those of other members.
 const SHIFTS: [usize; 2] = [100, 1];
 
 fn after_power_cut(seed: u64, shift: usize, tune: fn(usize, &mut Config)) -> World {
@@ -19,7 +19,7 @@ fn after_power_cut(seed: u64, shift: usize, tune: fn(usize, &mut Config)) -> Wor
     world
 }
 
-/// Whether every file names every node at its new address, the writer too.
+/// Whether every `nodes.conf` lists every node at its new address, including the node that wrote it.
 fn all_found(world: &World) -> bool {
     let address = |id| (0..6).find(|host| world.id(*host) == id).map(|host| world.plan.ip(host));
     let mut lines = world.hosts.iter().flat_map(|host| NodesConf::parse(&host.file, false).unwrap().nodes);

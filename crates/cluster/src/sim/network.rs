@@ -12,27 +12,27 @@ use crate::message::Message;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct End {
     pub host: usize,
-    /// Which life of the host's process it belongs to.
+    /// The incarnation of the host's process that this end belongs to.
     pub life: u32,
     pub conn: ConnId,
 }
 
-/// What is on its way.
+/// An item in flight on a connection.
 #[derive(Clone, Debug)]
 pub(super) enum Item {
     Message(Arc<Message>),
-    /// The end of the connection.
+    /// The connection is closed.
     End,
 }
 
-/// A connection: both ends, and what is on its way to each.
+/// A connection: both ends, and the items in flight to each.
 #[derive(Debug)]
 pub(super) struct Wire {
     pub ends: [End; 2],
     pub toward: [VecDeque<Item>; 2],
 }
 
-/// All connections, and who cannot reach whom.
+/// All connections, and the pairs of hosts that cannot reach each other.
 #[derive(Debug, Default)]
 pub(super) struct Network {
     pub wires: BTreeMap<u64, Wire>,
@@ -54,11 +54,11 @@ impl Network {
         to
     }
 
-    /// Drops a connection, whatever is on its way.
+    /// Drops a connection, including all items in flight.
     pub fn drop_wire(&mut self, wire: u64) -> Option<Wire> {
         let dropped = self.wires.remove(&wire)?;
         for (side, end) in dropped.ends.iter().enumerate() {
-            // The next life of a process numbers its connections anew.
+            // A restarted process reuses connection numbers, so check that the entry still belongs to this connection.
             if self.ends.get(&(end.host, end.conn)) == Some(&(wire, side)) {
                 self.ends.remove(&(end.host, end.conn));
             }
@@ -66,7 +66,7 @@ impl Network {
         Some(dropped)
     }
 
-    /// Takes a host's ends off all its connections, and names these and the sides that are left.
+    /// Removes a host's ends from all its connections. Returns those connections, each with its remaining side.
     pub fn abandon(&mut self, host: usize) -> Vec<(u64, usize)> {
         let own = (host, ConnId::Out(0))..=(host, ConnId::In(u64::MAX));
         let ends: Vec<_> = self.ends.range(own).map(|(end, at)| (*end, *at)).collect();

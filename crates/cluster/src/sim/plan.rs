@@ -1,4 +1,4 @@
-//! What a run looks like: how many nodes, how they are set, and how they begin.
+//! The setup of a run: how many nodes, how they are configured, and how they begin.
 
 use std::fmt::Write;
 
@@ -15,12 +15,12 @@ use crate::{Config, Ms};
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub masters: usize,
-    /// Replicas of each master.
+    /// The number of replicas per master.
     pub replicas: usize,
     pub node_timeout_ms: Ms,
-    /// The longest way of a message.
+    /// The maximum latency of a message.
     pub latency_ms: Ms,
-    /// Every so many nodes one is a model of a classic Redis node; 0 for none.
+    /// Every n-th node is a model of a classic Redis node; 0 for none.
     pub classic: usize,
     /// The nodes know nothing when they start, not even each other.
     pub fresh: bool,
@@ -28,7 +28,7 @@ pub(crate) struct Plan {
     pub one_epoch: bool,
     /// How long the faults last.
     pub faults_ms: Ms,
-    /// Each host has the address that the host so many places behind it had at first.
+    /// Each host has the address that the host this many positions after it had at first.
     pub shift: usize,
     /// The pairs of hosts that have swapped their addresses, in that order.
     pub swaps: Vec<(usize, usize)>,
@@ -103,7 +103,7 @@ impl Plan {
             announce_ip: self.ip(host).into(),
             tcp_port: 7000,
             bus_port: 17000,
-            // The checks of such runs expect every shard to keep its nodes.
+            // The checks of runs with `returns` expect every shard to keep its nodes.
             allow_replica_migration: !self.returns,
             ..Config::default()
         };
@@ -144,22 +144,22 @@ impl Plan {
         line
     }
 
-    /// A slot of each shard: slots move only together here.
+    /// One sample slot of each shard. That is enough, because a shard's slots only move together here.
     pub fn samples(&self) -> Vec<u16> {
         (0..self.masters).map(|shard| (shard * (usize::from(SLOT_COUNT) / self.masters)) as u16).collect()
     }
 
-    /// How long after the last fault all agree at the latest. A master that was restarted waits for 2 s. A failed master
-    /// that nobody replaces counts as failed for two node timeouts. An election that goes wrong again and again is tried
-    /// after four of them at the latest; it may go wrong twice before all know each other again. Then the winner must be
-    /// heard of. Classic nodes take twice the time.
+    /// The maximum time from the last fault until all nodes agree. A master that was restarted waits for 2 s. A failed
+    /// master that is not replaced counts as failed for two node timeouts. An election that fails repeatedly is retried
+    /// after four node timeouts at the latest; it may fail twice before all nodes know each other again. Then the
+    /// winner's claim must spread. Classic nodes take twice the time.
     pub fn agreement_bound_ms(&self) -> Ms {
         let mixed = if self.classic > 0 { 2 } else { 1 };
         mixed * (5000 + 12 * self.node_timeout_ms)
     }
 }
 
-/// The id of a host's first life. Its order says nothing about roles.
+/// A host's initial node id. The order of ids says nothing about roles.
 pub(crate) fn id(host: usize) -> NodeId {
     let mut text = String::new();
     let _ = write!(text, "{:08x}{:032x}", (host as u32).wrapping_mul(0x9E37_79B9), host);
@@ -170,7 +170,7 @@ pub(crate) fn ip(host: usize) -> String {
     format!("10.0.{}.{}", host / 250, host % 250 + 1)
 }
 
-/// What the name service calls a host, wherever it is.
+/// A host's DNS name, which follows it to any address.
 pub(super) fn name(host: usize) -> String {
     format!("host-{host}.example")
 }

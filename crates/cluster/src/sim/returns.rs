@@ -1,4 +1,4 @@
-//! Nodes that come back with less than they had, or as somebody else, and slots that move meanwhile.
+//! Nodes that come back with less data than they had, or as another node, and slots that move meanwhile.
 //!
 //! A host that runs on files which are not its own is an *impostor*. Its own files are kept, as on a volume that was not mounted, and
 //! come back later: so all can agree in the end without an operator.
@@ -17,9 +17,9 @@ use crate::message::Flags;
 use crate::nodes_conf::{NodeLine, NodesConf};
 use crate::{Command, SlotChange};
 
-/// A slot that is on its way from the first shard to the second throughout a run.
+/// A slot that is migrating from the first shard to the second throughout a run.
 const OPEN_SLOT: u16 = 1;
-/// A slot that went the same way before the faults, and after the first snapshots.
+/// A slot that moved from the first shard to the second before the faults, but after the first snapshots.
 const MOVED_SLOT: u16 = 2;
 
 /// What a host has on its disk.
@@ -30,7 +30,8 @@ pub(super) struct Files {
 }
 
 impl World {
-    /// Before the faults: everybody saves a snapshot. Then one slot moves, its key is deleted, and another slot is opened.
+    /// Runs before the faults: every node saves a snapshot. Then one slot moves, its key is deleted, and another slot
+    /// is opened.
     pub(super) fn prepare_returns(&mut self) {
         let faults_ms = std::mem::take(&mut self.plan.faults_ms);
         self.settle(10_000);
@@ -61,7 +62,7 @@ impl World {
         self.plan.returns && self.plan.classic == 0
     }
 
-    /// One of this file's faults, at random.
+    /// Injects a random one of this module's faults.
     pub(super) fn something_returns(&mut self, host: usize) {
         let other = self.rng.random_range(0..self.hosts.len());
         let long = 4 * self.plan.node_timeout_ms;
@@ -100,7 +101,7 @@ impl World {
         self.start_soon(host);
     }
 
-    /// Most supervisors are quicker than the node timeout.
+    /// Restarts a host soon: most supervisors are quicker than the node timeout.
     fn start_soon(&mut self, host: usize) {
         let timeout = self.plan.node_timeout_ms;
         let latest = if self.rng.random_bool(0.7) { timeout / 2 } else { 4 * timeout };
@@ -117,7 +118,7 @@ impl World {
         self.note(host, "loses data");
     }
 
-    /// Kills a node, and puts other files in the place of its own.
+    /// Kills a node, and replaces its files with other ones.
     pub(super) fn pose(&mut self, host: usize, files: Files) {
         self.kill(host, true);
         self.hosts[host].own = Some(self.swap_files(host, files));
@@ -143,7 +144,8 @@ impl World {
         }
     }
 
-    /// While an impostor stays, all must have replaced the node whose address it has, or know that it has failed.
+    /// While an impostor runs, all nodes must have replaced the node whose address it has, or know that this node has
+    /// failed.
     pub(super) fn absence_is_known(&self) -> Result<(), String> {
         let Some(own) = self.hosts.iter().find_map(|host| host.own.as_ref()) else { return Ok(()) };
         let absent = owner_of(&own.conf);
@@ -158,7 +160,7 @@ impl World {
         Ok(())
     }
 
-    /// Clients must find the keys of the open slot at both ends, whoever the masters are by now.
+    /// Clients must find the keys of the open slot at both ends, whichever nodes are the masters by now.
     pub(super) fn slot_is_open(&self) -> Result<(), String> {
         if !self.moves_slots() {
             return Ok(());
@@ -175,7 +177,7 @@ impl World {
         Ok(())
     }
 
-    /// An import that nobody asked for would bring deleted keys back.
+    /// Checks that no node imports a slot unasked, which would bring deleted keys back.
     pub(super) fn check_imports(&mut self) {
         let imports = |host: &Host| {
             host.map.as_ref().is_some_and(|map| map.importing_from(MOVED_SLOT).is_some())
@@ -186,8 +188,8 @@ impl World {
         }
     }
 
-    /// In a cluster at peace, a host starts on a copy of another node's files. Nobody may take it for that node. Two processes under
-    /// one id could vote twice, so this fault is not mixed with others.
+    /// In a cluster without faults, starts a host on a copy of another node's files. No node may mistake it for that
+    /// node. Two processes under one id could vote twice, so this fault is not mixed with others.
     pub(super) fn run_a_clone(&mut self) {
         let host = self.rng.random_range(0..self.hosts.len());
         let original = (host + self.rng.random_range(1..self.hosts.len())) % self.hosts.len();

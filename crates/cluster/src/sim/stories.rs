@@ -14,14 +14,14 @@ use crate::{Command, Done, Ms, SlotChange, Takeover};
 const TIMEOUT: Ms = 1000;
 
 impl World {
-    /// A cluster that is at peace.
+    /// A healthy cluster without faults.
     pub(super) fn peaceful(seed: u64, plan: Plan) -> World {
         let mut world = World::new(seed, plan, None);
         world.settle(10_000);
         world
     }
 
-    /// Waits until all agree; says how long it took.
+    /// Waits until all nodes agree. Returns how long it took.
     pub(super) fn settle(&mut self, within: Ms) -> Ms {
         let from = self.now;
         while let Err(missing) = self.agreement() {
@@ -40,7 +40,7 @@ impl World {
         assert_eq!(self.command(host, command), Ok(Done::Ok));
     }
 
-    /// Waits until one of the hosts takes writes for a slot; says how long it took.
+    /// Waits until one of the hosts accepts writes for a slot. Returns how long it took.
     fn until_served(&mut self, slot: u16, within: Ms) -> Ms {
         let from = self.now;
         let served = self.run_until(from + within, |world| world.hosts.iter().any(|host| host.serves(slot)));
@@ -58,7 +58,7 @@ fn a_killed_master_is_replaced_when_the_timeout_is_over() {
     for seed in 0..6 {
         let mut world = World::peaceful(seed, Plan::small(3, 1 + seed as usize % 2));
         world.kill(0, seed < 3);
-        // Without power nobody is told that the connections are gone; the next PING has to tell.
+        // After a power loss the peers do not see the connections close; only the next PING reveals the failure.
         let took = world.until_served(0, TIMEOUT + if seed < 3 { 30 } else { 30 + TIMEOUT / 10 });
         assert!(took >= TIMEOUT - 5, "a shorter silence is no failure: {took} ms");
         world.start(0);
@@ -85,7 +85,7 @@ fn a_master_that_stands_still_is_replaced_and_follows_when_it_goes_on() {
     world.hosts[0].stopped_until = world.now + 3 * TIMEOUT;
     let others = |world: &World| world.hosts[1..].iter().any(|host| host.serves(0));
     assert!(world.run_until(world.now + TIMEOUT + 150, others));
-    // It must not serve for a moment when it wakes up: `checks` looks at that too.
+    // The old master must not serve even briefly when it wakes up; `checks` verifies that too.
     let woke = world.hosts[0].stopped_until;
     world.run_until(woke + 1, |_| false);
     assert!(!world.hosts[0].serves(0));
@@ -193,7 +193,7 @@ fn takeover_and_force_need_no_master() {
     let slot = world.plan.samples()[1];
     assert!(world.run_until(world.now + 50, |world| world.hosts[4].serves(slot)));
     world.settle(2000);
-    // Two of three masters are gone: nobody can be elected, but an operator can say who goes on.
+    // Two of three masters are down, so no replica can be elected, but an operator can choose a successor.
     world.kill(0, true);
     world.kill(4, true);
     world.run_until(world.now + 3 * TIMEOUT, |_| false);
@@ -299,7 +299,7 @@ fn a_whole_cluster_comes_back_from_its_files() {
     assert!(world.settle(5000) <= 3000);
 }
 
-/// A master without replicas that is replaced is no orphan any more, least of all its own.
+/// A master without replicas that was replaced is no longer an orphan, and above all must not migrate to itself.
 #[test]
 fn nobody_migrates_to_a_master_that_has_become_a_replica() {
     let mut world = World::peaceful(13, Plan::small(3, 2));
@@ -338,7 +338,8 @@ fn the_priority_decides_between_replicas_with_the_same_data() {
     }
 }
 
-/// Has the first master come back at once as `change` leaves it. One of its replicas must then serve all its keys.
+/// Restarts the first master at once, in the state that `change` leaves. One of its replicas must then serve all its
+/// keys.
 fn a_replica_saves_the_keys(plan: Plan, change: fn(&mut World)) {
     let mut world = World::peaceful(1, plan);
     world.run_until(world.now + 1000, |_| false);
@@ -360,7 +361,8 @@ fn a_master_that_returns_with_an_empty_folder_fails_and_its_replica_takes_over_w
 
 #[test]
 fn a_master_that_restarts_empty_is_replaced_although_it_never_failed() {
-    // With a classic node in every second place, that master, a voter and a sibling that copies it are Redis's.
+    // When every second node is classic, the restarted master, a voter and a sibling that copies that master are Redis
+    // nodes.
     for (replicas, classic) in [(1, 0), (2, 0), (2, 2)] {
         let plan = Plan { classic, ..Plan::small(3, replicas) };
         a_replica_saves_the_keys(plan, |world| world.lose_data(0, Data::default()));

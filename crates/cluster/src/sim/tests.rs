@@ -6,14 +6,14 @@ use super::{Outcome, World};
 use crate::mistakes::Mistake;
 use crate::sim::plan::Plan;
 
-/// A mixed run has a classic node in every second or third place.
+/// The plan for a seed. In a mixed run every second or third node is a classic one.
 fn plan_of(seed: u64, mixed: bool, returns: bool) -> Plan {
     let mut rng = rand::SeedableRng::seed_from_u64(seed);
     let classic = if mixed { 2 + seed as usize % 2 } else { 0 };
     Plan { classic, returns, ..Plan::random(&mut rng) }
 }
 
-/// The mistakes, each with the seed to begin with: that saves time as long as it still finds the mistake.
+/// The mistakes, each with the seed to try first, which saves time as long as that seed still finds the mistake.
 const MISTAKES: [(Mistake, u64); 7] = [
     (Mistake::VoteBeforeDisk, 0),
     (Mistake::VoteTwice, 36),
@@ -24,7 +24,8 @@ const MISTAKES: [(Mistake, u64); 7] = [
     (Mistake::ClaimBeforeDisk, 34),
 ];
 
-/// The mistakes that show only when nodes return changed: each with its first seed, and words of the rule that it breaks.
+/// The mistakes that show only when nodes return changed: each with its first seed, and part of the text of the rule
+/// that it breaks.
 const MISTAKES_AT_RETURNS: [(Mistake, u64, &str); 5] = [
     (Mistake::CopyStranger, 2, "for a stranger"),
     (Mistake::NoAddressNoFailure, 35, "a stranger has its address"),
@@ -33,8 +34,8 @@ const MISTAKES_AT_RETURNS: [(Mistake, u64, &str); 5] = [
     (Mistake::OpenSlotsStay, 2, "the open slot leads"),
 ];
 
-/// Replays one seed, with everything that happens; `REDOUBT_CLUSTER_MIXED` has classic nodes in it,
-/// `REDOUBT_CLUSTER_RETURNS` has nodes return changed, and `REDOUBT_CLUSTER_MISTAKE` names a mistake to plant.
+/// Replays one seed with a full trace; `REDOUBT_CLUSTER_MIXED` adds classic nodes, `REDOUBT_CLUSTER_RETURNS` makes
+/// nodes return changed, and `REDOUBT_CLUSTER_MISTAKE` names a mistake to plant.
 #[test]
 fn one_seed() {
     if let Some(seed) = replayed("CLUSTER") {

@@ -19,20 +19,20 @@ use crate::mistakes::{Mistake, Planted};
 use crate::nodes_conf::NodesConf;
 use crate::{Cluster, Command, ConnId, Done, Input, Ms, NEVER, Now, Output};
 
-/// How often the databases are looked after.
+/// The interval at which the simulated databases are updated.
 const TICK_MS: Ms = 100;
-/// After so long a connection attempt without an answer fails.
+/// The timeout for an unanswered connection attempt.
 const DIAL_TIMEOUT_MS: Ms = 3000;
-/// After so long what could not be delivered is sent again.
+/// The delay before an undeliverable item is sent again.
 const RESEND_MS: Ms = 200;
 
 #[derive(Debug)]
 enum Event {
-    /// A machine's timer.
+    /// A machine's timer fires.
     Timer {
         host: usize,
     },
-    /// Something happened to a process.
+    /// An input arrives for a process.
     Input {
         host: usize,
         life: u32,
@@ -44,7 +44,7 @@ enum Event {
         to: usize,
         until: Ms,
     },
-    /// The next thing on a connection arrives.
+    /// The next item on a connection arrives.
     Arrive {
         wire: u64,
         side: usize,
@@ -57,11 +57,11 @@ enum Event {
         error: bool,
     },
     Fault(Fault),
-    /// Databases go on.
+    /// The simulated databases advance by one tick.
     Tick,
 }
 
-/// A cluster and what surrounds it.
+/// A simulated cluster and its environment.
 #[derive(Debug)]
 pub(crate) struct World {
     pub now: Ms,
@@ -75,7 +75,7 @@ pub(crate) struct World {
     pub(super) planted: Option<Mistake>,
     /// The last number that a key or a history was given.
     pub(super) numbers: u32,
-    /// Messages take this much longer at most.
+    /// The maximum extra latency of messages.
     pub(super) jitter_ms: Ms,
     pub trace: bool,
 }
@@ -117,7 +117,7 @@ impl World {
         self.rng.random_range(1..=self.plan.latency_ms) + self.rng.random_range(0..=self.jitter_ms)
     }
 
-    /// Lets time pass until `done`, or until `until`. Says whether it was done.
+    /// Advances time until `done` is true, or up to `until`. Returns whether `done` became true.
     pub fn run_until(&mut self, until: Ms, mut done: impl FnMut(&World) -> bool) -> bool {
         while self.checks.broken.is_none() {
             if done(self) {
@@ -139,7 +139,7 @@ impl World {
             Event::Arrive { wire, side } => self.net.wires.get(wire).map(|wire| wire.ends[*side].host),
             _ => None,
         };
-        // A process that stands still finds everything later, in the order in which it came.
+        // A suspended process receives its events later, in their original order.
         if let Some(until) =
             target.map(|host| self.hosts[host].stopped_until).filter(|until| *until > self.now)
         {
@@ -226,7 +226,7 @@ impl World {
         }
     }
 
-    /// Has a host's machine do something, and carries out what it says.
+    /// Applies `act` to a host's state machine, and performs its outputs.
     fn with(&mut self, host: usize, act: impl FnOnce(&mut Machine, Now)) {
         let machine = &mut self.hosts[host];
         let now = machine.clock(self.now);
@@ -236,7 +236,7 @@ impl World {
         }
     }
 
-    /// Calls a host's state machine, if it runs and is one of ours.
+    /// Calls a host's state machine, if it is running and is not a classic node.
     pub(super) fn ask<R>(&mut self, host: usize, act: impl FnOnce(&mut Cluster, Now) -> R) -> Option<R> {
         let mut result = None;
         self.with(host, |machine, now| {
@@ -297,7 +297,7 @@ impl World {
                 let delay = if slow { self.rng.random_range(50..3000) } else { self.rng.random_range(1..5) };
                 self.hosts[host].writing = Some(text);
                 let error = self.hosts[host].bad_disk_until > self.now;
-                // Whatever was told too early shows when a process dies at its very write.
+                // Sometimes kill the process during its write, to expose anything that it announced too early.
                 if self.rng.random_bool(0.02) {
                     let within = self.rng.random_range(0..=delay);
                     self.schedule(within, Fault::Kill { host });
@@ -309,7 +309,7 @@ impl World {
                 if replica.following.replace(node) != Some(node) {
                     (replica.upstream, replica.holds) = (None, false);
                 }
-                // A newer epoch has decided against the data of another master.
+                // If the data came from another master, forget their source: a newer epoch has decided against them.
                 replica.data.source.take_if(|(source, _)| *source != node);
                 replica.master_ip = ip;
             }
@@ -344,7 +344,7 @@ impl World {
         self.put(wire, 1 - side, Item::Message(message));
     }
 
-    /// Puts something on its way to one end of a connection.
+    /// Sends an item to one end of a connection.
     fn put(&mut self, wire: u64, side: usize, item: Item) {
         let Some(connection) = self.net.wires.get_mut(&wire) else { return };
         connection.toward[side].push_back(item);
@@ -364,14 +364,14 @@ impl World {
         let Some(connection) = self.net.wires.get_mut(&wire) else { return };
         let Some(item) = connection.toward[side].pop_front() else { return };
         if !connection.toward[side].is_empty() {
-            // What follows closely arrives closely.
+            // Items that were sent close together arrive close together.
             let delay = self.rng.random_range(0..=1);
             self.after(delay, Event::Arrive { wire, side });
         }
         let here = self.hosts[to.host].life == to.life && self.net.ends.contains_key(&(to.host, to.conn));
         match item {
             Item::Message(message) if here => self.input(to.host, Input::Message { conn: to.conn, message }),
-            // The connection belongs to a process that is gone, or was closed there: its machine says so.
+            // The receiving process is gone or has closed the connection, so its machine resets it.
             Item::Message(_) => self.hang_up(wire, from),
             Item::End => {
                 self.net.drop_wire(wire);

@@ -1,4 +1,4 @@
-//! The gate that sends clients to the node of their keys.
+//! The gate that redirects clients to the node that serves their keys.
 //!
 //! It finds a command's keys by its key specs; `cluster/route.rs` has the rules. Nearly every command has one key, of a slot that is
 //! served here and does not move: that costs the key's slot and one bit of the map.
@@ -18,7 +18,7 @@ use crate::session::Session;
 type Keys<'a> = SmallVec<[&'a [u8]; 8]>;
 
 impl Engine {
-    /// Refuses a command that is not for this node. `flags` are those that count for it.
+    /// Refuses a command that another node must serve. `flags` are the command flags that apply to this call.
     #[inline(always)]
     pub(crate) fn route(
         &mut self,
@@ -85,7 +85,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Exchanges the slot of the running command, for a script that lets other clients in.
+    /// Swaps the slot recorded for the running command, for a script that lets other clients run.
     pub(crate) fn replace_routed_slot(&mut self, slot: Option<u16>) -> Option<u16> {
         std::mem::replace(&mut self.cluster.as_mut()?.slot, slot)
     }
@@ -108,7 +108,7 @@ impl Engine {
             writes: flags.has(Flags::WRITE),
             sharded_pubsub: command.has(Flags::PUBSUB),
             migrates: command.spec.name == "migrate",
-            // A client that has waited for a key was let in before.
+            // A blocked client that is being served was already admitted.
             asking: session.asking || flags.has(Flags::ASKING) || self.running.is_serving,
             reads_replicas: session.reads_replicas,
         };
@@ -119,7 +119,7 @@ impl Engine {
         member.map.route(keys.iter().copied(), request, when_down, |key| self.live_kind(0, key).is_some())
     }
 
-    /// A client's command is through, with a reply of `reply_bytes`; it began at tick `began_ns`.
+    /// Ends the routing of a client's command, which began at tick `began_ns` and has a reply of `reply_bytes`.
     #[inline]
     pub(crate) fn end_routed(
         &mut self,

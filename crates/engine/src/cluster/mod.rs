@@ -1,8 +1,9 @@
 //! Where the engine meets the cluster: it routes by the cluster's map, and takes the role that the cluster gives it.
 //!
-//! The state machine of the cluster has a lock and a thread of its own, so that a long command never makes a node look dead. The
-//! engine reaches it through a [`Bus`]. The engine may take the bus's lock; the bus never takes the engine's. What the machine wants
-//! of the engine waits as *orders*, which the engine takes before a client's batch and after a CLUSTER command:
+//! The state machine of the cluster has a lock and a thread of its own, so that a long command never makes a node look
+//! dead. The engine reaches it through a [`Bus`]. The engine may take the bus's lock; the bus never takes the engine's.
+//! The machine's requests to the engine are queued as *orders*, which the engine takes before a client's batch and
+//! after a CLUSTER command:
 //!
 //! ```text
 //! bus thread   the last vote arrives ─► nodes.conf is written ─► orders: Promote, Route(map)
@@ -34,20 +35,20 @@ use crate::config::{Config, MasterAddress};
 use crate::parts::Settings;
 use crate::snapshot::Replaced;
 
-/// So many keys of lost slots are deleted in one turn with the lock.
+/// The maximum number of keys of lost slots that are deleted each time the lock is held.
 const DROPS_PER_TURN: usize = 256;
 
-/// The engine's way to the state machine of the cluster, and to its connections.
+/// The engine's interface to the cluster's state machine and its connections.
 pub trait Bus: Send + Sync + std::fmt::Debug {
-    /// Calls `act` once with the machine, and carries out what the machine then wants of the network and the disk.
+    /// Calls `act` once with the state machine, then carries out the network and disk operations that it requests.
     fn visit(&self, act: &mut dyn FnMut(&mut Cluster, Now));
-    /// Whether [`Bus::take_orders`] may have something. It takes no lock.
+    /// Whether [`Bus::take_orders`] may return any orders. Takes no lock.
     fn has_orders(&self, now_ms: Ms) -> bool;
-    /// What the machine wants of the engine, oldest first.
+    /// The state machine's pending orders for the engine, oldest first.
     fn take_orders(&self) -> Vec<cluster::Output>;
-    /// Tells how far replication is: see [`Input::Replication`].
+    /// Reports replication progress to the state machine: see [`Input::Replication`].
     fn set_progress(&self, offset: u64, master_heard_at: Ms);
-    /// Takes over the directives.
+    /// Applies the configuration to the cluster bus.
     fn configure(&self, config: &Config);
     /// The connections to other nodes.
     fn links(&self) -> LinkFigures;
@@ -55,35 +56,36 @@ pub trait Bus: Send + Sync + std::fmt::Debug {
     fn drop_messages(&self, kind: Option<u16>);
 }
 
-/// What INFO and CLUSTER LINKS tell of the bus's connections.
+/// The figures of the bus's connections, for INFO and CLUSTER LINKS.
 #[derive(Debug, Default)]
 pub struct LinkFigures {
-    /// The bytes that wait to be sent on each.
+    /// The unsent bytes of each connection.
     pub waiting: BTreeMap<ConnId, usize>,
-    /// How many were closed at `cluster-link-sendbuf-limit`.
+    /// The number of connections closed at `cluster-link-sendbuf-limit`.
     pub over_limit: u64,
 }
 
-/// What the engine keeps as a member of a cluster.
+/// The engine's state as a member of a cluster.
 #[derive(Debug)]
 pub struct Member {
-    /// The way to the state machine.
+    /// The interface to the cluster's state machine.
     pub bus: Arc<dyn Bus>,
     /// The map that commands are routed by.
     pub map: Arc<SlotMap>,
-    /// Clients that wait or listen have not been held against it yet.
+    /// Blocked clients and subscribers have not been checked against the new slot map yet.
     map_is_new: bool,
-    /// What commands have cost, by slot.
+    /// The cost of commands, by slot.
     pub stats: SlotStats,
     /// The slot of the running command, if it has keys.
     slot: Option<u16>,
     /// Slots that another master has taken, and whose keys are still to be deleted here.
     lost: SlotSet,
-    /// Writes are held back for a successor, which has not been told the offset yet.
+    /// Writes are held back for a successor, which has not been sent the offset yet.
     owes_offset: bool,
-    /// The state machine was last told that a dataset is being loaded.
+    /// The last report to the state machine said that a dataset is being loaded.
     loads: bool,
-    /// What the state machine was last told: that our master forgot, and that our data may differ from its own.
+    /// The last report to the state machine: whether our master lost its data, and whether our data may differ from the
+    /// master's.
     standing: (bool, bool),
     /// Messages of this batch for subscribers on other nodes.
     published: Vec<Published>,
@@ -104,7 +106,7 @@ impl Member {
         result.expect("a visit calls its function once")
     }
 
-    /// Has a message go to the other nodes when the batch ends.
+    /// Queues a pub/sub message to be sent to the other nodes when the batch ends.
     pub fn publish(&mut self, sharded: bool, channel: &[u8], message: &[u8]) {
         self.published.push(Published { sharded, channel: channel.into(), message: message.into() });
     }
@@ -117,7 +119,7 @@ impl Member {
 }
 
 impl Engine {
-    /// Makes the node a member of a cluster. To be called before clients come.
+    /// Makes the node a member of a cluster. To be called before clients connect.
     pub fn join_cluster(&mut self, bus: Arc<dyn Bus>) {
         debug_assert!(self.settings.config.cluster_enabled, "the keys are kept by slot");
         self.cluster = Some(Box::new(Member {
@@ -154,13 +156,14 @@ impl Engine {
         Ok(result)
     }
 
-    /// Obeys the orders that wait.
+    /// Carries out the cluster's pending orders.
     pub fn take_orders(&mut self) {
         let orders = self.cluster.as_ref().map(|member| member.bus.take_orders());
         orders.into_iter().flatten().for_each(|order| self.obey(order));
     }
 
-    /// A batch of `client` begins. The role must not change under a command of the master's stream.
+    /// Takes the cluster's orders before a batch of `client`. The role must not change during a command of the master's
+    /// stream.
     #[inline]
     pub(super) fn take_orders_before(&mut self, client: ClientId) {
         if self
@@ -187,7 +190,8 @@ impl Engine {
                 self.replication.set_master_node(node.to_string());
             }
             cluster::Output::Promote => {
-                // A replica that was never in sync has what its files held, and no master has deleted anything from that.
+                // A replica that was never in sync holds the data of its own files, from which no master has deleted
+                // anything.
                 let is_from_files =
                     self.replication.link().is_some_and(|link| link.in_sync_until().is_none());
                 if self.promote() {
@@ -219,7 +223,8 @@ impl Engine {
         }
     }
 
-    /// A replica takes over. It is told where the stream stands still when the batch has ended: an EXEC may be under way.
+    /// Pauses writes while a replica takes over. The replica is sent the final offset only when the batch has ended: an
+    /// EXEC may be under way.
     fn hold_writes(&mut self, for_ms: Ms) {
         self.pause(Reason::Failover, Pause { until_ms: self.running.now_ms + for_ms as i64, all: false });
         if let Some(member) = &mut self.cluster {
@@ -231,7 +236,7 @@ impl Engine {
         let Some(member) = &mut self.cluster else { return };
         member.stats.keep_only(|slot| map.is_of_my_shard(slot));
         member.lost = member.lost.without(&self.resharding.recorded());
-        // A slot that comes back must not find what was left of it.
+        // A slot that returns to this node must not contain leftover keys.
         let returns = |slot: &u16| map.is_mine(*slot) || map.importing_from(*slot).is_some();
         let back: SlotSet = member.lost.iter().filter(returns).collect();
         member.lost = member.lost.without(&back);
@@ -241,7 +246,8 @@ impl Engine {
         }
     }
 
-    /// Sends away the clients that wait or listen where the map no longer wants them. To be called between batches.
+    /// Redirects blocked clients and subscribers whose slots the map now assigns elsewhere. To be called between
+    /// batches.
     #[inline]
     pub fn redirect_idle_clients(&mut self) {
         if self.resharding.stale && self.dataset.loading == Loading::No {
@@ -269,12 +275,13 @@ impl Engine {
         false
     }
 
-    /// The keys live on elsewhere, so there is no keyspace event.
+    /// Deletes up to `most` keys of a slot. The keys live on at another node, so there is no keyspace event.
     pub(super) fn drop_keys(&mut self, slot: u16, most: usize) -> usize {
         self.remove_keys(slot, most, None)
     }
 
-    /// Deletes keys of a slot, here and on the replicas, and says how many. Their values go to `kept`, or are freed.
+    /// Deletes keys of a slot, here and on the replicas, and returns how many. Their values are moved to `kept`, or
+    /// freed.
     fn remove_keys(&mut self, slot: u16, most: usize, mut kept: Option<&mut Keyspace>) -> usize {
         let keys = self.dataset.keyspace.table(0).stored_keys(slot, most, rand::Rng::random(&mut self.rng));
         for key in &keys {
@@ -294,7 +301,7 @@ impl Engine {
         keys.len()
     }
 
-    /// Tells the bus what a batch has left for it. To be called when the stream has taken the batch's effects.
+    /// Passes the results of a batch on to the bus. To be called when the stream has taken the batch's effects.
     #[inline]
     pub fn settle_cluster(&mut self) {
         let Some(member) = &mut self.cluster else { return };
@@ -304,7 +311,7 @@ impl Engine {
             None => member.bus.set_progress(offset, NEVER),
             Some(Some(heard_at)) => member.bus.set_progress(offset, heard_at),
             Some(None) if forgot => member.bus.set_progress(offset, NEVER),
-            // What it holds is not its master's.
+            // This replica's data did not come from its master.
             Some(None) => member.bus.set_progress(0, NEVER),
         }
         let standing = (forgot, self.replication.may_differ());
@@ -331,10 +338,10 @@ impl Engine {
         }
     }
 
-    /// The node has loaded its own files: the cluster learns which slots have keys here. The driver delivers the outputs
-    /// before it frees the lock.
+    /// Reports to the cluster which slots have keys here, after the node has loaded its own files. The driver delivers
+    /// the outputs before it releases the lock.
     pub fn tell_cluster_of_keys(&mut self) {
-        // This hides the keys that a migration answers for.
+        // Settle migrations first: that hides the keys that a migration is responsible for.
         self.settle_migrations();
         self.set_foreign_keys_aside(Cluster::data_loaded);
     }
@@ -363,7 +370,7 @@ impl Engine {
 }
 
 impl Settings {
-    /// How clients are told where nodes are.
+    /// The form in which node addresses are reported to clients.
     pub fn audience(&self) -> Audience {
         Audience { tls: false, endpoints: self.config.cluster_preferred_endpoint_type }
     }

@@ -1,4 +1,5 @@
-//! What clients' commands have cost, by slot, for CLUSTER SLOT-STATS. Nothing is counted without `cluster-slot-stats-enabled`.
+//! The cost of clients' commands, by slot, for CLUSTER SLOT-STATS. Nothing is counted without
+//! `cluster-slot-stats-enabled`.
 
 use redoubt_wire::slots::SLOT_COUNT;
 
@@ -9,11 +10,11 @@ pub struct SlotStats(Vec<Costs>);
 /// The costs of one slot.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Costs {
-    /// Time in commands.
+    /// Time spent in commands, in ns.
     pub cpu_ns: u64,
-    /// Requests, as RESP encodes them.
+    /// Bytes of requests, as RESP encodes them.
     pub bytes_in: u64,
-    /// Replies.
+    /// Bytes of replies.
     pub bytes_out: u64,
 }
 
@@ -23,7 +24,7 @@ impl SlotStats {
         self.0.get(usize::from(slot)).copied().unwrap_or_default()
     }
 
-    /// Sets the costs of all other slots back.
+    /// Resets the costs of all slots for which `keep` is false.
     pub fn keep_only(&mut self, keep: impl Fn(u16) -> bool) {
         for (_, costs) in (0..).zip(&mut self.0).filter(|(slot, _)| !keep(*slot)) {
             *costs = Costs::default();
@@ -31,7 +32,7 @@ impl SlotStats {
     }
 
     pub(super) fn count(&mut self, slot: u16, args: &[&[u8]], reply_bytes: usize, ns: u64) {
-        // A marker, the digits, and a line's end.
+        // A RESP header is a type marker, the digits, and CRLF.
         let head = |len: usize| u64::from(len.checked_ilog10().unwrap_or(0)) + 4;
         self.0.resize(SLOT_COUNT.into(), Costs::default());
         let costs = &mut self.0[usize::from(slot)];

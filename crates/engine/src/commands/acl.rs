@@ -1,4 +1,4 @@
-//! ACL: users, what they may do, and what they were denied.
+//! ACL: users, their permissions, and the log of denials.
 //!
 //! A Sentinel has the same subcommands, so their handler is in [`redoubt_wire::session::acl`]. The engine has neither files
 //! nor secure randomness: ACL LOAD, SAVE and GENPASS leave holes.

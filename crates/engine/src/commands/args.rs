@@ -1,4 +1,4 @@
-//! Reads arguments: integers, floating point numbers, expiry times, option words.
+//! Parses arguments: integers, floating point numbers, expiry times, options.
 
 use redoubt_wire::resp::number::parse_integer;
 
@@ -22,7 +22,8 @@ pub fn float(arg: &[u8]) -> Result<f64, CommandError> {
     if value.is_nan() { Err(NOT_FLOAT) } else { Ok(value) }
 }
 
-/// The short way to a float: most scores are counts or times, and up to 15 digits a double holds them exactly.
+/// A fast way to parse a float that is an integer: most scores are counts or times, and a double holds up to 15 digits
+/// exactly.
 #[inline]
 pub fn whole_float(arg: &[u8]) -> Option<f64> {
     let digit = |sum: i64, byte: &u8| byte.is_ascii_digit().then(|| sum * 10 + i64::from(byte - b'0'));
@@ -56,7 +57,7 @@ pub enum Expire {
 }
 
 impl Expire {
-    /// The option's unit by its word.
+    /// The unit that an option (EX, PX, EXAT, PXAT) names.
     pub fn from_word(arg: &[u8]) -> Option<Expire> {
         match arg.to_ascii_lowercase().as_slice() {
             b"ex" => Some(Expire::Ex),
@@ -81,7 +82,7 @@ impl Expire {
         if self.is_relative() { ms.checked_add(now_ms) } else { Some(ms) }
     }
 
-    /// As `at_ms`, for the commands that want a time above zero.
+    /// Like `at_ms`, for the commands that require a time above zero.
     pub fn positive_at_ms(self, arg: &[u8], now_ms: i64, command: &str) -> Result<i64, CommandError> {
         let n = int(arg)?;
         let at = if n > 0 { self.at_ms(n, now_ms) } else { None };

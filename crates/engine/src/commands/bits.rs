@@ -1,7 +1,7 @@
 //! Bitmap commands: a string as an array of bits, the most significant bit of a byte first.
 //!
 //! A string of any length is read and changed in place. SETBIT touches the one chunk that holds the bit, and a gap that
-//! it opens costs no memory; BITCOUNT, BITPOS and BITOP go over chunks in words.
+//! it opens costs no memory; BITCOUNT, BITPOS and BITOP process chunks a machine word at a time.
 
 mod field;
 mod text;
@@ -36,11 +36,11 @@ const BAD_OFFSET: CommandError =
 const BAD_BIT: CommandError =
     CommandError(std::borrow::Cow::Borrowed("ERR bit is not an integer or out of range"));
 
-/// A bit's offset, which must lie within the longest string. `width` multiplies it.
+/// Parses a bit offset and multiplies it by `width`. The result must lie within the maximum string length.
 fn offset(cx: &Cx<'_>, arg: &[u8], width: u64) -> Result<u64, CommandError> {
     let number = parse_integer(arg).and_then(|n| u64::try_from(n).ok()).ok_or(BAD_OFFSET)?;
     let offset = number.checked_mul(width).filter(|offset| *offset <= i64::MAX as u64).ok_or(BAD_OFFSET)?;
-    // The data sent by a master was accepted there.
+    // Skip the limit for a master's commands: the master has already accepted them.
     if !cx.is_replayed() && offset >> 3 >= cx.config().proto_max_bulk_len {
         return Err(BAD_OFFSET);
     }
@@ -63,7 +63,7 @@ fn setbit(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         if grows {
             grow(&mut object, byte + 1);
         }
-        // Even without a change the string is called `raw` from now on, as in Redis.
+        // Even without a change, the string's encoding is `raw` from now on, as in Redis.
         overwrite(&mut object, byte, &[new]);
         (old & mask != 0, grows || new != old)
     } else {
@@ -124,7 +124,7 @@ fn bitcount(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         2 => range(0, -1, false, &text),
         4 | 5 => {
             let (start, end) = (args::int(args[2])?, args::int(args[3])?);
-            // Redis answers this before it looks at the unit.
+            // Redis answers this case before it checks the unit.
             if start < 0 && end < 0 && start > end {
                 reply.integer(0);
                 return Ok(());
@@ -158,7 +158,7 @@ fn bitpos(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let found = if range.is_empty() {
         None
     } else {
-        // Without an end, a string goes on with zeros behind its last byte.
+        // Without an end argument, a string counts as padded with zeros after its last byte.
         let behind = (!bit && end.is_none()).then_some(text.len() as u64 * 8);
         text.find(bit, range).or(behind)
     };
@@ -166,7 +166,7 @@ fn bitpos(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// What BITOP does with the bytes of its sources.
+/// The operation that BITOP applies to the bytes of its sources.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operation {
     And,
@@ -176,7 +176,7 @@ enum Operation {
 }
 
 impl Operation {
-    /// Combines `into` with a further source, of which zeros follow where it is shorter.
+    /// Combines `into` with a further source, which is padded with zeros if it is shorter.
     fn apply<'a>(self, into: &mut [u8], pieces: impl Iterator<Item = &'a [u8]>) {
         let mut rest = into;
         for piece in pieces {
@@ -208,7 +208,7 @@ fn bitop(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         return Err(CommandError::new("ERR BITOP NOT must be called with a single source key."));
     }
     let destination = args[2];
-    // Long strings share their chunks with what is copied here.
+    // These copies of long strings share their chunks with the originals.
     let mut sources = Vec::with_capacity(args.len() - 3);
     for key in &args[3..] {
         sources.push(match cx.read(key) {
@@ -251,7 +251,7 @@ fn combine(operation: Operation, sources: &[Text<'_>], len: usize, key: &[u8]) -
     for start in (0..len).step_by(CHUNK) {
         buffer.truncate(len - start);
         part(&mut buffer, start);
-        // What is left out reads as zeros, and long runs of those share their chunks.
+        // Skipped chunks read as zeros, and long runs of zeros share their chunks.
         if len <= FLAT_MAX || start + CHUNK >= len || buffer.iter().any(|byte| *byte != 0) {
             result.write_at(start, &buffer);
         }

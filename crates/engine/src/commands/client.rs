@@ -1,4 +1,4 @@
-//! CLIENT: what is known of the connections, and what may be done to them.
+//! CLIENT: inspecting and controlling connections.
 //!
 //! A Sentinel has all subcommands but NO-TOUCH too, so their handler is in [`redoubt_wire::session::client`].
 
@@ -104,7 +104,7 @@ pub fn line(session: &Session, now_ms: i64) -> String {
 }
 
 impl Engine {
-    /// Closes another client's connection; its session is gone at once.
+    /// Closes another client's connection; its session is removed at once.
     pub fn kill(&mut self, client: ClientId) {
         self.disconnect(client);
         self.close_client(client);

@@ -1,4 +1,4 @@
-//! What SSCAN, HSCAN and ZSCAN have in common: `key cursor [MATCH pattern] [COUNT count]`, and their reply.
+//! The parts that SSCAN, HSCAN and ZSCAN share: `key cursor [MATCH pattern] [COUNT count]`, and their reply.
 //!
 //! ```text
 //! let cursor = cursor(args[2])?;                        // faults of the cursor come first,
@@ -15,7 +15,7 @@ use super::args::{self, is};
 use super::lists::reply_entry;
 use crate::error::{CommandError, Handled, SYNTAX};
 
-/// Reads the cursor of a call of SCAN or its kin. Clients without unsigned numbers send a large one as a negative one.
+/// Parses the cursor of a SCAN-family call. Clients without unsigned integers send a large cursor as a negative number.
 pub fn cursor(arg: &[u8]) -> Result<u64, CommandError> {
     let cursor = std::str::from_utf8(arg).ok().and_then(|text| match text.strip_prefix('-') {
         Some(size) => size.parse().ok().map(u64::wrapping_neg),
@@ -25,7 +25,7 @@ pub fn cursor(arg: &[u8]) -> Result<u64, CommandError> {
     cursor.ok_or_else(|| CommandError::new("ERR invalid cursor"))
 }
 
-/// The answer where there is nothing to visit.
+/// Writes the reply of a scan that has nothing to visit.
 pub fn empty(reply: &mut Reply) -> Handled {
     reply.array(2);
     reply.bulk(b"0");
@@ -33,18 +33,18 @@ pub fn empty(reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// What a call visits.
+/// The state of one SSCAN, HSCAN or ZSCAN call.
 #[derive(Debug)]
 pub struct Scan<'a> {
     /// How many elements to visit. A small value is visited whole.
     pub count: usize,
     pattern: Option<&'a [u8]>,
-    /// How many texts the reply has so far.
+    /// The number of strings in the reply so far.
     written: usize,
 }
 
 impl<'a> Scan<'a> {
-    /// Reads the options, which stand behind the cursor.
+    /// Parses the options that follow the cursor.
     pub fn parse(options: &[&'a [u8]]) -> Result<Scan<'a>, CommandError> {
         let mut scan = Scan { count: 10, pattern: None, written: 0 };
         for pair in options.chunks(2) {
@@ -62,7 +62,7 @@ impl<'a> Scan<'a> {
         Ok(scan)
     }
 
-    /// Adds an element to the reply if the pattern lets it through, and whatever belongs to it.
+    /// Adds an element and its associated values to the reply, if it matches the pattern.
     pub fn visit(&mut self, element: Entry<'_>, others: &[Entry<'_>], reply: &mut Reply) {
         let wanted = self
             .pattern

@@ -80,8 +80,7 @@ pub(super) fn is_local(addr: &str) -> bool {
         || addr.starts_with("::1:")
 }
 
-/// Whether more than the engine has to follow a change: sockets, files, the log, the timers of
-/// replication.
+/// Whether the driver must also apply a change of this directive: sockets, files, the log, the timers of replication.
 fn needs_the_outside(name: &str) -> bool {
     matches!(
         name,

@@ -30,7 +30,8 @@ pub struct Cx<'e> {
     pub session: &'e mut Session,
     /// The row of the table.
     pub command: &'static Command,
-    /// Nothing may wait, since the command is part of a step: [`Caller::may_wait`](super::execute::Caller::may_wait) of who called it.
+    /// The command must not block, since it is part of an atomic step: see
+    /// [`Caller::may_wait`](super::execute::Caller::may_wait) of its caller.
     pub in_exec: bool,
 }
 

@@ -1,4 +1,4 @@
-//! DEBUG: what tests need to see or to bring about.
+//! DEBUG: subcommands with which tests inspect or change internal state.
 
 use std::sync::atomic::Ordering;
 
@@ -175,7 +175,7 @@ fn object(cx: &mut Cx<'_>, key: &[u8], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// DEBUG POPULATE count [prefix [size]]: as in Redis, replicas do not hear of it.
+/// DEBUG POPULATE count [prefix [size]]: as in Redis, it is not replicated.
 fn populate(cx: &mut Cx<'_>, count: &[u8], options: &[&[u8]], reply: &mut Reply) -> Handled {
     let number = |arg: &[u8]| u64::try_from(args::int(arg)?).map_err(|_| NOT_POSITIVE);
     let count = number(count)?;
@@ -287,7 +287,7 @@ fn reload(cx: &mut Cx<'_>, options: &[&[u8]], reply: &mut Reply) -> Handled {
     let (mut no_flush, mut no_save) = (false, false);
     for option in options {
         match option.to_ascii_lowercase().as_slice() {
-            // Keys that are there already are never an error here, so that this changes nothing.
+            // Existing keys are never an error here, so MERGE changes nothing.
             b"merge" => {}
             b"noflush" => no_flush = true,
             b"nosave" => no_save = true,

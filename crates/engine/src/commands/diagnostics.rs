@@ -1,4 +1,4 @@
-//! SLOWLOG and LATENCY: what took long.
+//! SLOWLOG and LATENCY: reports on slow commands.
 
 use redoubt_wire::resp::reply::Reply;
 

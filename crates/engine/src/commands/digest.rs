@@ -1,8 +1,7 @@
 //! DEBUG DIGEST: a checksum of the dataset that does not depend on the order of its keys.
 //!
-//! It is computed as Redis computes it, so that equal datasets on a Redis server and on this node
-//! have equal digests: what has no order is combined by exclusive or, what has one by hashing
-//! the digest on with each part.
+//! It is computed as Redis computes it, so that equal datasets on a Redis server and on this node have equal digests:
+//! unordered parts are combined by exclusive or, ordered ones by rehashing the digest with each part.
 
 use redoubt_keyspace::Keyspace;
 use redoubt_keyspace::object::{Object, ValueRef};
@@ -13,7 +12,7 @@ use sha1::{Digest, Sha1};
 /// A SHA-1 digest.
 pub type Sum = [u8; 20];
 
-/// Combines `part` into `sum`, whatever comes before or after it.
+/// Combines `part` into `sum`, so that the order of parts does not matter.
 fn mix_unordered(sum: &mut Sum, part: &[u8]) {
     let hash = Sha1::digest(part);
     sum.iter_mut().zip(hash).for_each(|(s, h)| *s ^= h);
@@ -25,7 +24,7 @@ fn mix_ordered(sum: &mut Sum, part: &[u8]) {
     *sum = Sha1::digest(*sum).into();
 }
 
-/// The digest of a value with the fact that it expires.
+/// The digest of a value, including whether it has an expiry.
 pub fn of_value(object: &Object) -> Sum {
     let mut sum = Sum::default();
     mix_value(&mut sum, object);
@@ -75,7 +74,7 @@ fn mix_value(sum: &mut Sum, object: &Object) {
     }
 }
 
-/// The digest of all databases. Keys past their time that are still there count.
+/// The digest of all databases, including expired keys that are not yet deleted.
 pub fn of_dataset(keyspace: &Keyspace) -> Sum {
     let mut sum = Sum::default();
     for db in 0..keyspace.databases() {
@@ -100,7 +99,7 @@ pub fn of_dataset(keyspace: &Keyspace) -> Sum {
     sum
 }
 
-/// Forty hexadecimal digits.
+/// A digest as forty hexadecimal digits.
 pub fn hex(sum: &Sum) -> String {
     sum.iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -131,7 +130,7 @@ mod tests {
 
     #[test]
     fn digests_are_those_of_redis() {
-        // What redis-server 7.0 answers after the same commands.
+        // The expected digests are those of redis-server 7.0 after the same commands.
         assert_eq!(
             digest_after(&["SET foo bar", "RPUSH l a b 1", "SADD s a 1"]),
             "+f2fc2080a29eaa232949e01d908377f7e16a4c33\r\n"

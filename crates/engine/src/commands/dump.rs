@@ -13,10 +13,10 @@ use crate::error::{CommandError, Handled, SYNTAX};
 pub const ROWS: &[Row] =
     &[(&table::DUMP, dump), (&table::RESTORE, restore), (&table::RESTORE_ASKING, restore)];
 
-/// Type, version and checksum: what a payload has beside the value.
+/// The bytes of a DUMP payload besides the value: type, version and checksum.
 const FRAME_BYTES: usize = 1 + 2 + 8;
 
-/// How the directives have values written.
+/// The options for encoding values, from the configuration.
 pub(super) fn encode_options(config: &Config) -> EncodeOptions {
     EncodeOptions { version: config.rdb_version, compression: config.rdbcompression }
 }
@@ -83,7 +83,7 @@ fn restore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     }
     let read = ReadOptions {
         checksum: !cx.settings().debug.skip_checksums,
-        // A payload is a client's, and makes no longer string than other commands do.
+        // The payload comes from a client, so its strings have the same length limit as in other commands.
         max_string: cx.config().proto_max_bulk_len as usize,
         ..ReadOptions::with_limits(cx.settings().value_limits())
     };
@@ -97,7 +97,7 @@ fn restore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let deleted = options.replace && cx.delete(key);
     reply.ok();
     if expiry_ms.is_some_and(|at| at <= cx.now_ms()) && cx.may_expire() {
-        // What would be gone at once is not put in; only that the old value is gone is told.
+        // An already expired value is not stored; only the deletion of the old value is propagated.
         if deleted {
             cx.commit(key, KeyspaceEvents::GENERIC, "del");
             let verb: &[u8] = if cx.config().lazyfree_lazy_server_del { b"UNLINK" } else { b"DEL" };
@@ -115,7 +115,7 @@ fn restore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// The effect: with the time of expiry as such, since a replica's clock is its own.
+/// Appends the effect of RESTORE with an absolute expiry time, since a replica's clock may differ.
 fn replicate(cx: &mut Cx<'_>, args: &[&[u8]], expiry_ms: Option<i64>, absolute: bool) {
     let Some(expiry_ms) = expiry_ms.filter(|_| !absolute) else { return cx.effect(args) };
     let mut digits = itoa::Buffer::new();

@@ -63,7 +63,7 @@ impl Conditions {
     }
 }
 
-/// EXPIRE and relatives: key time [NX|XX|GT|LT]. A time that is over deletes the key.
+/// EXPIRE and relatives: key time [NX|XX|GT|LT]. A time in the past deletes the key.
 fn expire(cx: &mut Cx<'_>, args: &[&[u8]], unit: Expire, reply: &mut Reply) -> Handled {
     let key = args[1];
     let conditions = Conditions::parse(&args[3..])?;

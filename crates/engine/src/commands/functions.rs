@@ -62,7 +62,7 @@ fn fcall(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.run_script(function.name.as_bytes(), function.code, args, keys, reply)
 }
 
-/// The libraries have changed, by a command that replays itself.
+/// Records a change of the function libraries, with the command itself as its effect.
 fn changed(cx: &mut Cx<'_>, args: &[&[u8]]) {
     cx.commit_unseen();
     cx.effect(args);

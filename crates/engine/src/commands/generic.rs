@@ -136,7 +136,7 @@ fn scan(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let now_ms = cx.now_ms();
     let mut found: Vec<Vec<u8>> = Vec::new();
     let mut expired: Vec<Vec<u8>> = Vec::new();
-    // Sparse tables return little a bucket; ten times the count bounds the turn, as in Redis.
+    // Buckets of a sparse table yield few keys, so visit at most ten times COUNT of them, as in Redis.
     let mut buckets = count.saturating_mul(10);
     let mut visited = 0;
     loop {
@@ -282,8 +282,7 @@ fn flush(cx: &mut Cx<'_>, args: &[&[u8]], all: bool, reply: &mut Reply) -> Handl
             cx.pend(Task::SaveFlushed, reply);
         }
     }
-    // It is passed on even when there was nothing to flush: a replica may have more than its
-    // master knows.
+    // The flush is propagated even when there was nothing to flush: a replica may have keys that its master lacks.
     cx.commit_unseen();
     cx.effect(args);
     reply.ok();
@@ -305,8 +304,7 @@ fn swapdb(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 }
 
 impl Engine {
-    /// Empties database `db`: those who watch a key that existed are told. Returns how many
-    /// keys it held.
+    /// Empties database `db`, and notifies the clients that watch one of its keys. Returns how many keys it held.
     pub fn flush_db(&mut self, db: usize) -> usize {
         self.touch_watched_in(db, None);
         self.fail_migrations_at_flush();
@@ -315,8 +313,8 @@ impl Engine {
         keys
     }
 
-    /// As [`Engine::flush_all`], but the data may be the last copy: the driver gets them, to set them aside. It has to take the outputs
-    /// before the lock is free again, since a cut in progress will lack keys.
+    /// Like [`Engine::flush_all`], but the data may be the last copy: the driver gets them, to set them aside. It has
+    /// to take the outputs before the lock is released, since a snapshot in progress will lack keys.
     pub fn give_up_data(&mut self) {
         let libraries: Vec<_> = self.scripts.libraries.sources().map(<[u8]>::to_vec).collect();
         if !self.dataset.keyspace.is_empty() || !libraries.is_empty() {
@@ -332,8 +330,7 @@ impl Engine {
         self.flush_all();
     }
 
-    /// Tells those who watch a key of `db` that exists, or that exists in `other`, which takes
-    /// the place of `db`.
+    /// Notifies the clients that watch a key that exists in `db`, or in `other`, which replaces `db`.
     pub(super) fn touch_watched_in(&mut self, db: usize, other: Option<usize>) {
         for (key, clients) in self.clients.watch.in_db(db) {
             let exists = self.dataset.keyspace.find(db, key).is_some();

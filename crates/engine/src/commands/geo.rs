@@ -39,7 +39,7 @@ fn position(longitude: &[u8], latitude: &[u8]) -> Result<Position, CommandError>
     Err(CommandError::new(format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}")))
 }
 
-/// The metres of a unit.
+/// The length of a distance unit, in metres.
 fn unit(word: &[u8]) -> Result<f64, CommandError> {
     let units = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
     let found = units.into_iter().find(|(name, _)| is(word, name)).map(|(_, metres)| metres);

@@ -60,7 +60,7 @@ pub const ROWS: &[Row] = &[
     (&table::HSETEX, expiry::hsetex),
 ];
 
-/// Changes the hash at `key`, which is made if there is none and the change adds a field.
+/// Changes the hash at `key`, which is created if there is none and the change adds a field.
 fn change<R>(
     cx: &mut Cx<'_>,
     key: &[u8],
@@ -85,14 +85,15 @@ fn change<R>(
     result
 }
 
-/// Deletes the expired ones among the `fields` that a write builds on; on a writable replica too.
+/// Deletes those of `fields` that have expired, before a write uses them; on a writable replica too.
 fn expire_before_write(cx: &mut Cx<'_>, key: &[u8], fields: &[&[u8]]) {
     if !cx.keyspace().expiring_hashes(cx.db()).is_empty() && cx.exists_for_write(key) {
         cx.expire_fields(key, fields);
     }
 }
 
-/// Shows `tell` the value of each field in `args`, which are a command, a key and fields. A master deletes the expired ones.
+/// Calls `tell` with the value of each field in `args`, which are a command, a key and fields. A master deletes the
+/// expired fields.
 #[inline]
 fn read_fields(cx: &mut Cx<'_>, args: &[&[u8]], mut tell: impl FnMut(Option<Entry<'_>>)) -> Handled {
     let (key, fields, now_ms) = (args[1], &args[2..], cx.field_clock_ms());
@@ -149,7 +150,7 @@ fn hincrby(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// HINCRBYFLOAT key field increment: replicas are told the sum, so that their arithmetic does not matter.
+/// HINCRBYFLOAT key field increment: replicas receive the sum, so that their arithmetic does not matter.
 fn hincrbyfloat(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let (key, field) = (args[1], args[2]);
     let increment = LongDouble::parse(args[3]).ok_or(NOT_FLOAT)?;
@@ -222,7 +223,7 @@ fn hlen(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// What of a hash is read.
+/// The parts of a hash that a command returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
     Fields,
@@ -265,7 +266,7 @@ fn read_all(cx: &mut Cx<'_>, args: &[&[u8]], part: Part, reply: &mut Reply) -> H
     Ok(())
 }
 
-/// Answers with `write`, which makes `draws` from the hash at `key` without its expired fields.
+/// Replies with `write`, which draws random fields (`draws`) from the hash at `key`, excluding expired ones.
 fn draw_from(
     cx: &mut Cx<'_>,
     key: &[u8],
@@ -348,7 +349,7 @@ fn hscan(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let Some(hash) = cx.read(args[1]).map(as_hash).transpose()? else { return empty(reply) };
     let (mut options, mut values) = (Vec::new(), 1);
     for &word in &args[3..] {
-        // Behind MATCH the word is a pattern.
+        // After MATCH, `novalues` is a pattern and not the option.
         match options.len().is_multiple_of(2) && is(word, "novalues") {
             true => values = 0,
             false => options.push(word),

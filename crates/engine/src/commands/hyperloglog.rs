@@ -36,7 +36,7 @@ fn sketch_in(object: &Object) -> Result<Sketch, CommandError> {
     if object.kind() != Kind::String {
         return Err(WRONG_TYPE);
     }
-    // The digits of an integer are no sketch.
+    // A value stored as an integer cannot be a sketch.
     let bytes = match object.value() {
         ValueRef::Bytes(bytes) => bytes.to_vec(),
         ValueRef::Blob(blob) if blob.len() <= Sketch::MAX_BYTES => blob.read(0..blob.len()).into_owned(),
@@ -45,7 +45,7 @@ fn sketch_in(object: &Object) -> Result<Sketch, CommandError> {
     Sketch::from_bytes(bytes).ok_or(NOT_A_SKETCH)
 }
 
-/// Puts a sketch's bytes into its object, in the allocation that is there if it is large enough.
+/// Stores a sketch's bytes in its object, reusing the allocation if it is large enough.
 fn store(object: &mut Object, sketch: &Sketch) {
     let bytes = sketch.as_bytes();
     if bytes.len() <= EMBEDDED_MAX {
@@ -82,7 +82,7 @@ fn pfadd(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     } else {
         let mut sketch = Sketch::new();
         add_all(&mut sketch, &args[2..], max_sparse)?;
-        // Even an empty sketch has no estimate that counts as known: that is what Redis leaves.
+        // As in Redis, even an empty new sketch has no valid cached estimate.
         sketch.forget_estimate();
         cx.put(Object::new_raw_string(key, sketch.as_bytes(), None));
         true
@@ -95,7 +95,7 @@ fn pfadd(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// The bytes of a dense sketch, to be changed where they are.
+/// The bytes of a dense sketch, to be changed in place.
 fn dense_registers(object: &mut Object) -> Option<&mut [u8]> {
     let ValueRef::Blob(blob) = object.value() else { return None };
     if blob.len() != Sketch::DENSE_BYTES || Sketch::encoding_of(&blob.read(0..16)) != Some(Encoding::Dense) {
@@ -141,7 +141,7 @@ fn pfcount(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let mut registers = [0; REGISTERS];
     sketch_in(object)?.merge_into(&mut registers).map_err(|_| CORRUPT)?;
     let count = estimate(&registers);
-    // The string changes, so replicas do the same.
+    // Caching the estimate changes the string, so the command is replicated.
     if let Some(mut object) = cx.open(key) {
         overwrite(&mut object, Sketch::ESTIMATE_AT, &count.to_le_bytes());
     }
@@ -151,7 +151,7 @@ fn pfcount(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// The estimate in a sound sketch's header, read without copying the sketch.
+/// The cached estimate in a valid sketch's header, read without copying the sketch.
 fn known_estimate(object: &Object) -> Option<u64> {
     let text = Text::of(object).ok()?;
     let mut head = [0; Sketch::HEADER];
@@ -248,8 +248,8 @@ fn pfdebug(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// PFSELFTEST: holds both encodings against each other and the estimate against the truth. Everybody else waits
-/// meanwhile, so it adds a hundred thousand elements, not Redis's ten million.
+/// PFSELFTEST: compares both encodings with each other and the estimate with the true count. It blocks all other
+/// clients, so it adds a hundred thousand elements, not Redis's ten million.
 fn pfselftest(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     use rand_xoshiro::rand_core::RngCore;
     let failed = |what: String| CommandError::new(format!("ERR TESTFAILED {what}"));

@@ -25,7 +25,7 @@ pub const ROWS: &[Row] = &[(&table::INFO, info)];
 /// Writes a section's lines.
 type Section = fn(&Cx<'_>, &mut Lines);
 
-/// The sections in their order: name, title, whether INFO without arguments shows it.
+/// INFO's sections in order: name, title, whether INFO without arguments shows it.
 const SECTIONS: &[(&str, &str, bool, Section)] = &[
     ("server", "Server", true, server),
     ("clients", "Clients", true, clients),
@@ -60,7 +60,7 @@ impl Lines {
         write_field(&mut self.text, name, value);
     }
 
-    /// Appends several.
+    /// Appends several `field:value` lines.
     pub(super) fn fields(&mut self, fields: &[(&str, &dyn Display)]) {
         fields.iter().for_each(|(name, value)| self.field(name, *value));
     }
@@ -76,7 +76,7 @@ fn info(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let all = has("all") || has("everything");
     let mut out = Lines::default();
     for (name, title, by_default, write) in SECTIONS {
-        // INFO calls the section of modules by two names.
+        // The modules section has two names.
         let named = has(name) || (*name == "modules" && has("module_list"));
         if (all && *name != "debug") || named || (*by_default && has("default")) {
             if !out.text.is_empty() {
@@ -236,7 +236,7 @@ fn stats(cx: &Cx<'_>, out: &mut Lines) {
     let syncs = cx.replication().feed.stats();
     let denials = cx.denials();
     let keys = cx.key_figures();
-    // With several worker threads, as `io_threads_active` tells, these do all reads and writes.
+    // With several worker threads, which `io_threads_active` reports, the workers do all reads and writes.
     let by_threads = u64::from(cx.config().io_threads > 1);
     let over_limit_ns = cx.over_limit_for_ns();
     let command_us = s.by_command.iter().map(|command| command.ns).sum::<u64>() / 1000;
@@ -302,11 +302,11 @@ fn stats(cx: &Cx<'_>, out: &mut Lines) {
     ]);
 }
 
-/// Shown only when it is asked for by name.
+/// Writes the debug section, which INFO shows only when it is asked for by name.
 fn debug(cx: &Cx<'_>, out: &mut Lines) {
     let cycles = &cx.stats().cycles;
     out.fields(&[
-        // The append-only file is written outside of all cycles.
+        // The append-only file is not written in any event loop cycle.
         ("eventloop_duration_aof_sum", &0),
         ("eventloop_duration_cron_sum", &(cycles.timer_ns / 1000)),
         ("eventloop_duration_max", &(cycles.longest_ns / 1000)),
@@ -388,7 +388,7 @@ fn keyspace(cx: &Cx<'_>, out: &mut Lines) {
 }
 
 impl Engine {
-    /// The section of replication.
+    /// The data of INFO's replication section.
     pub fn replication_info(&self) -> ReplicationInfo {
         let settings = ReplicaSettings {
             priority: self.settings.config.replica_priority,

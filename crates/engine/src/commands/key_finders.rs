@@ -4,14 +4,14 @@ use smallvec::smallvec;
 
 use super::keys::{KeyFlags, KeyRef, Keys};
 
-/// SET: what it does with its key depends on the option GET.
+/// The key of SET, whose access flags depend on the option GET.
 pub(super) fn set_keys(words: &[&[u8]]) -> Keys {
     let gets = words.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"get"));
     let access = if gets { KeyFlags::RW.with(KeyFlags::ACCESS) } else { KeyFlags::OW };
     smallvec![KeyRef { position: 1, flags: access.with(KeyFlags::UPDATE) }]
 }
 
-/// SORT: the key, and the last STORE among options that have arguments of their own.
+/// The keys of SORT: the source, and that of the last STORE, skipping the arguments of other options.
 pub(super) fn sort_keys(words: &[&[u8]]) -> Keys {
     let mut keys: Keys = sort_ro_keys(words);
     let mut store = None;
@@ -32,18 +32,18 @@ pub(super) fn sort_keys(words: &[&[u8]]) -> Keys {
     keys
 }
 
-/// SORT_RO: the key. Those that BY and GET lead to follow from data.
+/// The key of SORT_RO. The keys that BY and GET read depend on the data.
 pub(super) fn sort_ro_keys(_words: &[&[u8]]) -> Keys {
     smallvec![KeyRef { position: 1, flags: KeyFlags::RO.with(KeyFlags::ACCESS) }]
 }
 
-/// MIGRATE: its third argument, or where that is empty, all behind the option KEYS.
+/// The keys of MIGRATE: its third argument or, if that is empty, all arguments after the option KEYS.
 pub(super) fn migrate_keys(words: &[&[u8]]) -> Keys {
     let mut range = 3..4;
     let mut index = 6;
     while let Some(option) = words.get(index) {
         index += match option.to_ascii_lowercase().as_slice() {
-            // A key in both places is an error, which the command itself reports.
+            // A key argument together with KEYS is an error, which the command itself reports.
             b"keys" if !words[3].is_empty() => return Keys::new(),
             b"keys" => {
                 range = index + 1..words.len();
@@ -68,7 +68,7 @@ mod tests {
     use crate::commands::spec::CommandSpec;
     use crate::commands::table::COMMANDS;
 
-    /// Positions of the keys of a call, if it has the form of its command.
+    /// Positions of the keys of a call, if the call is well formed.
     fn positions(call: &str) -> Option<Vec<usize>> {
         let words: Vec<&[u8]> = call.split(' ').map(str::as_bytes).collect();
         let spec = Catalogue::new(&COMMANDS).resolve(&words).unwrap();

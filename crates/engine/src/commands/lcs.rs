@@ -15,7 +15,7 @@ use crate::error::{CommandError, Handled, SYNTAX};
 /// The rows of this family.
 pub const ROWS: &[Row] = &[(&table::LCS, lcs)];
 
-/// What of the sequence is asked for.
+/// The options of LCS.
 #[derive(Clone, Debug, Default)]
 struct Options {
     len: bool,
@@ -58,7 +58,7 @@ struct Match {
     len: usize,
 }
 
-/// The table of lengths.
+/// The dynamic programming table of subsequence lengths.
 struct Lengths {
     cells: Vec<u32>,
     width: usize,
@@ -80,7 +80,7 @@ impl Lengths {
         lengths
     }
 
-    /// The length for the first `i` and the first `j` bytes.
+    /// The length of the longest common subsequence of the first `i` and the first `j` bytes.
     fn at(&self, i: usize, j: usize) -> u32 {
         self.cells[i * self.width + j]
     }
@@ -127,7 +127,7 @@ fn lcs(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// A comparison that has all it needs. Strings of 10 KB take tenths of a second.
+/// An LCS job with its own copies of both strings. Strings of 10 KB take tenths of a second.
 #[derive(Clone, Debug)]
 pub struct Lcs {
     a: Vec<u8>,
@@ -141,7 +141,7 @@ impl Lcs {
         self.a.len().saturating_mul(self.b.len())
     }
 
-    /// Compares, and writes the reply.
+    /// Compares the two strings, and writes the reply.
     pub fn answer(self, reply: &mut Reply) {
         let Lcs { a, b, options } = self;
         let lengths = Lengths::new(&a, &b);

@@ -79,7 +79,7 @@ impl End {
 }
 
 impl Settings {
-    /// The directives that shape lists.
+    /// The configured limits of list encodings.
     pub fn list_limits(&self) -> ListLimits {
         ListLimits {
             max_listpack_size: self.config.list_max_listpack_size,
@@ -98,7 +98,7 @@ pub fn reply_entry(entry: Entry<'_>, reply: &mut Reply) {
     }
 }
 
-/// Adds elements at one end, and returns the length.
+/// Adds elements at one end of a list, and returns its length.
 #[inline(always)]
 fn add<'a>(
     list: &mut List,
@@ -148,7 +148,7 @@ fn reply_end(list: &List, end: End, count: usize, reply: &mut Reply) {
     list.for_each(range, towards, |entry| reply_entry(entry, reply));
 }
 
-/// The first `count` elements from one end, as far as there are any, and the way from that end.
+/// The range of up to `count` elements at one end of a list, and the direction away from that end.
 fn at_end(list: &List, end: End, count: usize) -> (std::ops::Range<usize>, Towards) {
     match end {
         End::Left => (0..count.min(list.len()), Towards::Tail),
@@ -156,7 +156,7 @@ fn at_end(list: &List, end: End, count: usize) -> (std::ops::Range<usize>, Towar
     }
 }
 
-/// Removes `count` elements from one end; there are so many.
+/// Removes `count` elements from one end; the list must have that many.
 fn remove_end(list: &mut List, end: End, count: usize, limits: &ListLimits) -> Removed {
     let start = if end == End::Left { 0 } else { list.len() - count };
     list.remove_range(start, count, limits)
@@ -211,7 +211,8 @@ fn pop(cx: &mut Cx<'_>, args: &[&[u8]], end: End, reply: &mut Reply) -> Handled 
 }
 
 impl Cx<'_> {
-    /// `count` elements were taken from one end of the list at `key`, which is deleted if it `is_empty` now. The caller adds the effect.
+    /// Commits the removal of `count` elements from one end of the list at `key`, and deletes it if it `is_empty` now.
+    /// The caller adds the effect.
     #[inline]
     fn elements_were_taken(&mut self, key: &[u8], end: End, count: usize, is_empty: bool) {
         self.commit_many(key, KeyspaceEvents::LIST, end.pop_event(), count);
@@ -226,7 +227,7 @@ impl Cx<'_> {
         }
     }
 
-    /// Frees many elements where that holds up nobody.
+    /// Frees removed list elements; many of them in the background.
     fn free_elements(&mut self, removed: Removed) {
         if !removed.is_empty() {
             let list = Value::List(Box::new(removed.into_list()));
@@ -319,7 +320,7 @@ fn rpoplpush(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// What the commands that pop from the first of several keys have in common: numkeys key … end [COUNT count].
+/// The arguments of the commands that pop from the first of several keys: numkeys key … end [COUNT count].
 pub(super) struct PopMany<'a, E> {
     pub(super) keys: &'a [&'a [u8]],
     pub(super) end: E,
@@ -327,7 +328,7 @@ pub(super) struct PopMany<'a, E> {
 }
 
 impl<'a, E> PopMany<'a, E> {
-    /// Reads the words from numkeys on; `end` knows the words for the ends.
+    /// Parses the arguments from numkeys on; `end` parses the name of an end.
     pub(super) fn parse(
         args: &'a [&'a [u8]],
         end_of: impl Fn(&[u8]) -> Option<E>,
@@ -370,7 +371,7 @@ fn llen(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// The place of the element that `index` names, counted from the end if negative.
+/// The position of the element that `index` names, counted from the end if negative.
 fn place(index: i64, len: usize) -> Option<usize> {
     let index = if index < 0 { index + len as i64 } else { index };
     usize::try_from(index).ok().filter(|index| *index < len)
@@ -403,7 +404,7 @@ fn linsert(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         return Ok(());
     };
     let list = as_list_mut(&mut object)?;
-    // Redis turns the list into its large form before it looks for the pivot.
+    // Redis converts the list to its large encoding before it searches for the pivot.
     list.prepare_growth(element.len(), 1, &limits);
     let pivot = Needle::new(args[3]);
     let Some(index) = find(list, &pivot, 1, usize::MAX, 1).pop() else {
@@ -471,7 +472,7 @@ fn ltrim(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let list = as_list_mut(&mut object)?;
     let kept = range(start, stop, list.len());
     let trimmed = list.len() - kept.len();
-    // What goes as a whole is deleted below, which is quick for any length.
+    // A list that is trimmed to nothing is deleted below, which is fast for any length.
     let removed = (trimmed > 0 && !kept.is_empty()).then(|| list.trim(kept.start, kept.len(), &limits));
     drop(object);
     if trimmed > 0 {
@@ -530,8 +531,8 @@ fn lpos(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// Where up to `wanted` elements equal to `needle` stand, from the one of this rank on, among the first `most` elements; from the
-/// tail on if the rank is negative.
+/// The positions of up to `wanted` elements equal to `needle`, from the match of this rank on, among the first `most`
+/// elements; from the tail if the rank is negative.
 fn find(list: &List, needle: &Needle<'_>, rank: i64, most: usize, wanted: usize) -> Vec<usize> {
     let (range, towards) = at_end(list, if rank > 0 { End::Left } else { End::Right }, most);
     let (mut found, mut seen, mut matches) = (Vec::new(), 0, 0);

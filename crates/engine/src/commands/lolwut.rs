@@ -1,4 +1,4 @@
-//! LOLWUT: a picture that chance has drawn, and the version. Here it is the wall of a redoubt.
+//! LOLWUT: a random picture, and the version. Here it is the wall of a redoubt.
 
 use rand::Rng;
 use redoubt_wire::REDIS_VERSION;
@@ -12,7 +12,7 @@ use crate::facts::REDOUBT_VERSION;
 /// The rows of this family.
 pub const ROWS: &[Row] = &[(&table::LOLWUT, lolwut)];
 
-/// Columns and rows of stones at most, so that the picture is drawn at once.
+/// The maximum columns and rows of stones, so that the picture is drawn quickly.
 const LARGEST: (i64, i64) = (400, 50);
 
 /// LOLWUT [VERSION version] [columns [rows]]. As in Redis, the versions before 5 have no picture.

@@ -15,11 +15,12 @@ const MAX_TEXT: usize = 5 * 1024 - 1;
 /// The exponent of the last bit of the smallest and of the largest numbers.
 const MIN_EXPONENT: i32 = -16_445;
 const MAX_EXPONENT: i32 = 16_383 - 63;
-/// Decimal numbers with more places before the point are too large, and with more zeros behind it too small.
+/// A decimal number with more digits than this before the point is too large, and one with more zeros after it too
+/// small.
 const MAX_PLACES: i64 = 5000;
-/// The largest power of five in 64 bits.
+/// The exponent of the largest power of five that fits in 64 bits.
 const FIVES: u32 = 27;
-/// 10^17: as many digits stand after the point.
+/// 10^17, since 17 digits are printed after the point.
 const FRACTION: u128 = 100_000_000_000_000_000;
 
 /// A finite number: `mantissa · 2^exponent`. All but the very smallest have the mantissa's highest bit set.
@@ -69,7 +70,8 @@ impl LongDouble {
 
     /// The sum; `None` if it is infinite or not a number.
     pub fn plus(self, other: LongDouble) -> Option<LongDouble> {
-        /// The larger number is moved so far up that what the smaller loses cannot count.
+        /// The larger number is shifted up by this many bits, so that the bits that the smaller one loses cannot
+        /// matter.
         const ROOM: i32 = 63;
         let (mut a, mut b) = (self.0?, other.0?);
         if a.exponent < b.exponent {
@@ -83,7 +85,7 @@ impl LongDouble {
         let (negative, sum) = if a.negative == b.negative {
             (a.negative, large + small)
         } else if large >= small {
-            // What is lost of the smaller number makes the difference smaller.
+            // The bits lost from the smaller number reduce the difference.
             (a.negative, large - small - u128::from(lost))
         } else {
             (b.negative, small - large)
@@ -94,7 +96,7 @@ impl LongDouble {
 }
 
 impl fmt::Display for LongDouble {
-    /// At most 17 digits after the point, no zeros at their end, and no exponent.
+    /// Prints at most 17 digits after the point, without trailing zeros or an exponent.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(Finite { negative, mantissa, exponent }) = self.0 else { return f.write_str("inf") };
         if exponent >= 0 {
@@ -126,8 +128,8 @@ fn halve(value: u128, times: u32, more: bool) -> u128 {
     kept + u128::from(rest > half || rest == half && (more || kept % 2 == 1))
 }
 
-/// The number next to `value · 2^exponent`, where `more` says that the value is a little larger; it then has more than
-/// 64 bits. `None` if the result is too large.
+/// The number nearest to `value · 2^exponent`, where `more` says that the value is a little larger; it then has more
+/// than 64 bits. `None` if the result is too large.
 fn round(value: u128, exponent: i32, more: bool) -> Option<Finite> {
     if value == 0 {
         return LongDouble::ZERO.0;
@@ -147,8 +149,8 @@ fn round(value: u128, exponent: i32, more: bool) -> Option<Finite> {
     (exponent <= MAX_EXPONENT).then_some(Finite { negative: false, mantissa: mantissa as u64, exponent })
 }
 
-/// Splits a number at the letter of its exponent, and its digits at the point. Gives the digits without the point, how
-/// many stood behind it, and the exponent.
+/// Splits a number at the letter of its exponent, and its digits at the point. Returns the digits without the point,
+/// how many followed it, and the exponent.
 fn parts(text: &[u8], letter: u8, is_digit: fn(&u8) -> bool) -> Option<(Vec<u8>, i64, i64)> {
     let end = text.iter().position(|byte| byte.eq_ignore_ascii_case(&letter)).unwrap_or(text.len());
     let (number, exponent) = text.split_at(end);
@@ -193,7 +195,7 @@ fn decimal(text: &[u8]) -> Option<Finite> {
         powers().for_each(|power| number.multiply_add(power, 0));
         return number.rounded(exponent, false);
     }
-    // So many bits more that more than 64 are left after the division: a factor of 5 takes less than 7/3.
+    // Shift in enough bits that more than 64 are left after the division: a factor of 5 takes less than 7/3 bits.
     let more_bits = ((fives * 7).div_ceil(3 * 64) + 1) * 64;
     number.shift_left(more_bits);
     let mut rest = false;
@@ -212,7 +214,7 @@ fn hexadecimal(text: &[u8]) -> Option<Finite> {
     if number.0.is_empty() {
         return LongDouble::ZERO.0;
     }
-    // What lies beyond is too large or too small, however many digits there are.
+    // An exponent beyond this range is too large or too small, however many digits there are.
     let exponent = i32::try_from(exponent - 4 * behind).ok().filter(|exponent| exponent.abs() < 1 << 20)?;
     number.rounded(exponent, false)
 }
@@ -233,12 +235,12 @@ impl Natural {
         }
     }
 
-    /// Divides, and gives the remainder.
+    /// Divides the number in place, and returns the remainder.
     fn divide(&mut self, divisor: u64) -> u64 {
         let mut rest = 0;
         for word in self.0.iter_mut().rev() {
             let part = u128::from(rest) << 64 | u128::from(*word);
-            // The rest is smaller than the divisor, so that the quotient fits.
+            // The remainder is smaller than the divisor, so the quotient fits.
             (*word, rest) = ((part / u128::from(divisor)) as u64, (part % u128::from(divisor)) as u64);
         }
         while self.0.last() == Some(&0) {
@@ -253,9 +255,9 @@ impl Natural {
         self.0.splice(0..0, std::iter::repeat_n(0, words));
     }
 
-    /// The number next to `self · 2^exponent`, as [`round`] has it. It must not be too small, either.
+    /// The number nearest to `self · 2^exponent`, rounded as by [`round`]. It must not be too small, either.
     fn rounded(&self, exponent: i32, more: bool) -> Option<Finite> {
-        // Where anything lies below the two highest words, these have more than 64 bits.
+        // If there are words below the two highest, those two have more than 64 bits.
         let (low, high) = self.0.split_at(self.0.len().saturating_sub(2));
         let value = high.iter().rev().fold(0, |value, word| value << 64 | u128::from(*word));
         let more = more || low.iter().any(|word| *word != 0);
@@ -264,7 +266,7 @@ impl Natural {
     }
 
     fn into_decimal(mut self) -> String {
-        /// The largest power of ten in 64 bits has so many zeros.
+        /// The exponent of the largest power of ten that fits in 64 bits.
         const DIGITS: usize = 19;
         let mut groups = Vec::new();
         while !self.0.is_empty() {
@@ -288,7 +290,7 @@ mod tests {
 
     #[test]
     fn sums_are_those_of_redis() {
-        // What redis-server 7.0 answers.
+        // The expected sums are the replies of redis-server 7.0.
         let cases = [
             ("0.1", "0.2", "0.3"),
             ("3.0e3", "200", "3200"),

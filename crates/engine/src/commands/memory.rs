@@ -38,21 +38,21 @@ const HELP: &[&str] = &[
     "    its parts (5 by default, 0 for all).",
 ];
 
-/// Below this a node is too empty for its ratios to mean anything.
+/// Below this memory use, a node is too empty for its memory ratios to mean anything.
 const MEANINGFUL_BYTES: usize = 5 << 20;
 
-/// Where the memory goes, in bytes.
+/// The node's memory use by category, in bytes.
 #[derive(Debug)]
 struct Breakdown {
     memory: Memory,
-    /// What is held for the stream, within `repl-backlog-size`.
+    /// The memory of the replication stream, up to `repl-backlog-size`.
     backlog: usize,
-    /// Connections of replicas, and what is held for the stream beyond that.
+    /// The memory of replicas' connections, and of the stream beyond the backlog size.
     replicas: usize,
     normal: usize,
     /// The texts of scripts and libraries.
     scripts: usize,
-    /// By database: the table's own memory.
+    /// The overhead of each database's hash table.
     tables: Vec<usize>,
     keys: usize,
 }
@@ -225,7 +225,7 @@ fn stats(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     for db in used {
         reply.bulk(format!("db.{db}").as_bytes());
         reply.map(3);
-        // The time of expiry stands in the object, so that there is no second table.
+        // The expiry time is stored in the object, so there is no second table.
         integers(
             &[
                 ("overhead.hashtable.main", b.tables[db]),

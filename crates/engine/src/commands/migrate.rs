@@ -24,7 +24,7 @@ use crate::session::ClientId;
 /// The rows of this family.
 pub const ROWS: &[Row] = &[(&table::MIGRATE, migrate)];
 
-/// What counts in place of a timeout that is not positive.
+/// The timeout that MIGRATE uses when the given one is not positive.
 const DEFAULT_TIMEOUT_MS: u64 = 1000;
 
 /// The error for a target that cannot be reached.
@@ -34,7 +34,7 @@ pub const UNREACHABLE: &str = "IOERR error or timeout connecting to the client";
 pub trait Courier: std::fmt::Debug + Send + Sync {
     /// Sends the keys and waits for the answers.
     fn carry(&self, parcel: &Parcel) -> Receipt;
-    /// How many connections are kept for later calls.
+    /// The number of connections that are cached for later calls.
     fn cached(&self) -> usize;
     /// Closes the connections that were not used for a while.
     fn close_idle(&self);
@@ -43,9 +43,9 @@ pub trait Courier: std::fmt::Debug + Send + Sync {
 /// A server, and how to log in there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Destination {
-    /// Its name or address.
+    /// The target's host name or address.
     pub host: String,
-    /// Its port.
+    /// The target's port.
     pub port: u16,
     /// The arguments of AUTH; none if there is no need to log in.
     pub login: Vec<Vec<u8>>,
@@ -54,11 +54,11 @@ pub struct Destination {
 /// The keys of one MIGRATE, as they were when it was called.
 #[derive(Debug)]
 pub struct Parcel {
-    /// Where they go.
+    /// The server that the keys are sent to.
     pub to: Destination,
-    /// The database there.
+    /// The database on the target.
     pub to_db: i64,
-    /// How long the target may be silent.
+    /// The timeout for a silent target, in ms.
     pub timeout_ms: u64,
     /// RESTORE, or in a cluster RESTORE-ASKING.
     pub verb: &'static [u8],
@@ -74,12 +74,12 @@ pub struct Parcel {
     copy: bool,
 }
 
-/// What became of a parcel.
+/// The outcome of sending a parcel to the target.
 #[derive(Debug, Default)]
 pub struct Receipt {
-    /// The places in [`Parcel::objects`] of the keys that the target has confirmed.
+    /// The indexes in [`Parcel::objects`] of the keys that the target has confirmed.
     pub confirmed: Vec<usize>,
-    /// The first error, as the client is told it.
+    /// The first error, as it is reported to the client.
     pub error: Option<String>,
 }
 
@@ -144,7 +144,7 @@ fn migrate(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 impl Engine {
     /// Ends the MIGRATE of `client`, and writes its reply. To be called between batches, while writes are not paused.
     pub fn end_migrate(&mut self, client: ClientId, parcel: &Parcel, receipt: Receipt, reply: &mut Reply) {
-        // After a failover the keys are the new master's to delete.
+        // After a failover, only the new master may delete the keys.
         let may_write = self.is_master() || !self.settings.config.replica_read_only;
         match if may_write { self.take_receipt(parcel, receipt) } else { Err(READ_ONLY) } {
             Ok(()) => reply.ok(),
@@ -164,7 +164,7 @@ impl Engine {
         self.release_keys(client);
     }
 
-    /// Deletes the keys that have arrived.
+    /// Deletes the keys that the target has confirmed.
     pub(super) fn take_receipt(&mut self, parcel: &Parcel, receipt: Receipt) -> Handled {
         let mut effect: Vec<&[u8]> = vec![b"DEL"];
         for key in receipt.confirmed.iter().map(|at| parcel.objects[*at].key()) {

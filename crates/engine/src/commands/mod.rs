@@ -1,8 +1,7 @@
 //! The command table: one row a command.
 //!
-//! A row pairs what is known about a command (`spec`: name, arity, flags, keys, documentation)
-//! with the function that carries it out. Everything that asks about commands (the gates, COMMAND,
-//! COMMAND DOCS, ACL, cluster routing) asks the row.
+//! A row pairs a command's description (`spec`: name, arity, flags, keys, documentation) with the function that carries
+//! it out. Everything that asks about commands (the gates, COMMAND, COMMAND DOCS, ACL, cluster routing) asks the row.
 
 use std::collections::HashMap;
 use std::sync::{LazyLock, OnceLock};
@@ -70,16 +69,16 @@ use spec::{CommandSpec, Flags};
 /// the error that is the reply.
 pub type Handler = fn(&mut Cx<'_>, &[&[u8]], &mut Reply) -> Handled;
 
-/// What a family's table pairs: a command and its handler.
+/// An entry of a command family's table: a command's spec and its handler.
 pub type Row = (&'static CommandSpec, Handler);
 
 /// One row of the command table.
 pub struct Command {
-    /// What is known about it.
+    /// The command's spec: name, arity, flags, keys, documentation.
     pub spec: &'static CommandSpec,
-    /// What carries it out; a container has subcommands instead.
+    /// The command's handler; a container has subcommands instead.
     pub handler: Handler,
-    /// Its place among all rows, for statistics.
+    /// The row's index in the table, for statistics.
     pub index: usize,
     /// `container|subcommand` for a subcommand, else the name.
     pub full_name: String,
@@ -132,7 +131,7 @@ impl CommandTable {
         &self.rows
     }
 
-    /// Has clients call commands by other names from now on. This can be said once, at the start.
+    /// Applies `rename-command` renames to the table. May be called only once, at startup.
     pub fn call_by(&self, renames: Renames) {
         if renames == Renames::default() {
             // Without renames a pipeline of one command needs no lookup.
@@ -150,13 +149,13 @@ impl CommandTable {
         }
     }
 
-    /// Whether any name calls `command`, which is no subcommand.
+    /// Whether clients can call `command`, which is not a subcommand, by any name.
     pub fn can_be_called(&self, command: &Command) -> bool {
         self.renames.get().is_none_or(|renames| renames.can_call(command))
     }
 
-    /// What the table calls a command or subcommand (`config|get`) that clients call by `name`. What they
-    /// cannot call has a name that the table does not have.
+    /// The table's name for the command or subcommand (`config|get`) that clients call by `name`. A name that clients
+    /// cannot call maps to one that is not in the table.
     pub fn table_name(&self, name: &[u8]) -> Vec<u8> {
         let end = name.iter().position(|byte| *byte == b'|').unwrap_or(name.len());
         let (first, rest) = name.split_at(end);
@@ -164,7 +163,7 @@ impl CommandTable {
         [first.as_bytes(), rest].concat()
     }
 
-    /// Whether `name` calls `command`, which is no container's.
+    /// Whether `name` calls `command`, which is not a subcommand.
     #[inline]
     pub fn is_call_of(&self, command: &Command, name: &[u8]) -> bool {
         match self.renames.get() {
@@ -186,14 +185,13 @@ impl CommandTable {
         self.by_name.get(&*lower).map(|&i| &self.rows[i])
     }
 
-    /// The row that `args` call: a command or, for a container, its subcommand. Whether there are
-    /// as many arguments as it takes is another question.
+    /// The row that `args` call: a command or, for a container, its subcommand. Does not check the arity.
     pub fn resolve(&self, args: &[&[u8]]) -> Result<&Command, CommandError> {
         let command = self.called(args[0]).ok_or_else(|| unknown_command(args))?;
         self.resolve_within(command, args)
     }
 
-    /// As `resolve`, for a command of our master's stream, which may have its name from there.
+    /// Like `resolve`, for a command of our master's stream, which may also use the command's original name.
     pub fn resolve_of_master(&self, args: &[&[u8]]) -> Result<&Command, CommandError> {
         let original = || self.find(args[0]).filter(|command| command.spec.parent.is_none());
         let command = self.called(args[0]).or_else(original).ok_or_else(|| unknown_command(args))?;

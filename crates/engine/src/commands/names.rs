@@ -1,20 +1,20 @@
-//! The names by which clients call commands: those of the table, but for what `rename-command` changed.
+//! The names by which clients call commands: those of the table, except for the changes by `rename-command`.
 //!
-//! Only the first word of a call is renamed. Rules of users, statistics and the rows themselves keep the
-//! table's names, as in Redis. The stream has the names that clients typed, as in Redis too, so a replica needs the same
-//! `rename-command` lines as its master; it also knows the table's names there.
+//! Only the first word of a call is renamed. ACL rules, statistics and the rows themselves keep the table's names, as
+//! in Redis. The stream has the names that clients typed, as in Redis too, so a replica needs the same `rename-command`
+//! lines as its master; it also accepts the table's names in the stream.
 
 use super::{Command, CommandTable};
 
-/// What `rename-command` changed.
+/// The changes that `rename-command` made to command names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Renames {
-    /// Names that mean something else than in the table: a row, or nothing.
+    /// Names whose meaning differs from the table's: each maps to a row, or to nothing.
     changed: Vec<(Box<[u8]>, Option<usize>)>,
 }
 
 impl Renames {
-    /// Calls a command of `table` by the name `new` instead of `old`; an empty `new` takes it away.
+    /// Renames a command of `table` from `old` to `new`; an empty `new` disables it.
     ///
     /// # Errors
     /// Says which of the two names is wrong, in Redis's words.
@@ -41,7 +41,7 @@ impl Renames {
         }
     }
 
-    /// Whether any name calls `command`, which is no subcommand.
+    /// Whether clients can call `command`, which is not a subcommand, by any name.
     pub(super) fn can_call(&self, command: &Command) -> bool {
         let keeps_name =
             || !self.changed.iter().any(|(name, _)| name.eq_ignore_ascii_case(command.full_name.as_bytes()));

@@ -37,16 +37,16 @@ fn encoding(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// Small integers from 0 up to here are one object each for all keys in Redis.
+/// In Redis, each integer from 0 up to this bound is one object shared by all keys.
 const SHARED_INTEGERS: i64 = 10_000;
-/// The count of references that Redis tells of those.
+/// The reference count that Redis reports for shared integers.
 const SHARED_REFCOUNT: i64 = i32::MAX as i64;
 
-/// How many keys hold the value of `object`, as Redis would tell. Here every key has a value of
-/// its own, and a small integer takes no allocation that could be shared.
+/// The reference count of `object`, as Redis would report it. Here every key has a value of its own, and a small
+/// integer takes no allocation that could be shared.
 pub(super) fn reference_count(config: &Config, object: &Object) -> i64 {
     use MaxmemoryPolicy::{AllkeysLfu, AllkeysLru, VolatileLfu, VolatileLru};
-    // Shared objects have no access field of their own, so that such a policy could not use them.
+    // Shared objects have no access field per key, so Redis does not share them under an LRU or LFU policy.
     let policy = config.maxmemory_policy;
     let shares =
         config.maxmemory == 0 || !matches!(policy, AllkeysLfu | AllkeysLru | VolatileLfu | VolatileLru);

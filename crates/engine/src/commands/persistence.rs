@@ -6,7 +6,7 @@ use super::Cx;
 use crate::error::{CommandError, Handled};
 use crate::facts::Purpose;
 
-/// BGREWRITEAOF. The driver begins the rewrite after this batch; if somebody else has the cut of the dataset, then.
+/// BGREWRITEAOF. The driver begins the rewrite after this batch, or later if another job holds the snapshot point.
 pub fn bgrewriteaof(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     let (now_ms, keys) = (cx.now_ms(), cx.keyspace().len() as u64);
     let is_cut = cx.keyspace().has_snapshot();
@@ -16,7 +16,7 @@ pub fn bgrewriteaof(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Hand
     }
     if is_cut || !persistence.claim_rewrite(now_ms, keys) {
         persistence.file.rewrite_waits = true;
-        // Who asks for it does not want it held up by what failed before.
+        // An explicit request is not delayed by earlier failed rewrites.
         persistence.file.rewrite_failures = 0;
         reply.simple("Background append only file rewriting scheduled");
         return Ok(());

@@ -1,4 +1,4 @@
-//! SUBSCRIBE and its kin, PUBLISH, and PUBSUB.
+//! SUBSCRIBE and its relatives, PUBLISH, and PUBSUB.
 
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ const HELP: &[&str] = &[
     "    Count the subscribers of each shard channel.",
 ];
 
-/// What a client subscribes to.
+/// The kind of a subscription.
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
     Channel,
@@ -63,7 +63,7 @@ fn subscribed<'a>(cx: &'a mut Cx<'_>, kind: Kind) -> &'a mut Subscriptions {
     }
 }
 
-/// Tells the client how its subscriptions have changed, as a push. Shard channels are counted apart.
+/// Sends the client a push that confirms a change of its subscriptions. Shard channels are counted separately.
 fn confirm(cx: &Cx<'_>, kind: Kind, name: Option<&[u8]>, reply: &mut Reply) {
     let count =
         if kind == Kind::Shard { cx.session.shard_channels.len() } else { cx.session.subscriptions() };
@@ -135,14 +135,14 @@ fn spublish(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// Other nodes get a message by the bus of a cluster, else by the stream. What came from a master's stream goes on with that
-/// stream's bytes.
+/// Passes a message on to other nodes: over the cluster bus, or else in the replication stream. A message from a
+/// master's stream is forwarded with that stream's bytes.
 fn pass_on(cx: &mut Cx<'_>, sharded: bool, args: &[&[u8]]) {
     if let Some(member) = cx.member_mut() {
         return member.publish(sharded, args[1], args[2]);
     }
-    // A history of which nobody knows has no readers. Without messages of Sentinels in it, it can be
-    // taken back, should this node not stay the master.
+    // A history that no other node knows has no readers. Keeping Sentinels' messages out of it lets it be taken back,
+    // should this node not stay the master.
     let heard = !cx.replication().feed.lineage().is_unused();
     if heard && cx.is_master() && cx.session.class != Class::Master {
         cx.replicate(args);

@@ -5,18 +5,21 @@ use redoubt_wire::resp::reply::Reply;
 use crate::commands::args;
 use crate::error::{CommandError, OUT_OF_RANGE};
 
-/// The most elements that one call may ask for with repetitions. Each takes room in the reply, however small the value is.
+/// The maximum number of elements that one call may ask for with repetitions. Each takes room in the reply, however
+/// small the value is.
 const MOST_REPEATED: u64 = 1 << 27;
 
-/// The longest reply with repetitions. A short command could else ask for one long element until memory runs out.
+/// The maximum size of a reply with repetitions. Otherwise a short command could repeat one long element until memory
+/// runs out.
 const MOST_REPEATED_BYTES: usize = 1 << 30;
 
-/// Has `draw` write `count` elements of the reply that begins at `start`. An error takes the place of a reply that grows too long.
+/// Calls `draw` to write `count` elements of the reply that begins at `start`. A reply that grows too long is replaced
+/// by an error.
 pub fn repeat(count: usize, start: usize, reply: &mut Reply, mut draw: impl FnMut(&mut Reply)) {
     for drawn in 1..=count {
         draw(reply);
         let bytes = reply.buf.len() - start;
-        // Some draws tell how long the whole will be.
+        // Estimate the size of the whole reply from the draws so far.
         let expected = if drawn.is_multiple_of(4096) { bytes / drawn * count } else { bytes };
         if expected > MOST_REPEATED_BYTES {
             reply.buf.truncate(start);
@@ -26,12 +29,12 @@ pub fn repeat(count: usize, start: usize, reply: &mut Reply, mut draw: impl FnMu
     }
 }
 
-/// How many elements are asked for.
+/// The number of random elements that a command asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Draws {
-    /// So many different ones, or all.
+    /// This many distinct elements, or all if there are fewer.
     Distinct(usize),
-    /// So many draws, one after the other, each from all.
+    /// This many independent draws, so elements may repeat.
     Repeated(usize),
 }
 
@@ -46,7 +49,7 @@ impl Draws {
         Ok(if count < 0 { Draws::Repeated(draws) } else { Draws::Distinct(draws) })
     }
 
-    /// How many elements come of a value that has `len`.
+    /// The number of elements returned from a value of `len` elements.
     pub fn count(self, len: usize) -> usize {
         match self {
             Draws::Distinct(count) => count.min(len),

@@ -1,10 +1,10 @@
-//! Names of all commands and subcommands of Redis 7.2, those that this node lacks among them, and the later ones that it has.
-//! One is Redoubt's own: `cluster|handover`, which nodes send each other.
+//! Names of all commands and subcommands of Redis 7.2, including those that this node lacks, and the later ones that it
+//! has. One is Redoubt's own: `cluster|handover`, which nodes send each other.
 //!
-//! Rules of users may name any of them: configurations and ACL files of the field do, and what
-//! they say of a command that is not here is kept for Redis to read and for the day when it is.
+//! ACL rules may name any of them: real configurations and ACL files do. A rule on a command that this node lacks is
+//! kept, for Redis to read and for the day when the command is added.
 
-/// The full names, in order.
+/// The full names of all these commands, in order.
 #[rustfmt::skip]
 pub static NAMES: &[&str] = &[
     "acl", "acl|cat", "acl|deluser", "acl|dryrun", "acl|genpass", "acl|getuser", "acl|help", "acl|list",

@@ -1,7 +1,7 @@
-//! Commands of replication: who follows whom, and the words that master and replica exchange.
+//! Commands of replication: those that set the role, and those that master and replica exchange.
 //!
-//! They change the replication state machine in the engine at once; what it then wants done
-//! outside (connections, snapshots, lines to replicas) the driver takes from it after the batch.
+//! They change the replication state machine in the engine at once; the driver takes the resulting I/O requests
+//! (connections, snapshots, lines to replicas) from it after the batch.
 
 use redoubt_insync::{Receipt, Terms};
 use redoubt_replication::failover::FailoverRequest;
@@ -38,10 +38,10 @@ pub const ROWS: &[Row] = &[
 
 const NO_FAILOVER: &str = "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.";
 
-/// WAITAOF for the file of a node that has none.
+/// The error of WAITAOF with `numlocal` on a node without an append-only file.
 pub const NO_FILE: &str = "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.";
 
-/// REPLICAOF host port, REPLICAOF NO ONE, REPLICAOF INSYNC order. All take effect at once, in the midst of EXEC as well.
+/// REPLICAOF host port, REPLICAOF NO ONE, REPLICAOF INSYNC order. All take effect at once, even within EXEC.
 fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.not_in_cluster("ERR REPLICAOF not allowed in cluster mode.")?;
     if cx.replication().failover_state() != FailoverState::NoFailover {
@@ -78,7 +78,7 @@ fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             return Ok(());
         }
         if cx.replication().feed.insync.is_on() {
-            // The master has just been told its set, and its replies wait for us.
+            // The master has just received its in-sync set, and its replies wait for this replica.
             cx.replication_mut().hurry(now_ms);
         }
         let text = "REPLICAOF would result into synchronization with the master we are already connected with. No operation performed.";
@@ -143,7 +143,7 @@ fn failover(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         reply.ok();
         return Ok(());
     }
-    // No replica has a port that is none.
+    // An invalid port becomes 0, which matches no replica.
     request.target = target.map(|(host, port)| (host, u16::try_from(port).unwrap_or(0)));
     cx.start_failover(request).map_err(CommandError::new)?;
     reply.ok();
@@ -210,7 +210,7 @@ fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             reply.ok();
         }
         Replconf::Error(text) => return Err(CommandError::new(text)),
-        // Where the stream asks for an acknowledgement, its reader has seen to it.
+        // GETACK needs nothing here: the reader of the master's stream has already handled it.
         Replconf::Silent | Replconf::GetAck => {}
         Replconf::Ack { offset, fsynced } => {
             let now_ms = cx.monotonic_ms();
@@ -238,7 +238,7 @@ fn psync(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if args.len() > 3 && is(args[3], "failover") {
         cx.not_in_cluster(NO_FAILOVER)?;
         cx.not_in_sync_mode()?;
-        // What would stand against the synchronization has to be known before we become a master for it.
+        // Check for anything that would prevent the synchronization before this node becomes a master for it.
         args::int(args[2])?;
         if !reply.buf.is_empty() {
             return Err(CommandError::new("ERR SYNC and PSYNC are invalid with pending output"));
@@ -259,7 +259,7 @@ fn sync(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     attach(cx, None, reply)
 }
 
-/// Makes the connection a replica's; all that it is sent from now on comes from the feed.
+/// Turns the connection into a replica's; all its further output comes from the replication feed.
 fn attach(cx: &mut Cx<'_>, psync: Option<(&[u8], &[u8])>, reply: &mut Reply) -> Handled {
     let now_ms = cx.monotonic_ms();
     let (replication, session) = cx.replication_and_session();
@@ -298,7 +298,7 @@ fn timeout_ms(arg: &[u8], now_ms: i64) -> Result<u64, CommandError> {
     Ok(timeout as u64)
 }
 
-/// WAIT numreplicas timeout: the replicas that have the client's last write.
+/// WAIT numreplicas timeout: replies with the number of replicas that have the client's last write.
 fn wait(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if !cx.is_master() {
         return Err(CommandError::new(
@@ -313,7 +313,7 @@ fn wait(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// Answers at once if what is waited for is there, or if nothing can be waited for.
+/// Replies at once if the wait's condition is already met, or if the command cannot block.
 fn wait_for(cx: &mut Cx<'_>, wait: Wait, reply: &mut Reply) {
     let have = cx.progress_of(&wait);
     if wait.is_met(have) || cx.in_exec {

@@ -47,7 +47,7 @@ fn eval(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     {
         let started = outside.start_debugger(cx.session.id);
         started.map_err(|why| CommandError::new(format!("ERR Can't start the debugger's thread: {why}")))?;
-        // The debugger answers.
+        // The debugger sends the reply.
         cx.session.debugger.iter_mut().for_each(|inbox| inbox.has_begun = true);
         cx.session.tell_debugger(args);
         return Ok(());
@@ -68,7 +68,7 @@ fn evalsha(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.run_script(&sha, code, args, keys, reply)
 }
 
-/// Holds the number of keys against the call of EVAL or FCALL that names it.
+/// Checks the number of keys against the arguments of the EVAL or FCALL call.
 pub(super) fn key_count(count: i64, args: &[&[u8]]) -> Result<usize, CommandError> {
     match usize::try_from(count) {
         Ok(count) if count <= args.len() - 3 => Ok(count),

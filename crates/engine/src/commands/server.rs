@@ -52,7 +52,7 @@ fn catalogue() -> Catalogue<'static> {
     Catalogue::new(&SPECS)
 }
 
-/// Hands over names that clients call commands by as those that the catalogue has.
+/// Translates the command names that clients use into the catalogue's names, and passes them to `answer`.
 fn with_table_names(names: &[&[u8]], answer: impl FnOnce(&[&[u8]])) {
     let names: Vec<Vec<u8>> = names.iter().map(|name| COMMANDS.table_name(name)).collect();
     answer(&names.iter().map(Vec::as_slice).collect::<Vec<_>>());
@@ -123,7 +123,7 @@ fn shutdown(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         }
     }
     if let (Some(busy), false) = (&mut cx.scripts_mut().busy, abort) {
-        // Half a script must not be saved. The script's thread ends the process, so there is no reply.
+        // A half-run script must not be saved. The script's thread ends the process, so there is no reply.
         busy.ends_process |= how.save == Some(false);
         return if busy.ends_process { Ok(()) } else { Err(busy.error()) };
     }

@@ -41,11 +41,11 @@ pub const ROWS: &[Row] = &[
     (&table::SUNIONSTORE, combine::sunionstore),
 ];
 
-/// The most members that one SREM in the stream names, for an SPOP of many.
+/// The maximum number of members in one SREM that replicates an SPOP with a count.
 const MEMBERS_PER_EFFECT: usize = 1024;
 
 impl Settings {
-    /// The directives that shape sets, with the seed of their hash.
+    /// The configured limits of set encodings, with the hash seed.
     pub fn set_limits(&self) -> SetLimits {
         SetLimits {
             max_intset_entries: self.config.set_max_intset_entries as usize,
@@ -56,7 +56,7 @@ impl Settings {
     }
 }
 
-/// Adds members to the set at `key`, which is made if there is none; returns how many are new.
+/// Adds members to the set at `key`, which is created if there is none; returns how many are new.
 #[inline(always)]
 fn add(cx: &mut Cx<'_>, key: &[u8], members: &[&[u8]]) -> Result<usize, crate::error::CommandError> {
     let limits = cx.settings().set_limits();
@@ -218,7 +218,7 @@ fn srandmember(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// SPOP key [count]: replicas are told which members went.
+/// SPOP key [count]: replicas receive the members that were removed.
 fn spop(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let key = args[1];
     let count = match &args[2..] {

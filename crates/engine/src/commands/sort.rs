@@ -1,8 +1,8 @@
 //! SORT and SORT_RO: the elements of a list, a set or a sorted set, ordered by themselves or by other keys.
 //!
-//! Elements are copied out, given what they are compared by, ordered, and cut to the LIMIT. The
-//! order is total (equal weights are told apart by the elements themselves), so that a master
-//! and its replicas agree on what STORE writes; what is replicated is the result anyhow.
+//! Elements are copied out, given their weights, sorted, and cut to the LIMIT. The order is total (equal weights are
+//! told apart by the elements themselves), so that a master and its replicas agree on what STORE writes; the result is
+//! what gets replicated anyway.
 
 use std::cmp::Ordering;
 
@@ -23,7 +23,7 @@ pub const ROWS: &[Row] = &[
     (&table::SORT_RO, |cx, args, reply| sort(cx, args, false, reply)),
 ];
 
-/// In which order elements are wanted, and which part of them.
+/// The sort order and the LIMIT of a SORT.
 #[derive(Clone, Copy, Debug)]
 struct Order {
     descending: bool,
@@ -33,7 +33,7 @@ struct Order {
 }
 
 impl Order {
-    /// The elements that LIMIT lets through, of `len`.
+    /// The range that LIMIT selects among `len` elements.
     fn range(&self, len: usize) -> std::ops::Range<usize> {
         let start = usize::try_from(self.start.max(0)).map_or(len, |start| start.min(len));
         let end = match usize::try_from(self.count) {
@@ -44,7 +44,7 @@ impl Order {
     }
 }
 
-/// What SORT is asked for.
+/// The options of SORT.
 #[derive(Debug)]
 struct Options<'a> {
     order: Order,
@@ -54,8 +54,8 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// Reads the options. Where `may_follow` is not set, the client's user may not read all keys, so
-    /// that no pattern may lead to some.
+    /// Parses the options. `may_follow` is false if the client's user may not read all keys; patterns that refer to
+    /// keys are then refused.
     fn parse(words: &[&'a [u8]], may_store: bool, may_follow: bool) -> Result<Options<'a>, CommandError> {
         let mut options = Options {
             order: Order { descending: false, alpha: false, start: 0, count: -1 },
@@ -95,19 +95,19 @@ impl<'a> Options<'a> {
     }
 }
 
-/// The error of an option that leads to keys which the client's user may not read.
+/// The error of an option that refers to keys which the client's user may not read.
 fn not_permitted(option: &str) -> CommandError {
     CommandError::new(format!("ERR {option} option of SORT denied due to insufficient ACL permissions."))
 }
 
-/// What an element is compared by.
+/// The sort key of an element.
 #[derive(Debug, PartialEq)]
 enum Weight {
     /// A number; a key of BY that does not exist counts as 0.
     Number(f64),
-    /// The bytes at a key of BY; a key that does not exist comes first.
+    /// The bytes at a key of BY; a key that does not exist sorts first.
     Text(Option<Vec<u8>>),
-    /// The element itself.
+    /// The element is its own sort key.
     Itself,
 }
 
@@ -122,7 +122,7 @@ impl Item {
     fn compare(&self, other: &Item) -> Ordering {
         let by_weight = match (&self.weight, &other.weight) {
             (Weight::Number(a), Weight::Number(b)) => a.partial_cmp(b).unwrap_or(Ordering::Equal),
-            // Texts that are equal leave the elements in their order.
+            // Elements with equal text weights keep their order.
             (Weight::Text(a), Weight::Text(b)) => return a.cmp(b),
             _ => Ordering::Equal,
         };
@@ -134,7 +134,7 @@ impl Item {
 fn sort(cx: &mut Cx<'_>, args: &[&[u8]], may_store: bool, reply: &mut Reply) -> Handled {
     let may_follow = cx.may_read_all_keys(args);
     let mut options = Options::parse(&args[2..], may_store, may_follow)?;
-    // Patterns lead to keys of any slot.
+    // Patterns can refer to keys of any slot.
     if options.by.is_some_and(|pattern| pattern.contains(&b'*')) {
         cx.not_in_cluster("ERR BY option of SORT denied in Cluster mode.")?;
     }
@@ -149,7 +149,7 @@ fn sort(cx: &mut Cx<'_>, args: &[&[u8]], may_store: bool, reply: &mut Reply) -> 
     let (elements, is_set) = (source.elements(), matches!(source, Source::Set(_)));
     let mut constant = options.by.is_some_and(|by| !by.contains(&b'*'));
     if constant && is_set && (options.store.is_some() || cx.in_script()) {
-        // What is stored, or what a script sees, must not depend on the order that a set happens to have.
+        // A result that is stored, or that a script sees, must not depend on the order that a set happens to have.
         constant = false;
         options.order.alpha = true;
         options.by = None;
@@ -171,7 +171,7 @@ fn sort(cx: &mut Cx<'_>, args: &[&[u8]], may_store: bool, reply: &mut Reply) -> 
     Ok(())
 }
 
-/// What is to be sorted, as it is now: a large value shares its parts with the one in the keyspace.
+/// A frozen copy of the value to sort: a large value shares its parts with the one in the keyspace.
 #[derive(Clone, Debug)]
 enum Source {
     List(List),
@@ -180,7 +180,7 @@ enum Source {
 }
 
 impl Source {
-    /// The elements in the order they have.
+    /// The elements in their stored order.
     fn elements(&self) -> Vec<Vec<u8>> {
         match self {
             Source::List(list) => list.to_vec(0..list.len()),
@@ -211,14 +211,14 @@ pub struct Sort {
 }
 
 impl Sort {
-    /// The elements of `object` in the order of their numbers.
+    /// A numeric sort of the elements of `object`, without options.
     #[cfg(test)]
     pub fn plain(object: &Object) -> Result<Sort, CommandError> {
         let order = Order { descending: false, alpha: false, start: 0, count: -1 };
         Ok(Sort { source: Source::try_from(object)?, order })
     }
 
-    /// How many elements there are.
+    /// The number of elements to sort.
     pub fn steps(&self) -> usize {
         match &self.source {
             Source::List(list) => list.len(),
@@ -239,7 +239,7 @@ impl Sort {
     }
 }
 
-/// The elements that LIMIT lets through, as they stand; with DESC from the end, unless a set has no order.
+/// The elements that LIMIT selects, in stored order; with DESC from the end, except for a set, which has no order.
 fn unsorted(mut elements: Vec<Vec<u8>>, order: Order, is_set: bool) -> Vec<Vec<u8>> {
     if order.descending && !is_set {
         elements.reverse();
@@ -248,7 +248,7 @@ fn unsorted(mut elements: Vec<Vec<u8>>, order: Order, is_set: bool) -> Vec<Vec<u
     elements.drain(range).collect()
 }
 
-/// The elements that LIMIT lets through, of those in order.
+/// Sorts the elements, and returns those that LIMIT selects.
 fn sorted(
     elements: Vec<Vec<u8>>,
     order: Order,
@@ -268,12 +268,12 @@ fn sorted(
     Ok(items.drain(range).map(|item| item.element).collect())
 }
 
-/// What an element is compared by if there is no BY.
+/// The sort key of an element if there is no BY.
 fn own_weight(element: &[u8], order: Order) -> Result<Weight, CommandError> {
     if order.alpha { Ok(Weight::Itself) } else { number_weight(element) }
 }
 
-/// What an element is compared by for which BY has found `text`.
+/// The sort key of an element for which BY has found `text`.
 fn weight(text: Option<Vec<u8>>, order: Order) -> Result<Weight, CommandError> {
     match text {
         text if order.alpha => Ok(Weight::Text(text)),
@@ -287,7 +287,7 @@ fn number_weight(text: &[u8]) -> Result<Weight, CommandError> {
     number.ok_or_else(|| CommandError::new("ERR One or more scores can't be converted into double"))
 }
 
-/// A floating point number; an empty text is 0, as strtod has it.
+/// Parses a floating point number; an empty text is 0, as with strtod.
 fn number(text: &[u8]) -> Option<f64> {
     if text.is_empty() {
         return Some(0.0);
@@ -314,7 +314,7 @@ fn follow(cx: &mut Cx<'_>, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>> {
     Some(text.into_owned())
 }
 
-/// The elements, or what each GET finds for each.
+/// The output of SORT: the elements, or the result of each GET for each element.
 fn outputs(cx: &mut Cx<'_>, elements: Vec<Vec<u8>>, get: &[&[u8]]) -> Vec<Option<Vec<u8>>> {
     if get.is_empty() {
         return elements.into_iter().map(Some).collect();
@@ -326,7 +326,7 @@ fn outputs(cx: &mut Cx<'_>, elements: Vec<Vec<u8>>, get: &[&[u8]]) -> Vec<Option
     outputs
 }
 
-/// Puts the outputs in a list at `key`, in place of what is there; nothing leaves no key.
+/// Stores the outputs as a list at `key`, replacing any old value; an empty result deletes the key.
 fn store(cx: &mut Cx<'_>, key: &[u8], outputs: Vec<Option<Vec<u8>>>, reply: &mut Reply) {
     reply.integer(outputs.len() as i64);
     if outputs.is_empty() {

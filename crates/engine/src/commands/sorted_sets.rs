@@ -1,4 +1,4 @@
-//! Commands on sorted sets: members one by one. Ranges, pops, combinations and random members have files of their own.
+//! Sorted set commands on individual members. Ranges, pops, combinations and random members have files of their own.
 
 mod combine;
 pub(super) mod pop;
@@ -57,7 +57,7 @@ pub const ROWS: &[Row] = &[
     (&table::ZUNIONSTORE, combine::zunionstore),
 ];
 
-/// A score that is not a number: infinity less infinity.
+/// The error of a resulting score that is NaN: infinity minus infinity.
 const NOT_A_NUMBER: CommandError =
     CommandError(std::borrow::Cow::Borrowed("ERR resulting score is not a number (NaN)"));
 
@@ -70,7 +70,7 @@ pub(super) fn float(arg: &[u8]) -> Result<f64, CommandError> {
     let text = std::str::from_utf8(arg).map_err(|_| NOT_FLOAT)?;
     let value: f64 = match text.parse() {
         Ok(value) => value,
-        // Hexadecimal numbers.
+        // Fall back to the parser that reads hexadecimal numbers.
         Err(_) => LongDouble::parse(arg).and_then(LongDouble::to_f64).ok_or(NOT_FLOAT)?,
     };
     let overflows = value.is_infinite() && arg.iter().any(u8::is_ascii_digit);
@@ -84,12 +84,12 @@ fn is_zero(arg: &[u8]) -> bool {
     !digits.into_iter().any(|byte| matches!(byte, b'1'..=b'9'))
 }
 
-/// What ZADD is asked to do.
+/// The options of ZADD.
 #[derive(Clone, Copy, Default)]
 struct Options {
     /// NX: only new members.
     new: bool,
-    /// XX: only members that are there.
+    /// XX: only existing members.
     known: bool,
     /// GT: only to a higher score.
     higher: bool,
@@ -97,12 +97,12 @@ struct Options {
     lower: bool,
     /// CH: count changed scores as well.
     count_changes: bool,
-    /// INCR: add to the score that is there.
+    /// INCR: add to the existing score.
     add: bool,
 }
 
 impl Options {
-    /// Reads the options at the beginning of `words`, and returns them with what follows.
+    /// Parses the options at the beginning of `words`, and returns them with the remaining arguments.
     fn read<'w, 'a>(words: &'w [&'a [u8]], add: bool) -> (Options, &'w [&'a [u8]]) {
         let mut options = Options { add, ..Options::default() };
         let count = words.iter().take_while(|word| {
@@ -139,7 +139,7 @@ impl Options {
         self.new || self.known || self.higher || self.lower
     }
 
-    /// Carries out one pair of ZADD.
+    /// Applies one score and member pair of ZADD.
     fn apply(
         &self,
         set: &mut SortedSet,
@@ -170,12 +170,12 @@ impl Options {
     }
 }
 
-/// What became of a member, with its score.
+/// The outcome of ZADD for one member, with its score.
 enum Outcome {
     Added(f64),
     Changed(f64),
     Same(f64),
-    /// An option did not allow it.
+    /// An option prevented the change.
     Refused,
 }
 
@@ -317,7 +317,7 @@ fn reply_score(score: Option<f64>, reply: &mut Reply) {
     }
 }
 
-/// Writes members as an array. With scores, RESP3 has a pair for each, and RESP2 members and scores in turn.
+/// Writes members as an array. With scores, RESP3 has a pair for each, and RESP2 alternates members and scores.
 pub(super) fn reply_members<'a>(
     members: impl Iterator<Item = (Entry<'a>, f64)>,
     count: usize,
@@ -340,8 +340,8 @@ fn reply_member((member, score): (Entry<'_>, f64), with_score: bool, reply: &mut
 }
 
 impl Cx<'_> {
-    /// Puts the outcome of a command that stores members at `key`; `None` is for none, and deletes the key. Replies with
-    /// their number.
+    /// Stores a command's resulting sorted set at `key`; `None` means empty, and deletes the key. Replies with the
+    /// number of members.
     pub(super) fn store_sorted_set(
         &mut self,
         key: &[u8],

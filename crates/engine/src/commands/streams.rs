@@ -1,7 +1,7 @@
-//! Stream commands: XADD and its kin, and consumer groups.
+//! Stream commands: XADD and its relatives, and consumer groups.
 //!
-//! What a group reads is replicated by its outcome: XREADGROUP, XCLAIM and XAUTOCLAIM become an XCLAIM that says who has which
-//! entries since when ([`effects`]).
+//! A group's reads are replicated by their outcome: XREADGROUP, XCLAIM and XAUTOCLAIM become an XCLAIM that says which
+//! consumer has which entries since when ([`effects`]).
 
 mod add;
 mod claim;
@@ -59,7 +59,7 @@ fn parse_id(arg: &[u8]) -> Result<StreamId, CommandError> {
     StreamId::parse(arg, 0).ok_or(INVALID_ID)
 }
 
-/// The first ID of a range: `-`, `+`, an ID, or one behind `(` that does not belong to the range.
+/// Parses the first ID of a range: `-`, `+`, an ID, or an exclusive ID after `(`.
 fn parse_start(arg: &[u8]) -> Result<StreamId, CommandError> {
     match arg {
         [b'(', id @ ..] if !id.is_empty() => StreamId::parse(id, 0)
@@ -70,7 +70,7 @@ fn parse_start(arg: &[u8]) -> Result<StreamId, CommandError> {
     }
 }
 
-/// The last ID of a range, as above.
+/// Parses the last ID of a range: `-`, `+`, an ID, or an exclusive ID after `(`.
 fn parse_end(arg: &[u8]) -> Result<StreamId, CommandError> {
     match arg {
         [b'(', id @ ..] if !id.is_empty() => StreamId::parse(id, u64::MAX)
@@ -81,7 +81,7 @@ fn parse_end(arg: &[u8]) -> Result<StreamId, CommandError> {
     }
 }
 
-/// `-` and `+`: the least and the greatest ID.
+/// Parses `-` and `+`: the least and the greatest ID.
 fn parse_end_of_all(arg: &[u8]) -> Option<StreamId> {
     match arg {
         b"-" => Some(StreamId::MIN),
@@ -90,7 +90,7 @@ fn parse_end_of_all(arg: &[u8]) -> Option<StreamId> {
     }
 }
 
-/// Writes an entry: its ID, and its fields and values in turn.
+/// Writes an entry: its ID, then its fields and values alternating.
 fn reply_stream_entry(entry: &StreamEntry<'_>, reply: &mut Reply) {
     reply.array(2);
     reply.bulk(&entry.id.text());
@@ -109,7 +109,7 @@ fn reply_entries<'a>(entries: impl Iterator<Item = StreamEntry<'a>>, reply: &mut
     count
 }
 
-/// The error of a group that is not there.
+/// The error of a group that does not exist.
 fn no_group(key: &[u8], group: &[u8], context: &str) -> CommandError {
     let (key, group) = (String::from_utf8_lossy(key), String::from_utf8_lossy(group));
     CommandError::new(format!("NOGROUP No such key '{key}' or consumer group '{group}'{context}"))

@@ -1,4 +1,4 @@
-//! String commands: a value of bytes, or an integer where the bytes are one.
+//! String commands. A value is stored as bytes, or as an integer if the bytes spell one.
 
 use std::borrow::Cow;
 
@@ -80,7 +80,7 @@ fn get(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     }
 }
 
-/// When SET may write.
+/// The condition under which SET may write.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Condition {
     Always,
@@ -142,7 +142,7 @@ fn set(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if at_ms.is_some() {
         cx.note(key, KeyspaceEvents::GENERIC, "expire");
     }
-    // An instant in milliseconds is what replicas are told anyway: such a command goes to them as it came.
+    // Replicas get expiry as an absolute time in milliseconds, so a command with PXAT is replicated unchanged.
     match at_ms.filter(|_| !matches!(expire, Some((Expire::PxAt, _)))) {
         Some(at_ms) => {
             cx.effect(&[b"SET", key, value, b"PXAT", itoa::Buffer::new().format(at_ms).as_bytes()]);
@@ -159,7 +159,7 @@ fn set(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// Stores a string and says so; the effect is the caller's.
+/// Stores a string and commits the change; the caller adds the effect.
 fn store(cx: &mut Cx<'_>, key: &[u8], value: &[u8], at_ms: Option<i64>, keep_ttl: bool) {
     cx.set_string(key, value, at_ms, keep_ttl);
     cx.commit(key, KeyspaceEvents::STRING, "set");
@@ -265,7 +265,7 @@ fn getex(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// MGET key …: a null for what is absent or no string.
+/// MGET key …: a null for a key that is missing or not a string.
 fn mget(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     reply.array(args.len() - 1);
     for keys in args[1..].chunks(LOOK_AHEAD) {
@@ -311,9 +311,9 @@ fn strlen(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// The largest string a command may make, in bytes.
+/// Fails if `len` exceeds the largest string that a command may create.
 fn check_len(cx: &Cx<'_>, len: usize) -> Handled {
-    // The data sent by a master was accepted there.
+    // Skip the limit for a master's commands: the master has already accepted them.
     if !cx.is_replayed() && len as u64 > cx.config().proto_max_bulk_len {
         return Err(error::STRING_TOO_LONG);
     }
@@ -412,7 +412,7 @@ fn add_integer(cx: &mut Cx<'_>, args: &[&[u8]], delta: i64, reply: &mut Reply) -
         let old = match object.value() {
             ValueRef::Int(n) => n,
             ValueRef::Bytes(bytes) => parse_integer(bytes).ok_or(error::NOT_INTEGER)?,
-            // Two bytes more than the longest integer are enough to see that there is none.
+            // Two bytes more than the longest integer are enough to see that the value is not one.
             ValueRef::Blob(blob) => {
                 parse_integer(&blob.read(0..blob.len().min(22))).ok_or(error::NOT_INTEGER)?
             }
@@ -431,8 +431,8 @@ fn add_integer(cx: &mut Cx<'_>, args: &[&[u8]], delta: i64, reply: &mut Reply) -
     Ok(())
 }
 
-/// INCRBYFLOAT key increment. The result, not the sum, is what replicas get, so that no
-/// difference of their arithmetic can show.
+/// INCRBYFLOAT key increment. Replicas get the result, not the addition, so that differences in their arithmetic cannot
+/// show.
 fn incrbyfloat(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let key = args[1];
     let old = match cx.open(key) {
@@ -442,7 +442,7 @@ fn incrbyfloat(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let sum = old.plus(LongDouble::parse(args[2]).ok_or(NOT_FLOAT)?);
     let sum = sum.ok_or_else(|| CommandError::new("ERR increment would produce NaN or Infinity"))?;
     let text = sum.to_string();
-    // The sum stays text, even where it is an integer's.
+    // The sum is stored as text, even if it is an integer.
     let value = Value::Bytes(text.clone().into_bytes());
     if let Some(mut object) = cx.open(key) {
         object.set_value(value);
@@ -471,7 +471,7 @@ mod tests {
         assert_eq!(h.run("GET k"), "$2\r\n13\r\n");
     }
 
-    /// Replicas are told an instant, never a duration, which would count from when it reaches them.
+    /// Replicas get an absolute expiry time, never a duration, which would count from when it reaches them.
     #[test]
     fn what_set_tells_the_replicas() {
         let mut h = Harness::new();

@@ -54,7 +54,7 @@ fn exec(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
         reply.null_array();
         return Ok(());
     }
-    // The watches end first: what the transaction itself changes must not spoil the next one.
+    // End the watches first: the transaction's own changes must not abort the next one.
     cx.unwatch_all();
     let tx = std::mem::take(&mut cx.session.tx);
     reply.array(tx.queue.len());
@@ -85,7 +85,7 @@ fn unwatch(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
 }
 
 impl Engine {
-    /// Whether `key` holds an object past its expiry that is still there.
+    /// Whether `key` holds an expired object that is not yet deleted.
     pub(super) fn past_expiry(&self, db: usize, key: &[u8]) -> bool {
         self.dataset
             .keyspace
@@ -94,7 +94,7 @@ impl Engine {
             .is_some_and(|at| at < self.running.now_ms)
     }
 
-    /// Whether a watched key that was alive at WATCH has run out of time since, deleted or not.
+    /// Whether a watched key that was alive at WATCH has expired since, deleted or not.
     pub(super) fn watched_key_expired(&self, session: &Session) -> bool {
         session.tx.watched.iter().any(|w| w.was_alive && self.past_expiry(w.db, &w.key))
     }
@@ -108,7 +108,7 @@ impl Clients {
         session.tx = Transaction::default();
     }
 
-    /// The session watches nothing any more.
+    /// Removes all of the session's watches.
     pub(crate) fn unwatch_all(&mut self, session: &mut Session) {
         for watched in std::mem::take(&mut session.tx.watched) {
             self.watch.unwatch(watched.db, &watched.key, session.id);

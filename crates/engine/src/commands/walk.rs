@@ -1,8 +1,8 @@
-//! A read of a whole database in turns: KEYS, and SCAN with a COUNT that amounts to the same.
+//! An incremental read of a whole database: KEYS, and SCAN with a COUNT that amounts to the same.
 //!
-//! Millions of keys take a second and more, for which nobody may hold the engine. So a walk is a value that
-//! remembers its place. Each [`Walk::turn`] goes on from there for a bounded number of keys, and whoever drives the
-//! walk lets others work in between:
+//! Millions of keys take a second and more, which is too long to hold the engine. So a walk is a value that remembers
+//! its position. Each [`Walk::turn`] continues from there for a bounded number of keys, and its caller lets other
+//! clients work in between:
 //!
 //! ```text
 //!   KEYS user:*        turn: positions 0 to a        (SET, GET, PING of others)
@@ -11,10 +11,10 @@
 //!                      answer
 //! ```
 //!
-//! The place is a position in scan order, which depends on a key's hash alone. So a key that is there all the time
-//! is found exactly once, however the table grows and shrinks in between; one that comes or goes meanwhile may
-//! be found or not, as if the command had run a little earlier or later for it. A database that SWAPDB gives another
-//! number meanwhile is read to its end.
+//! The position is one in scan order, which depends on a key's hash alone. So a key that exists all the time is found
+//! exactly once, however the table grows and shrinks in between; one that is added or deleted meanwhile may be found or
+//! not, as if the command had run a little earlier or later for it. A database that SWAPDB gives another number
+//! meanwhile is read to its end.
 
 use redoubt_keyspace::object::Object;
 use redoubt_wire::glob::glob_match;
@@ -22,45 +22,45 @@ use redoubt_wire::resp::reply::{Protocol, Reply};
 
 use crate::Engine;
 
-/// Keys that one turn looks at: a few tenths of a millisecond, most of it waiting for memory.
+/// The number of keys that one step visits: a few tenths of a millisecond, most of it waiting for memory.
 pub const KEYS_PER_TURN: usize = 2048;
 
-/// Which keys are wanted.
+/// The filter of KEYS or SCAN: a pattern and a type.
 #[derive(Clone, Debug, Default)]
 pub struct Filter {
-    /// A pattern of the name.
+    /// The glob pattern that key names must match.
     pub pattern: Option<Vec<u8>>,
-    /// The name of a type.
+    /// The name of the type that values must have.
     pub kind: Option<Vec<u8>>,
 }
 
 impl Filter {
-    /// Whether the name is one that is asked for.
+    /// Whether the key's name passes the filter.
     pub fn names(&self, key: &[u8]) -> bool {
         self.pattern.as_ref().is_none_or(|pattern| glob_match(pattern, key, false))
     }
 
-    /// Whether the type is the one that is asked for.
+    /// Whether the object's type passes the filter.
     pub fn types(&self, object: &Object) -> bool {
         self.kind.as_ref().is_none_or(|kind| kind.eq_ignore_ascii_case(object.kind().name().as_bytes()))
     }
 }
 
-/// A read under way.
+/// A KEYS or SCAN in progress.
 #[derive(Clone, Debug)]
 pub struct Walk {
     db: usize,
-    /// What tells the database from others, from the first turn on.
+    /// Identifies the database from the first step on, even if SWAPDB changes its number.
     identity: Option<usize>,
     filter: Filter,
-    /// The scan position from which on keys are still to be visited.
+    /// The scan position of the first keys that are still to be visited.
     from: u64,
-    /// Keys still to be visited; SCAN stops there, and KEYS has no limit.
+    /// The number of keys still to be visited; SCAN stops at 0, and KEYS has no limit.
     left: usize,
     done: bool,
-    /// SCAN, whose answer begins with the next cursor.
+    /// The command is SCAN, whose reply begins with the next cursor.
     with_cursor: bool,
-    /// What each turn has found, encoded. One buffer that grows would be copied again and again.
+    /// The encoded results of each step. One buffer that grows would be copied again and again.
     found: Vec<Vec<u8>>,
     count: usize,
 }
@@ -72,12 +72,12 @@ impl Walk {
         Walk { db, identity: None, filter, from, left, done: false, with_cursor: false, found, count: 0 }
     }
 
-    /// SCAN: as KEYS, but from `cursor` on, and ends after `count` keys.
+    /// SCAN: like KEYS, but starts at `cursor` and ends after `count` keys.
     pub fn scan(db: usize, filter: Filter, cursor: u64, count: usize) -> Walk {
         Walk { from: cursor.reverse_bits(), left: count, with_cursor: true, ..Walk::keys(db, filter) }
     }
 
-    /// Goes on for about [`KEYS_PER_TURN`] keys. Returns whether there is more to do.
+    /// Continues the walk for about [`KEYS_PER_TURN`] keys. Returns whether there is more to do.
     pub fn turn(&mut self, engine: &Engine) -> bool {
         let identity = *self.identity.get_or_insert_with(|| engine.dataset.keyspace.identity(self.db));
         let table = engine.dataset.keyspace.table_of(identity);
@@ -86,7 +86,8 @@ impl Walk {
         let mut visited = 0;
         while !self.done && visited < KEYS_PER_TURN.min(self.left) {
             let (filter, count, mut seen) = (&self.filter, &mut self.count, 0);
-            // A bucket may have been joined with one that is visited already. Later ones of this turn are whole.
+            // The first bucket may have been merged with one that was already visited. Later buckets of this step are
+            // unvisited.
             let joined = self.from == start && start != 0;
             let next = table.scan(self.from.reverse_bits(), |object| {
                 if joined && table.position(table.hash(object.key())) < start {

@@ -1,9 +1,9 @@
-//! Work of a command that takes long, in two parts: what needs the engine comes in turns, and what does not
-//! comes after them.
+//! The work of a slow command, in two parts: the part that needs the engine runs in short steps, and the rest runs
+//! after them.
 //!
-//! The engine serves one client at a time, so a command that reads every key or sorts a million elements would
-//! keep all others waiting, and a Sentinel would take the node for dead. [`Work`] holds all that such a command
-//! needs to go on, so that the engine can be let go between its turns and before its answer.
+//! The engine serves one client at a time, so a command that reads every key or sorts a million elements would keep all
+//! others waiting, and a Sentinel would take the node for dead. [`Work`] holds all that such a command needs to
+//! continue, so that the engine can be released between its steps and before its answer.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use super::walk::Walk;
 use crate::Engine;
 use crate::request::Task;
 
-/// A command under way.
+/// A slow command in progress.
 #[derive(Clone, Debug)]
 pub enum Work {
     /// KEYS and SCAN.
@@ -29,7 +29,7 @@ pub enum Work {
     Read(Reading),
 }
 
-/// A read of many elements of values that were frozen when it was asked for.
+/// A read of many elements from values that were frozen when the command began.
 #[derive(Clone)]
 pub struct Reading {
     elements: usize,
@@ -37,8 +37,8 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// A read of so many elements, which `answer` writes a reply of. What it reads, it holds: a clone of a large value
-    /// shares all with the one in the keyspace.
+    /// A read of `elements` elements, whose reply `answer` writes. The closure owns the values it reads: a clone of a
+    /// large value shares everything with the one in the keyspace.
     pub fn new(elements: usize, answer: impl Fn(&mut Reply) + Send + Sync + 'static) -> Reading {
         Reading { elements, answer: Arc::new(answer) }
     }
@@ -50,11 +50,11 @@ impl std::fmt::Debug for Reading {
     }
 }
 
-/// A read of more elements goes on without the engine.
+/// A read of more elements than this runs without the engine's lock.
 pub const READ_AT_ONCE: usize = 4096;
 
 impl Work {
-    /// Goes on for less than a millisecond. Returns whether the engine is needed again.
+    /// Runs one step of less than a millisecond. Returns whether the engine is needed again.
     pub fn turn(&mut self, engine: &Engine) -> bool {
         match self {
             Work::Walk(walk) => walk.turn(engine),
@@ -62,7 +62,7 @@ impl Work {
         }
     }
 
-    /// Whether [`Work::answer`] takes longer than a turn.
+    /// Whether [`Work::answer`] takes longer than one step.
     pub fn answers_slowly(&self) -> bool {
         match self {
             Work::Walk(_) => false,
@@ -95,8 +95,8 @@ impl Cx<'_> {
         self.carry_out(Work::Read(Reading::new(elements, move |reply| write(&value, reply))), reply);
     }
 
-    /// Answers with what `work` finds. Where that takes long, others are served meanwhile; in EXEC it is one step with the
-    /// other commands.
+    /// Replies with the result of `work`. If that takes long, other clients are served meanwhile; in EXEC it is atomic
+    /// with the other commands.
     pub(super) fn carry_out(&mut self, mut work: Work, reply: &mut Reply) {
         let mut unfinished = self.advance(&mut work);
         if !self.in_exec && (unfinished || work.answers_slowly()) {

@@ -1,13 +1,13 @@
 //! `CONFIG SET`: a new configuration as a whole, or none.
 //!
-//! All pairs are applied to a copy, which takes the place of the configuration in force. Where the server then cannot
-//! follow (there is no such folder), the directives of this command go back to what they were, one by one: other clients
-//! may have changed others meanwhile. Error texts and their precedence are those of Redis 7.2.
+//! All pairs are applied to a copy, which replaces the current configuration. If the server then cannot apply them
+//! (there is no such folder), the directives of this command go back to what they were, one by one: other clients may
+//! have changed others meanwhile. Error texts and their precedence are those of Redis 7.2.
 
 use super::row::{Row, Rules, Source, Standing, ValueError};
 use super::{Config, ProtectedAction, row};
 
-/// What decides, beside the rows, whether a directive may be changed now.
+/// The runtime state that, besides the rows, decides whether a directive may be changed now.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Circumstances {
     /// A dataset is being loaded.
@@ -19,7 +19,7 @@ pub struct Circumstances {
 /// The outcome of a `CONFIG SET` whose values are all valid.
 #[derive(Debug)]
 pub struct Change {
-    /// The configuration with all of the values.
+    /// The new configuration, with all values applied.
     pub config: Config,
     /// The rows whose values differ from before, in the order of the command; and `dir`, whose folder may be another
     /// one of the same name.
@@ -38,18 +38,18 @@ pub enum ChangeError {
     /// The directive can't be changed while a dataset is being loaded.
     #[error("LOADING Redis is loading the dataset in memory")]
     Loading,
-    /// A rule or a value stands against it, or the server could not follow.
+    /// A rule forbids the change, the value is invalid, or the server could not apply it.
     #[error("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}")]
     Failed {
-        /// The directive.
+        /// The name of the directive.
         name: String,
-        /// Why.
+        /// The reason for the failure.
         reason: ValueError,
     },
 }
 
 impl ChangeError {
-    /// The error of directive `name`, also for a server that could not follow a change.
+    /// The error of directive `name`, also for a server that could not apply a change.
     pub fn failed(name: impl AsRef<[u8]>, reason: impl Into<ValueError>) -> Self {
         let name = String::from_utf8_lossy(name.as_ref()).into_owned();
         ChangeError::Failed { name, reason: reason.into() }
@@ -67,8 +67,8 @@ impl Config {
         for [name, value] in pairs {
             let unknown = || ChangeError::Unknown(String::from_utf8_lossy(name).into_owned());
             let row = row(name).ok_or_else(unknown)?;
-            // To go to the folder that the node is in already gives nobody a way to another, and is the mend for one that
-            // was removed and made again.
+            // Setting `dir` to its current value gives no access to another folder, and fixes a folder that was removed
+            // and created again.
             let stays = row.name == "dir" && **value == *row.show(self);
             self.check_changeable(row, name, now, stays)?;
             if rows.iter().any(|earlier| std::ptr::eq(*earlier, row)) {

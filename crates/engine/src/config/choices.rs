@@ -1,5 +1,5 @@
-//! The directives' lists of words as enums: one line per word, in the order in which Redis lists
-//! them in its errors.
+//! Enums for the directives that take one of a list of words: one line per word, in the order in which Redis lists them
+//! in its errors.
 
 use redoubt_cluster::Endpoints;
 use redoubt_wire::service::Supervision;
@@ -21,15 +21,15 @@ macro_rules! choices {
 choices! {
     /// How much the log says; each level includes those below it in this list.
     LogLevel {
-        /// Everything, for whoever works on the node itself.
+        /// Everything, for developers of the node itself.
         Debug = "debug",
         /// Detail that is rarely wanted but not overwhelming.
         Verbose = "verbose",
-        /// What an operator wants to see.
+        /// Messages that an operator wants to see.
         Notice = "notice",
         /// Problems only.
         Warning = "warning",
-        /// Nothing at all.
+        /// No log output at all.
         Nothing = "nothing",
     }
 
@@ -47,11 +47,11 @@ choices! {
         Always = "always",
         /// About once a second.
         EverySec = "everysec",
-        /// When the operating system likes.
+        /// When the operating system decides to.
         No = "no",
     }
 
-    /// How a replica takes a snapshot that its master sends.
+    /// How a replica loads a snapshot that its master sends.
     DisklessLoad {
         /// Into a file first, which is then loaded.
         Disabled = "disabled",
@@ -63,21 +63,21 @@ choices! {
 
     /// Whether a full synchronisation uses a second connection where the other side can.
     RdbChannel {
-        /// As yes, unless this node as a master keeps any amount of the stream for its replicas.
+        /// Like yes, unless this node as a master has no output buffer limit for its replicas.
         Auto = "auto",
-        /// It does.
+        /// Use a second connection.
         Yes = "yes",
-        /// It does not.
+        /// Use a single connection.
         No = "no",
     }
 
-    /// What follows when a command of the master or of the append-only file fails.
+    /// The reaction when a command of the master or of the append-only file fails.
     PropagationErrors {
-        /// A line in the log.
+        /// The failure is only logged.
         Ignore = "ignore",
-        /// A read-only replica ends, and a node does not start from such a file.
+        /// A read-only replica exits, and a node does not start from such a file.
         Panic = "panic",
-        /// A read-only replica ends.
+        /// A read-only replica exits.
         PanicOnReplicas = "panic-on-replicas",
     }
 
@@ -101,29 +101,29 @@ choices! {
         NoEviction = "noeviction",
     }
 
-    /// Whose serialised values are checked in depth when they are taken in.
+    /// Which serialised values are validated in depth when they are loaded.
     SanitizeDumpPayload {
-        /// Nobody's: only the frame and its checksum are checked.
+        /// No values: only the frame and its checksum are checked.
         No = "no",
-        /// Everybody's, the master's included.
+        /// All values, including the master's.
         Yes = "yes",
-        /// Those of clients, but not the master's and not those of files.
+        /// Values from clients, but not from the master or from files.
         Clients = "clients",
     }
 
     /// Which channels a new user may use.
     AclPubsubDefault {
-        /// All of them.
+        /// All channels.
         AllChannels = "allchannels",
-        /// None, until a rule gives some.
+        /// No channels, until a rule grants some.
         ResetChannels = "resetchannels",
     }
 
-    /// For whom a dangerous facility is open.
+    /// Which clients may use a dangerous facility.
     ProtectedAction {
-        /// Nobody.
+        /// No client.
         No = "no",
-        /// Everybody.
+        /// Every client.
         Yes = "yes",
         /// Connections from this host.
         Local = "local",
@@ -131,7 +131,7 @@ choices! {
 
     /// What happens when a replicated command fails, or a master sees its replica fail.
     PropagationErrorBehavior {
-        /// It is logged and counted.
+        /// The failure is logged and counted.
         Ignore = "ignore",
         /// The process ends.
         Panic = "panic",

@@ -1,4 +1,5 @@
-//! What the directives of cluster mode may say: names that `nodes.conf` and the bus can hold, and no second way to get a role.
+//! Validation of the directives of cluster mode: only names that `nodes.conf` and the bus can hold, and no second way
+//! to get a role.
 
 use redoubt_cluster::codec::{is_address_char, is_name_char};
 use redoubt_wire::directives::{ConfigError, Directive};
@@ -7,7 +8,7 @@ use super::Config;
 use super::codec::Text;
 use super::row::{Codec, ValueError};
 
-/// A text that other nodes are told.
+/// The kind of a text that this node announces to other nodes.
 pub(super) enum Announced {
     Address,
     Hostname,

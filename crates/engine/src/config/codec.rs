@@ -191,7 +191,7 @@ impl Bytes for Secret {
     }
 }
 
-/// Text as it stands. On an optional field, empty text means none.
+/// Plain text. On an optional field, empty text means none.
 pub(super) struct Text;
 
 impl<T: Bytes> Codec<T> for Text {
@@ -248,7 +248,7 @@ impl Codec<String> for FileName {
     }
 }
 
-/// The path of a folder to go to.
+/// The path of the working directory.
 pub(super) struct WorkingDirectory;
 
 impl Codec<PathBuf> for WorkingDirectory {
@@ -256,7 +256,7 @@ impl Codec<PathBuf> for WorkingDirectory {
         Text.parse(args)
     }
 
-    /// A relative path is relative to the directory so far, as if the process had already gone there.
+    /// A relative path is relative to the previous value, as if the process had already changed to that directory.
     fn set(&self, value: &mut PathBuf, args: &[&[u8]], _source: Source) -> Result<(), ValueError> {
         let directory: PathBuf = self.parse(args)?;
         value.push(directory);
@@ -284,7 +284,7 @@ pub trait Choice: Copy + PartialEq + Sync + 'static {
     }
 }
 
-/// One word of a list.
+/// The codec of a value that is one word of a list.
 pub(super) struct OneOf;
 
 /// The error that lists the words of `T`.

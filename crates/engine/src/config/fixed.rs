@@ -1,10 +1,9 @@
 //! The directives of Redis 7.2 that this version does not act on, each with the value that holds
 //! instead and the reason.
 //!
-//! Which way a row leans is a question of safety. Where a file asks for something without which
-//! data or access would be less safe than it says (TLS), it is refused;
-//! where it tunes what does not exist here, it is taken with a warning at start. A file that states
-//! the value that holds anyway is taken without a word, so that Redis's own `redis.conf` loads.
+//! Safety decides how a row is treated. If a file asks for something without which data or access would be less safe
+//! than it says (TLS), it is refused; if it tunes something that does not exist here, it is accepted with a warning at
+//! start. A file that states the value that holds anyway is accepted silently, so that Redis's own `redis.conf` loads.
 
 use super::row::{Deviation, Row, Rules, Standing};
 

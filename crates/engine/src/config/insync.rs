@@ -6,7 +6,7 @@ use redoubt_wire::directives::{ConfigError, Directive};
 use super::Config;
 
 impl Config {
-    /// The directives as one value.
+    /// The in-sync set's directives as one value.
     pub fn insync(&self) -> Settings {
         Settings {
             target: self.target_sync_replicas,
@@ -15,14 +15,14 @@ impl Config {
         }
     }
 
-    /// Takes the values that the Sentinels' record has.
+    /// Sets the in-sync set's directives to the values in the Sentinels' record.
     pub fn set_insync(&mut self, settings: Settings) {
         self.target_sync_replicas = settings.target;
         self.min_sync_replicas = settings.min;
         self.max_unacknowledged_ms = settings.max_unacknowledged_ms;
     }
 
-    /// The directive that does not fit the others, and why.
+    /// The in-sync directive that conflicts with the others, and why.
     pub fn insync_misfit(&self) -> Option<(&'static str, &'static str)> {
         let settings = self.insync();
         if self.cluster_enabled && settings.is_on() {
@@ -33,7 +33,7 @@ impl Config {
         (settings.min > settings.replicas()).then_some(("min-sync-replicas", why))
     }
 
-    /// Refuses the one of `directives` that does not fit.
+    /// Refuses the one of `directives` that conflicts with the other in-sync directives.
     pub fn check_insync(&self, directives: &[Directive]) -> Result<(), ConfigError> {
         let blame =
             |(name, why): (&str, &str)| Some(directives.iter().rfind(|line| line.name == name)?.error(why));

@@ -49,7 +49,7 @@ pub fn rows() -> impl Iterator<Item = &'static Row> {
     table::LIVE.iter().chain(fixed::FIXED)
 }
 
-/// The row that `name`, in any case and by its older name too, stands for.
+/// The row of the directive `name`, in any case and by its older name too.
 pub fn row(name: &[u8]) -> Option<&'static Row> {
     rows().find(|row| row.is_named(name))
 }
@@ -71,26 +71,26 @@ pub const CONFIG_HELP: &[&str] = &[
     "    Write the configuration in force into its file.",
 ];
 
-/// A configuration as loaded, and what the operator should know about it.
+/// A loaded configuration, with warnings for the operator.
 #[derive(Debug)]
 pub struct Loaded {
     /// The configuration.
     pub config: Config,
-    /// The `user` lines, for whoever knows the rules of users.
+    /// The `user` lines, left for the ACL code to parse.
     pub users: Vec<Directive>,
     /// The names by which clients call commands.
     pub renames: Renames,
-    /// One line for each directive that was taken but has no effect: to be logged as warnings.
+    /// One line for each directive that was accepted but has no effect: to be logged as warnings.
     pub warnings: Vec<String>,
 }
 
-/// Lines of a file that are no directives with a value, and why this version refuses them.
+/// Keywords in a file that are not directives with a value, and why this version refuses them.
 const REFUSED_LINES: &[(&str, &str)] = &[
     ("loadmodule", "modules are not supported"),
     ("sentinel", "sentinel directive while not in sentinel mode"),
 ];
 
-/// The error of a directive that there is not.
+/// The error of an unknown directive.
 fn unknown(name: &str) -> ValueError {
     if let Some((_, why)) = REFUSED_LINES.iter().find(|(line, _)| *line == name) {
         return (*why).into();
@@ -98,7 +98,7 @@ fn unknown(name: &str) -> ValueError {
     let why = "Bad directive or wrong number of arguments";
     let others = ["user", "include", "rename-command"];
     match meant(name, rows().flat_map(Row::names).chain(others)) {
-        // It is the name itself where only a colon is too much, and the error says so.
+        // Suggest nothing if the name is a known one with a stray colon: the error already says so.
         Some(known) if !name.starts_with(known) => format!("{why}\nDid you mean '{known}'?").into(),
         _ => why.into(),
     }
@@ -108,7 +108,7 @@ impl Config {
     /// The folder of the append-only file, with its manifest read.
     ///
     /// # Errors
-    /// The manifest is there and cannot be read or understood.
+    /// The manifest exists but cannot be read or parsed.
     pub fn aof_folder(&self) -> Result<Folder, FolderError> {
         Folder::open(self.dir.join(&self.appenddirname), self.appendfilename.clone())
     }
@@ -174,12 +174,12 @@ impl Config {
 }
 
 impl Config {
-    /// Takes over a directive of a file, if it stands for a field.
+    /// Applies a directive of a file, if it is bound to a field.
     fn take(&mut self, row: &Row, directive: &Directive, source: Source) -> Result<(), ValueError> {
         let args: Vec<&[u8]> = directive.args.iter().map(Vec::as_slice).collect();
         row.check_count(&args)?;
         let Standing::Live(binding) = &row.standing else { return Ok(()) };
-        // One quoted argument may hold them all: `save "60 1"`, as command lines pass it.
+        // One quoted argument may hold all values: `save "60 1"`, as command lines pass it.
         if let ([one], true) = (args.as_slice(), row.rules.has(Rules::MULTI_ARG))
             && !one.is_empty()
         {
@@ -193,7 +193,7 @@ impl Config {
 }
 
 impl Loaded {
-    /// Takes over a `rename-command`. A command that only Redis has is out of reach already, by any name.
+    /// Applies a `rename-command`. A command that only Redis has cannot be called by any name anyway.
     fn rename(&mut self, args: &[Vec<u8>]) -> Result<(), ValueError> {
         let [old, new] = args else { return Err(WRONG_NUMBER.into()) };
         let only_of_redis =
@@ -204,7 +204,7 @@ impl Loaded {
         }
     }
 
-    /// Takes one directive over, with a warning where it has no effect.
+    /// Applies one directive, with a warning if it has no effect.
     fn take(&mut self, row: &Row, directive: &Directive, source: Source) -> Result<(), ValueError> {
         self.config.take(row, directive, source)?;
         let Standing::Fixed { deviation, why, .. } = &row.standing else { return Ok(()) };

@@ -11,9 +11,8 @@
 //! and a Sentinel has promoted the node. A file without a line on its master would come back as a replica, because of
 //! the included one, so `replicaof no one` is appended. Neither `port` nor anything else of `common.conf` is repeated.
 //!
-//! Where no included file speaks of a directive, its absence says the default: `replicaof` loses its line at a promotion.
-//! How lines take the places of others is [`rewrite`]'s part. A line that no longer means anything is kept as a comment
-//! behind `# ???`.
+//! If no included file mentions a directive, its absence means the default: `replicaof` loses its line at a promotion.
+//! Replacing lines is [`rewrite`]'s part. A line that no longer means anything is kept as a comment after `# ???`.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
@@ -25,16 +24,16 @@ use redoubt_wire::quoting::{quote, split};
 use super::row::{Row, Source, Standing};
 use super::{Config, REFUSED_LINES, row, rows};
 
-/// From the arguments of a `user` line to what follows `user` on the line that is written for this user.
+/// Maps the arguments of a `user` line to the text after `user` on the line that is written for this user.
 type Written<'a> = dyn Fn(&[Vec<u8>]) -> Option<Vec<u8>> + 'a;
 
-/// The users, as `user` lines tell of them.
+/// The ACL users, in the form of `user` lines.
 pub struct UserLines<'a> {
-    /// What follows `user` on the line of each user in force. The default user has none while it is `plain`.
+    /// The text after `user` on the line of each current user. The default user has none while it is `plain`.
     pub in_force: Vec<Vec<u8>>,
-    /// The line of the default user where no file speaks of it.
+    /// The line of the default user if no file mentions it.
     pub plain: Vec<u8>,
-    /// The line that is written for the user whom these arguments of a `user` line make.
+    /// Maps the arguments of a `user` line to the line that is written for the user they define.
     pub written: &'a Written<'a>,
 }
 
@@ -62,14 +61,14 @@ fn is_known(name: &[u8]) -> bool {
     row(name).is_some() || others.into_iter().any(|other| other.as_bytes().eq_ignore_ascii_case(name))
 }
 
-/// Where the directives stand that speak of one thing.
+/// The files in which the lines for one setting appear.
 #[derive(Clone, Copy, Default)]
 struct Places {
-    /// The file itself has some.
+    /// The main file has lines for the setting.
     own: bool,
-    /// Included files have some.
+    /// Included files have lines for the setting.
     included: bool,
-    /// Included files have some behind one of the file itself, so that what stands there does not count.
+    /// An included file has a line after one of the main file, and so overrides it.
     covered: bool,
 }
 
@@ -80,17 +79,17 @@ impl Places {
         self.covered |= self.own && !own;
     }
 
-    /// Whether a new line has to come behind all others to count.
+    /// Whether a new line has to come after all others to take effect.
     fn need_the_end(self) -> bool {
         self.covered || self.included && !self.own
     }
 }
 
-/// What a restart would find.
+/// The configuration that a restart would load.
 struct Said {
     config: Config,
     places: HashMap<&'static str, Places>,
-    /// Directives with a value that they cannot have.
+    /// Directives with an invalid value.
     broken: HashSet<&'static str>,
 }
 
@@ -114,12 +113,12 @@ impl Said {
 }
 
 impl Config {
-    /// This configuration written into the file at `path`, which has the text `old`. `directives` are those
-    /// that a restart would find: the file's own and those of the files that it includes. Without `users`, which is so
-    /// with an ACL file, `user` lines go.
+    /// This configuration written into the file at `path`, which has the text `old`. `directives` are those that a
+    /// restart would find: the file's own and those of the files that it includes. Without `users`, as with an ACL
+    /// file, `user` lines are removed.
     ///
     /// # Errors
-    /// YAML of a form that is not rewritten.
+    /// The file is YAML in a form that cannot be rewritten.
     pub fn rewrite(
         &self,
         path: &Path,
@@ -165,7 +164,7 @@ impl Config {
     }
 }
 
-/// `user` and the quoted name, for a `user` line.
+/// The key of a `user` line: `user` and the quoted name.
 fn key_of_user(directive: &Directive) -> Option<String> {
     let name = directive.args.first().filter(|_| directive.name == "user")?;
     Some(format!("user {}", quote(name)))
@@ -176,7 +175,7 @@ fn user_directives(directives: &[Directive]) -> impl Iterator<Item = (String, &D
 }
 
 impl UserLines<'_> {
-    /// Finds the users that a restart would not make as they are. `changed` gets the keys of their lines.
+    /// Finds the users that a restart would not recreate as they are now. `changed` gets the keys of their lines.
     fn compare(
         &self,
         path: &Path,
@@ -206,8 +205,8 @@ impl UserLines<'_> {
             }
         }
         for (key, (places, written)) in said {
-            // Included files cannot be changed. What can be said is that nobody logs in as this user any more, or that
-            // the default user is as it would be without them.
+            // Included files cannot be changed. So write a line that disables this user, or that resets the default
+            // user to what it would be without them.
             let name = key.strip_prefix("user ").unwrap_or_default();
             let is_default = name == "default";
             let instead = if is_default { self.plain.clone() } else { format!("{name} off").into_bytes() };

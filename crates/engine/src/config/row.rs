@@ -1,9 +1,8 @@
-//! What a row of the directive table is: its name, its rules, and the typed field it stands for.
+//! A row of the directive table: its name, its rules, and the typed field it stands for.
 //!
-//! A directive is either *live* (bound to a field of [`Config`] by a codec that knows how the
-//! value is read, shown, and written to a file) or *fixed* (Redis 7.2 has it and this version does
-//! not act on it, so it has one value). A fixed directive is still a row, so that a file from the
-//! field is answered precisely instead of with "unknown".
+//! A directive is either *live* (bound to a field of [`Config`] by a codec that knows how the value is read, shown, and
+//! written to a file) or *fixed* (Redis 7.2 has it and this version does not act on it, so it has one value). A fixed
+//! directive is still a row, so that a real-world file gets a precise answer instead of "unknown".
 
 use std::borrow::Cow;
 
@@ -12,7 +11,7 @@ use redoubt_wire::directives::memory;
 
 use super::table::Config;
 
-/// Where the arguments of a directive come from; a few directives add up in a file and replace on command.
+/// The source of a directive's arguments; a few directives accumulate in a file, but are replaced by a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     /// A configuration file or the command line. `first`: no earlier line set the same directive.
@@ -49,7 +48,7 @@ pub trait Codec<T>: Sync {
     /// Reads the value that `args` spell.
     fn parse(&self, args: &[&[u8]]) -> Result<T, ValueError>;
 
-    /// Takes `args` over into `value`. Directives whose lines add up override this.
+    /// Parses `args` into `value`. Directives whose lines accumulate override this.
     fn set(&self, value: &mut T, args: &[&[u8]], _source: Source) -> Result<(), ValueError> {
         *value = self.parse(args)?;
         Ok(())
@@ -58,30 +57,30 @@ pub trait Codec<T>: Sync {
     /// The value as `CONFIG GET` prints it.
     fn show(&self, value: &T) -> Vec<u8>;
 
-    /// What follows the name on the lines that give the value in a file, quoted as the file needs it.
+    /// The text after the name on each line that gives the value in a file, quoted as the file needs it.
     fn lines(&self, value: &T) -> Vec<Vec<u8>> {
         vec![self.show(value)]
     }
 
-    /// What a line says behind which the others do not add to earlier ones, where they would.
+    /// For a directive whose lines accumulate: the argument of a line that discards the earlier ones.
     fn anew(&self) -> Option<&'static [u8]> {
         None
     }
 }
 
-/// A live directive with its types erased, so that rows of all types stand in one table.
+/// A live directive with its types erased, so that rows of all types fit in one table.
 pub trait Binding: Sync {
-    /// Takes `args` over into the field of `config`.
+    /// Parses `args` into the field of `config`.
     fn set(&self, config: &mut Config, args: &[&[u8]], source: Source) -> Result<(), ValueError>;
     /// The field's value as `CONFIG GET` prints it.
     fn show(&self, config: &Config) -> Vec<u8>;
-    /// What follows the name on the field's lines in a file: see [`Codec::lines`].
+    /// The text after the name on the field's lines in a file: see [`Codec::lines`].
     fn lines(&self, config: &Config) -> Vec<Vec<u8>>;
     /// See [`Codec::anew`].
     fn anew(&self) -> Option<&'static [u8]>;
     /// Gives the field of `to` the value that it has in `from`.
     fn copy(&self, from: &Config, to: &mut Config);
-    /// Whether the field has the same value in both.
+    /// Whether the field has the same value in both configurations.
     fn same(&self, a: &Config, b: &Config) -> bool;
 }
 
@@ -136,10 +135,10 @@ bits! {
     }
 }
 
-/// What a file may say of a directive that this version does not act on.
+/// How a file is treated that gives another value to a directive that this version does not act on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deviation {
-    /// Another value is taken with a warning: it tunes something that does not exist here.
+    /// Another value is accepted with a warning: it tunes something that does not exist here.
     Warn,
     /// Another value is refused: without it data or access would not be as safe as the file says.
     Refuse,
@@ -147,13 +146,13 @@ pub enum Deviation {
 
 /// Whether this version acts on a directive.
 pub enum Standing {
-    /// It does: the directive stands for a field of [`Config`].
+    /// This version acts on the directive, which is bound to a field of [`Config`].
     Live(&'static dyn Binding),
-    /// It does not: what holds is `value`, whatever a file says.
+    /// This version ignores the directive: `value` holds, whatever a file says.
     Fixed {
         /// The value in force, as `CONFIG GET` prints it.
         value: &'static str,
-        /// What happens to a file that asks for another.
+        /// The reaction to a file that asks for another value.
         deviation: Deviation,
         /// Why the directive has no effect, as the end of a sentence.
         why: &'static str,
@@ -166,11 +165,11 @@ pub struct Row {
     pub name: &'static str,
     /// An older name that still works.
     pub alias: Option<&'static str>,
-    /// Where it may be set and shown.
+    /// The rules for setting and showing the directive.
     pub rules: Rules,
-    /// What it does, with units: the text of the help.
+    /// The directive's help text, with units.
     pub doc: &'static str,
-    /// The field it stands for, or the one value it has.
+    /// The field that the directive is bound to, or its one fixed value.
     pub standing: Standing,
 }
 
@@ -226,7 +225,7 @@ impl Row {
         given.eq_ignore_ascii_case(value.as_bytes()) || (amount.is_some() && memory(&given) == amount)
     }
 
-    /// The error of a value that a fixed directive does not have.
+    /// The error of a value that differs from a fixed directive's own.
     pub(super) fn refusal(&self, why: &str) -> ValueError {
         format!("not available: {why}").into()
     }

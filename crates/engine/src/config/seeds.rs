@@ -1,4 +1,4 @@
-//! `cluster-seeds`: places at which a node looks for its cluster, each written `host:port` or `host:port@bus-port`.
+//! `cluster-seeds`: addresses at which a node looks for its cluster, each written `host:port` or `host:port@bus-port`.
 
 use redoubt_cluster::BusAddress;
 use redoubt_cluster::codec::is_address_char;

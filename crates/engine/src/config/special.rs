@@ -21,14 +21,14 @@ fn joined(parts: impl Iterator<Item = String>) -> Vec<u8> {
     parts.collect::<Vec<_>>().join(" ").into_bytes()
 }
 
-/// A part of the memory.
+/// An amount of memory, absolute or relative to `maxmemory`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Share {
     /// A tenth of `maxmemory`, which applies only when memory is short.
     Auto,
-    /// So many bytes.
+    /// A number of bytes.
     Bytes(u64),
-    /// So many percent of `maxmemory`.
+    /// A percentage of `maxmemory`.
     Percent(u64),
 }
 
@@ -60,12 +60,13 @@ impl Codec<Share> for BytesOrPercent {
 }
 
 impl Config {
-    /// `maxmemory-clients` in bytes, if it limits anything. It is 128 KiB at least, so that a mistake can be taken back.
+    /// `maxmemory-clients` in bytes, if it limits anything. It is at least 128 KiB, so that a client can still correct
+    /// a mistaken value.
     #[inline]
     pub fn clients_limit(&self) -> Option<usize> {
         let bytes = match self.maxmemory_clients {
             Share::Auto if self.maxmemory == 0 => 0,
-            // Ordinary requests have to pass under a tiny `maxmemory` too.
+            // Ordinary requests must still pass under a tiny `maxmemory`.
             Share::Auto => (self.maxmemory / 10).max(1536 * 1024),
             Share::Bytes(bytes) => bytes,
             Share::Percent(percent) => self.maxmemory.div_ceil(100).saturating_mul(percent),
@@ -86,7 +87,7 @@ pub struct SavePoint {
     pub changes: u64,
 }
 
-/// Pairs of seconds and changes. Lines of a file add up; the first one replaces the defaults.
+/// Pairs of seconds and changes. Lines of a file accumulate; the first one replaces the defaults.
 pub(super) struct SavePoints;
 
 impl Codec<Vec<SavePoint>> for SavePoints {
@@ -218,7 +219,7 @@ pub struct OutputLimit {
 }
 
 impl OutputLimit {
-    /// Below so many bytes neither limit matters.
+    /// The output size below which neither limit applies, in bytes.
     pub fn least_bytes(&self) -> usize {
         let limits = [self.hard_bytes, self.soft_bytes].into_iter().filter(|bytes| *bytes > 0);
         limits.min().map_or(usize::MAX, |bytes| bytes as usize)
@@ -300,7 +301,7 @@ impl Codec<OutputLimits> for ClassLimits {
         joined(classes.iter().map(show))
     }
 
-    /// All classes, so that no line takes the place of another class's.
+    /// Writes a line for every class, so that no class's line replaces another's.
     fn lines(&self, value: &OutputLimits) -> Vec<Vec<u8>> {
         let classes = [("normal", value.normal), ("replica", value.replica), ("pubsub", value.pubsub)];
         let line = |(name, l): (&str, OutputLimit)| {
@@ -340,7 +341,7 @@ bits! {
         KEY_MISS = 11,
         /// `d`: events of module types.
         MODULE = 13,
-        /// `n`: a key came into being. Not part of `A`.
+        /// `n`: a key was created. Not part of `A`.
         NEW = 14,
     }
 }
@@ -377,7 +378,7 @@ impl KeyspaceEvents {
     ];
 }
 
-/// A word of event letters.
+/// The codec of a string of keyspace event letters.
 pub(super) struct EventLetters;
 
 impl Codec<KeyspaceEvents> for EventLetters {
@@ -407,7 +408,7 @@ impl Codec<KeyspaceEvents> for EventLetters {
         letters
     }
 
-    /// Unlike the printed form, what is written must read back: `n` keeps its place beside `A`.
+    /// Unlike the printed form, the written form must read back, so it keeps `n` beside `A`.
     fn lines(&self, value: &KeyspaceEvents) -> Vec<Vec<u8>> {
         let mut letters = self.show(value);
         if value.has(KeyspaceEvents::NEW) && !letters.contains(&b'n') {
@@ -417,7 +418,7 @@ impl Codec<KeyspaceEvents> for EventLetters {
     }
 }
 
-/// Where a replica finds its master.
+/// The address of a replica's master.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MasterAddress {
     /// Host name or address.
@@ -456,7 +457,7 @@ impl Codec<Option<MasterAddress>> for HostPort {
     }
 }
 
-/// What a signal that ends the process asks of the shutdown.
+/// The shutdown options for a signal that ends the process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShutdownOptions {
     /// Save even where there are no save points.
@@ -465,9 +466,9 @@ pub struct ShutdownOptions {
     pub nosave: bool,
     /// Do not wait for lagging replicas.
     pub now: bool,
-    /// End even if saving fails.
+    /// Exit even if saving fails.
     pub force: bool,
-    /// A master has a replica take over first.
+    /// A master hands over to a replica first.
     pub failover: bool,
 }
 

@@ -80,7 +80,7 @@ fn help_is_made_of_the_row() {
 fn every_default_reads_back_as_itself() {
     let default = Config::default();
     for row in rows() {
-        // An empty replicaof is shown for none, but can't be given.
+        // CONFIG GET shows an empty `replicaof` for no master, but a file cannot give that value.
         if row.name == "replicaof" {
             continue;
         }
@@ -269,7 +269,7 @@ fn every_live_row_round_trips_another_value() {
         let class_lines = text.contains(&format!("\n{line}\n"));
         assert!(class_lines, "{line} not in:\n{text}");
         assert_eq!(config(&text), changed, "{name}");
-        // In place, too: the first line of the text is the directive's own.
+        // Rewriting in place works too: the text's first line stays the directive's own.
         let in_place = rewritten(&changed, &format!("{line}\n# the end\n"));
         assert_eq!(config(&in_place), changed, "{name}");
         assert!(in_place.starts_with(name), "{in_place}");
@@ -566,7 +566,7 @@ proptest! {
         let args: Vec<_> = args.iter().map(|a| redoubt_wire::quoting::quote_always(a.as_bytes())).collect();
         let line = format!("{} {}", row.name, args.join(" "));
         if let Ok(loaded) = load(&line) {
-            // What was taken is a value that can be shown, and given again.
+            // An accepted value can be shown, and the shown form loads again.
             let shown = line_of(row, &loaded.config);
             if row.name != "replicaof" && loaded.warnings.is_empty() {
                 prop_assert_eq!(load(&shown).unwrap().config, loaded.config);

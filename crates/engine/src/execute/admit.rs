@@ -58,13 +58,13 @@ impl Engine {
             return Err(Executed::Done);
         }
         if self.clients.pauses.any() && self.held_back(session, command, args) {
-            // It has seen nothing yet, so it needs no proof from the in-sync set.
+            // The paused command has read nothing yet, so it needs no proof from the in-sync set.
             self.running.saw_keys = saw_keys;
             session.blocked = true;
             return Err(Executed::Paused);
         }
         if session.tx.open && !runs_in_multi(command) {
-            // EXEC would be judged by what it will never run.
+            // Queue nothing in a failed transaction, or the gates would judge EXEC by commands that it will never run.
             if !session.tx.aborted && !session.tx.dirty {
                 session.tx.push(Queued::new(command, args));
             }
@@ -75,7 +75,7 @@ impl Engine {
         Ok(command)
     }
 
-    /// A gate has refused the command.
+    /// Handles a command that a gate has refused.
     #[cold]
     pub(super) fn turn_away(
         &mut self,
@@ -89,7 +89,7 @@ impl Engine {
         }
     }
 
-    /// The client speaks HTTP: nothing of what follows is a command.
+    /// Closes a client that speaks HTTP: none of its further input is a command.
     fn end_http(&mut self, session: &mut Session) {
         session.close_asap = true;
         let now_ms = self.monotonic_ms();
@@ -114,7 +114,7 @@ impl Engine {
             if command.spec.name == "exec" {
                 self.clients.discard(session);
             }
-            // A refused EXEC says that it ends its transaction. Clients of a cluster need their errors as they are.
+            // A refused EXEC says that it ends its transaction. Cluster clients need routing errors unchanged.
             if command.spec.name == "exec" && !error.is_of_routing() {
                 let text = format!("EXECABORT Transaction discarded because of: {}", error.0);
                 self.figures.stats.count_error("EXECABORT");
@@ -149,7 +149,7 @@ fn resolve(session: &Session, args: &[&[u8]]) -> Result<&'static Command, Comman
     if session.class == Class::Master { COMMANDS.resolve_of_master(args) } else { COMMANDS.resolve(args) }
 }
 
-/// Commands that act on a transaction instead of being queued in it.
+/// Whether a command acts on a transaction instead of being queued in it.
 fn runs_in_multi(command: &Command) -> bool {
     matches!(command.full_name.as_str(), "exec" | "discard" | "multi" | "watch" | "quit" | "reset")
 }

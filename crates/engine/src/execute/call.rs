@@ -36,7 +36,7 @@ impl Engine {
         );
         if self.running.has_key_observers {
             if std::mem::take(&mut self.running.has_begun_to_wait) {
-                // It is counted when it is answered, and shown to monitors once.
+                // A blocked command is counted when it is answered, and shown to monitors only once.
                 if !self.running.is_serving {
                     self.feed_monitors(session, command, args);
                 }
@@ -54,7 +54,7 @@ impl Engine {
         if let Some(Hole { task: Task::Freeze { us }, .. }) =
             self.running.holes.get(holes..).and_then(<[Hole]>::last)
         {
-            // DEBUG SLEEP takes its time when the handler is long through.
+            // DEBUG SLEEP sleeps only after its handler has returned, so add its time here.
             spent += us * 1000;
         }
         self.count_call(session, command, args, spent);
@@ -80,7 +80,8 @@ impl Engine {
         self.log_if_slow(session, command, args, ns / 1000);
     }
 
-    /// Counts the error that a handler has written at `start`, or puts the one that it has returned in the place of all it wrote.
+    /// Counts the error that a handler has written at `start`, or replaces all that it wrote by the error that it has
+    /// returned.
     #[cold]
     fn fail(&mut self, result: Handled, start: usize, holes: usize, reply: &mut Reply) {
         if let Err(error) = result {
@@ -93,7 +94,7 @@ impl Engine {
         }
     }
 
-    /// Notes what a command means to those who cache keys or wait for them, beyond what its commits have told.
+    /// Records a command's consequences for clients that cache keys or wait for them, beyond those of its commits.
     fn note_keys(&mut self, session: &Session, command: &Command, args: &[&[u8]], has_changed: bool) {
         self.remember_keys(session, command, args);
         if has_changed && matches!(command.spec.name, "flushall" | "flushdb" | "swapdb") {
@@ -103,7 +104,7 @@ impl Engine {
     }
 }
 
-/// The code of an encoded error, its marker left out: what stands before the first blank.
+/// The code of an encoded error, without its marker: the text before the first blank.
 fn error_code(error: &[u8]) -> &str {
     let end = error.iter().position(|b| *b == b' ' || *b == b'\r').unwrap_or(error.len());
     std::str::from_utf8(&error[..end]).unwrap_or("ERR")

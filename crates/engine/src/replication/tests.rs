@@ -72,13 +72,13 @@ fn asked(h: &mut Harness) -> Vec<String> {
     sent
 }
 
-/// Follows somebody and shakes hands up to PSYNC.
+/// Makes the node follow a master, and runs the handshake up to PSYNC.
 fn psync_of(h: &mut Harness) -> String {
     h.run("REPLICAOF 10.0.0.1 6379");
     shake_hands(h)
 }
 
-/// What the node asks its master for.
+/// Runs the handshake, and returns the PSYNC that the node sends.
 fn shake_hands(h: &mut Harness) -> String {
     h.engine.replication.handle(0, Input::Connected);
     for line in ["+PONG\r\n", "+OK\r\n", "+OK\r\n", "+OK\r\n"] {
@@ -134,7 +134,7 @@ fn a_node_that_loads_its_own_file_takes_the_role_that_it_is_told() {
     h.engine.follow_from_start();
     assert_eq!(shake_hands(&mut h), format!("PSYNC {SAVED} 100"));
 
-    // Loaded again, as a replica, it is promoted before it has read how far the file goes.
+    // The node loads again as a replica, and is promoted before it has read the file's replication offset.
     h.engine.dataset.loading = Loading::Exclusive;
     h.engine.replication.load_from_start();
     h.engine.settings.config.master_rejoin_guard = true;
@@ -146,7 +146,7 @@ fn a_node_that_loads_its_own_file_takes_the_role_that_it_is_told() {
     h.engine.follow_from_start();
     assert_eq!(h.run("SET k v"), "+OK\r\n", "who was told to be the master needs no other word");
 
-    // A master's snapshot is another matter: who loads one is busy with its link.
+    // Loading a master's snapshot is different: that node is busy with its link, and refuses REPLICAOF.
     h.engine.dataset.loading = Loading::Exclusive;
     assert!(h.run("REPLICAOF 10.0.0.1 6379").starts_with("-LOADING"));
 }

@@ -1,6 +1,8 @@
-//! What the source of a migration sends: the keys of its slots, and the writes to keys that it has sent. Both are commands.
+//! The data that the source of a migration sends: the keys of its slots, and the writes to keys that it has sent. Both
+//! are commands.
 //!
-//! A walker goes through the slots in scan order. It needs no cut, since nobody reads the target's copy before it is complete:
+//! A walker goes through the slots in scan order. It needs no snapshot, since nobody reads the target's copy before it
+//! is complete:
 //!
 //! - A write to keys behind the walker is sent after them.
 //! - A write to keys ahead of the walker is left out: the walker will find its result.
@@ -25,26 +27,26 @@ use crate::Engine;
 use crate::commands::COMMANDS;
 use crate::snapshot::commands::{Commands, argument};
 
-/// Keys that one turn with the lock visits.
+/// The number of keys visited each time the lock is held.
 const KEYS_PER_TURN: u64 = 1024;
-/// A larger value is sent as many commands, so that it holds up neither the target nor its replicas.
+/// A value larger than this is sent as many commands, so that it holds up neither the target nor its replicas.
 const WHOLE_BYTES: usize = 64 * 1024;
 
 /// How far the slots of one migration have been sent.
 #[derive(Debug)]
 pub(super) struct Export {
     slots: Arc<SlotSet>,
-    /// The walker's position; nothing when it is through.
+    /// The walker's position; `None` when it has finished.
     from: Option<u64>,
     spoiled: BTreeSet<Box<[u8]>>,
     /// Writes that wait to be sent.
     writes: Vec<u8>,
 }
 
-/// Keys that one turn has read.
+/// The keys that one step of an export has read.
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// How many.
+    /// The number of keys in the batch.
     pub keys: u64,
     /// The commands for short strings, which are encoded at once.
     commands: Vec<u8>,
@@ -58,7 +60,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Hands the commands that make the keys to `send`, in pieces. To be called outside of the lock.
+    /// Hands the commands that recreate the keys to `send`, in pieces. To be called outside of the lock.
     ///
     /// # Errors
     /// The first error of `send`.
@@ -130,7 +132,7 @@ impl Export {
             && !self.spoiled.contains(key)
     }
 
-    /// Where the first of the slots begins that is not below `slot`.
+    /// The scan position at which the first exported slot from `slot` on begins.
     fn next_start(&self, slot: u16) -> Option<u64> {
         (slot..redoubt_wire::slots::SLOT_COUNT).find(|slot| self.slots.contains(*slot)).map(start_of)
     }
@@ -147,7 +149,7 @@ impl Engine {
         keys
     }
 
-    /// One turn of a job: the writes since the last turn, and behind them further keys of about `most_bytes`.
+    /// One step of a job: the writes since the last step, followed by further keys of about `most_bytes`.
     pub fn read_export(&mut self, name: Name, most_bytes: usize) -> (Vec<u8>, Batch) {
         let mut batch = Batch { version: self.settings.config.rdb_version, ..Batch::default() };
         let Some(export) = self.resharding.exports.get_mut(&name) else { return (Vec::new(), batch) };
@@ -160,7 +162,8 @@ impl Engine {
             });
         }
         batch.end_slot();
-        // Together, whatever their size: a key that is left over would spoil its partners again.
+        // Resend the spoiled keys together, whatever their size: a key that is left over would spoil its partners
+        // again.
         let resends = batch.has_room(most_bytes);
         while resends
             && batch.has_room(usize::MAX)
@@ -173,18 +176,18 @@ impl Engine {
         (std::mem::take(&mut export.writes), batch)
     }
 
-    /// About how many bytes a job has still to send; nothing while its walker is under way.
+    /// The approximate number of bytes that a job has still to send; `None` while its walker is under way.
     pub fn export_backlog(&self, name: Name) -> Option<usize> {
         let export = self.resharding.exports.get(&name).filter(|export| export.from.is_none())?;
         let size = |key: &[u8]| {
             1 + self.dataset.keyspace.find(0, key).map_or(0, |object| object.memory_usage(SIZE_SAMPLES))
         };
-        // The last turn has to take them all.
+        // The final step must be able to send all spoiled keys.
         (export.spoiled.len() < KEYS_PER_TURN as usize)
             .then(|| export.writes.len() + export.spoiled.iter().map(|key| size(key)).sum::<usize>())
     }
 
-    /// Shows an effect to the exports.
+    /// Passes an effect to the running exports.
     #[inline]
     pub(crate) fn export_effect(&mut self, args: &[&[u8]]) {
         if !self.resharding.exports.is_empty() {

@@ -1,4 +1,4 @@
-//! What the target of a migration stores: the source's commands, which arrive in pieces that may end anywhere.
+//! The target's side of a migration: stores the source's commands, which arrive in pieces that may end anywhere.
 //!
 //! They are replayed as those of an append-only file are, and enter the target's own stream unchanged. Nothing expires on the way,
 //! since the source decides that until the handover.
@@ -20,31 +20,31 @@ use crate::session::ClientId;
 
 const FOREIGN: &str = "it is no write to the slots of the migration";
 
-/// A piece of what a source sends: `CLUSTER HANDOVER DATA <name> <keys done> <keys in all> <ms left> <bytes>`.
+/// A piece of a source's data: `CLUSTER HANDOVER DATA <name> <keys done> <keys in all> <ms left> <bytes>`.
 #[derive(Clone, Debug)]
 pub struct Piece {
-    /// The migration.
+    /// The name of the migration.
     pub name: Name,
-    /// How far the source has come.
+    /// The source's progress.
     pub progress: Progress,
-    /// The next bytes of its commands.
+    /// The next bytes of the source's commands.
     pub bytes: Vec<u8>,
 }
 
-/// What the target keeps between two pieces.
+/// The target's state of an import between two pieces.
 #[derive(Debug)]
 pub(super) struct Import {
     /// The source's connection.
     pub client: ClientId,
-    /// The start of a command.
+    /// The incomplete command at the end of the last piece.
     rest: Vec<u8>,
     parser: RequestParser,
     replayer: Replayer,
-    /// The memory that its commands have taken.
+    /// The memory that the imported commands have taken, in bytes.
     memory_bytes: usize,
-    /// The count of evicted keys at its start.
+    /// The count of evicted keys when the import began.
     evicted_before: u64,
-    /// The names of the function libraries that it has loaded.
+    /// The names of the function libraries that the import has loaded.
     libraries: BTreeSet<String>,
 }
 
@@ -63,7 +63,7 @@ impl Import {
 }
 
 impl Engine {
-    /// The keys of a job will come from `client`, and from nobody else.
+    /// Begins an import whose keys will come from `client`, and from nobody else.
     pub fn begin_import(&mut self, name: Name, client: ClientId) {
         let import = Import::new(client, self);
         self.resharding.imports.insert(name, import);
@@ -176,7 +176,7 @@ impl Engine {
         slots: &SlotSet,
         args: &[&[u8]],
     ) -> Result<(), String> {
-        // Most keys come this way.
+        // Most keys arrive by MSET.
         if let [b"MSET", pairs @ ..] = args
             && let (pairs @ [_, ..], []) = pairs.as_chunks()
         {
@@ -192,7 +192,7 @@ impl Engine {
         let command = COMMANDS.resolve_of_master(args).map_err(|error| error.0)?;
         let is_effect = match command.spec.name {
             "migrate" => false,
-            // It stores the count that it has computed.
+            // PFCOUNT is a write too: it stores the count that it has computed.
             "pfcount" => true,
             _ => command.has(Flags::WRITE),
         };

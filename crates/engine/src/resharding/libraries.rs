@@ -1,8 +1,9 @@
 //! Functions in an atomic migration. They belong to no slot, but clients call them where their keys are, so the target gets all
 //! libraries of the source.
 //!
-//! They travel among the keys, as `LIBRARY CHECK <code>` before the first key and `LIBRARY LOAD <code>` behind the last. So a conflict
-//! of names ends a migration before the copy, and a migration that ends during the copy leaves no library behind.
+//! They travel among the keys, as `LIBRARY CHECK <code>` before the first key and `LIBRARY LOAD <code>` after the last.
+//! So a conflict of names ends a migration before the copy, and a migration that ends during the copy leaves no library
+//! behind.
 
 use std::collections::BTreeSet;
 
@@ -14,9 +15,9 @@ use crate::scripts::functions::{Policy, library_name};
 /// What the target is to do with a library.
 #[derive(Clone, Copy, Debug)]
 pub enum Purpose {
-    /// Refuse the migration if it has other code under that name.
+    /// Refuse the migration if the target has different code under that name.
     Check,
-    /// The same, and load the library if it is missing.
+    /// Like `Check`, and load the library if it is missing.
     Load,
 }
 
@@ -35,7 +36,8 @@ impl Engine {
         commands
     }
 
-    /// Carries one of those commands out. `brought` names the libraries that this migration has loaded: only those are replaced.
+    /// Carries out a `LIBRARY` command of the source. `brought` names the libraries that this migration has loaded:
+    /// only those are replaced.
     pub(super) fn import_library(
         &mut self,
         purpose: Purpose,

@@ -1,4 +1,5 @@
-//! Where the engine meets atomic slot migration. `cluster/migration/` decides; this module makes routing and data follow.
+//! The engine's side of atomic slot migration. `crates/cluster/src/migration/` decides; this module makes routing and
+//! data follow.
 //!
 //! After each call of the state machine the engine derives three things from its jobs and records: which slots are held back
 //! (`holds.rs`), which are served otherwise than the bus says, and whose keys are hidden. `export.rs` reads keys and writes for the
@@ -29,13 +30,13 @@ use super::request::Output;
 use super::session::ClientId;
 use crate::config::AppendFsync;
 
-/// The name of the records in snapshots and in the stream.
+/// The name under which migration records are stored in snapshots and in the stream.
 pub const RECORDS: &[u8] = b"slot-migrations";
-/// So many keys are deleted in one turn with the lock.
+/// The maximum number of keys that are deleted each time the lock is held.
 const DELETES_PER_TURN: usize = 512;
 
-/// The command that carries the records in the stream. Redis and Valkey pass over a capability that they do not know, so they can
-/// still be replicas, and load the append-only file.
+/// The command that carries the migration records in the stream. Redis and Valkey ignore a capability that they do not
+/// know, so they can still be replicas, and load the append-only file.
 pub fn records_command(text: &[u8]) -> [&[u8]; 5] {
     [b"REPLCONF", b"capa", RECORDS, b"capa", text]
 }
@@ -49,13 +50,13 @@ pub struct Resharding {
     pub logins: BTreeMap<Name, Vec<Secret>>,
     /// Role, records or dataset have changed since routing last followed them.
     pub(super) stale: bool,
-    /// The records of a dataset that is loaded beside the present one.
+    /// The migration records of a dataset that is loaded beside the present one.
     pub(super) incoming: Vec<Record>,
     exports: BTreeMap<Name, Export>,
     imports: BTreeMap<Name, Import>,
     /// The jobs that have a driver.
     driven: BTreeSet<Name>,
-    /// What the present routing was made of.
+    /// The inputs from which the present routing was built.
     bus_map: Arc<SlotMap>,
     services: Vec<(Arc<SlotSet>, Service)>,
     /// The tick at which each job began to hold commands back.
@@ -63,7 +64,7 @@ pub struct Resharding {
 }
 
 impl Resharding {
-    /// The records as they are stored; nothing if there are none.
+    /// The migration records as they are stored; `None` if there are none.
     pub fn records_text(&self) -> Option<String> {
         Some(Record::write_all(self.migrations.records())).filter(|text| !text.is_empty())
     }
@@ -73,14 +74,14 @@ impl Resharding {
         self.migrations.jobs().iter().map(|job| job.name).filter(|name| self.driven.insert(*name)).collect()
     }
 
-    /// The slots whose keys a migration answers for.
+    /// The slots whose keys a migration is responsible for.
     pub(super) fn recorded(&self) -> SlotSet {
         let mut slots = SlotSet::default();
         self.migrations.records().iter().for_each(|record| slots.extend(&record.slots));
         slots
     }
 
-    /// Takes the records that belong to the dataset.
+    /// Sets the migration records that belong to the dataset.
     pub(super) fn set_records(&mut self, records: Vec<Record>) {
         self.migrations.load(records);
         self.stale = true;
@@ -113,7 +114,7 @@ impl Data for Engine {
 }
 
 impl Engine {
-    /// Calls `act` with the state machine of migrations, and has routing follow.
+    /// Calls `act` with the state machine of migrations, then updates routing.
     pub fn with_migrations<R>(
         &mut self,
         act: impl FnOnce(&mut Migrations, &mut Host<'_>) -> R,
@@ -134,7 +135,7 @@ impl Engine {
         Ok(result.expect("a visit calls its function once"))
     }
 
-    /// The bus has a new map.
+    /// Applies a new slot map from the bus.
     pub(super) fn take_map(&mut self, map: Arc<SlotMap>) {
         (self.resharding.bus_map, self.resharding.stale) = (map, true);
         self.settle_migrations();
@@ -170,7 +171,7 @@ impl Engine {
         {
             member.visit(|bus, _| self.resharding.migrations.defend(bus));
         }
-        // Records that are being loaded are inherited afterwards.
+        // Stay stale during a load: the records being loaded are inherited afterwards.
         if std::mem::replace(&mut self.resharding.stale, !is_loaded) || services != self.resharding.services {
             self.resharding.services = services;
             self.route_around_migrations();
@@ -212,25 +213,25 @@ impl Engine {
         }
     }
 
-    /// The time as jobs note it.
+    /// The current time, in the form that migration jobs record.
     pub fn migration_time(&self) -> Now {
         Now { ms: self.monotonic_ms(), unix_ms: self.running.now_ms as u64 }
     }
 
-    /// Gives a job up, unless its handover has begun.
+    /// Fails a migration job, unless its handover has begun.
     pub fn fail_migration(&mut self, name: Name, why: &str) {
         let now = self.migration_time();
         self.resharding.migrations.job(name).into_iter().for_each(|job| job.fail(now, why));
     }
 
-    /// The dataset was emptied: the other node's part of the slots no longer matches ours.
+    /// Fails migrations after the dataset was emptied: the other node's part of the slots no longer matches ours.
     pub(super) fn fail_migrations_at_flush(&mut self) {
         let now = self.migration_time();
         self.resharding.migrations.history_mut().for_each(|job| job.fail(now, "Data was flushed"));
         self.resharding.stale = true;
     }
 
-    /// A client is gone. If it was the source of an import, no more keys will come.
+    /// Fails the imports whose source was this disconnected client: no more keys will come.
     pub(super) fn fail_imports_of(&mut self, client: ClientId) {
         let imports = self.resharding.imports.iter().filter(|(_, import)| import.client == client);
         for name in imports.map(|(name, _)| *name).collect::<Vec<_>>() {
@@ -238,7 +239,7 @@ impl Engine {
         }
     }
 
-    /// Takes the records out of a command of our master's stream or of the append-only file, if it carries them.
+    /// Extracts migration records from a command of our master's stream or of the append-only file, if it carries them.
     pub(super) fn take_records(&mut self, args: &[&[u8]]) {
         if let [.., text] = args
             && args == records_command(text)
@@ -247,7 +248,7 @@ impl Engine {
         }
     }
 
-    /// Takes the records that came with data.
+    /// Loads the migration records that came with a dataset.
     pub fn load_records(&mut self, text: &[u8]) {
         match Record::parse_all(text) {
             _ if !self.settings.config.cluster_enabled => {}

@@ -1,7 +1,8 @@
 //! A script that runs for longer than `busy-reply-threshold` lends the engine to other clients, again and again.
 //!
-//! They find [`Busy`] in it, so the gates let only those commands through that touch no data: AUTH, SCRIPT KILL, SHUTDOWN NOSAVE and a
-//! few more. What belongs to the script's batch is put aside meanwhile. How connections get at the engine is `server/lobby.rs`.
+//! They find [`Busy`] in it, so the gates let only those commands through that touch no data: AUTH, SCRIPT KILL,
+//! SHUTDOWN NOSAVE and a few more. The state of the script's batch is put aside meanwhile.
+//! `node/src/connection/busy_script.rs` gives connections access to the engine.
 
 use std::mem::{replace, take};
 
@@ -15,15 +16,15 @@ use crate::error::{CommandError, Handled};
 use crate::load::Loading;
 use crate::request::Output;
 
-/// The script runs so long between two turns of the others, in ns.
+/// The time for which a busy script runs before it lets other clients in again, in ns.
 const SLICE_NS: u64 = 2_000_000;
 
-/// What other clients can know and ask of the script that keeps them waiting.
+/// The state of a busy script, which other clients can inspect or ask to end.
 #[derive(Debug)]
 pub struct Busy {
     pub family: Family,
     pub name: Vec<u8>,
-    /// The call that began it.
+    /// The call that started the script.
     pub command: Vec<Vec<u8>>,
     pub duration_ms: u64,
     /// SHUTDOWN NOSAVE was asked for.
@@ -31,7 +32,7 @@ pub struct Busy {
     /// The error for SCRIPT KILL, if there is one.
     unkillable: Option<&'static str>,
     is_killed: bool,
-    /// The script stands in an append-only file that is being loaded.
+    /// The script comes from an append-only file that is being loaded.
     is_loading: bool,
 }
 
@@ -43,7 +44,7 @@ impl Busy {
         }
     }
 
-    /// What commands are answered.
+    /// The error that commands get while the script is busy.
     pub fn error(&self) -> CommandError {
         if self.is_loading {
             return crate::error::LOADING;
@@ -66,7 +67,7 @@ impl Busy {
 }
 
 impl Run<'_> {
-    /// Lets others in if that is due, by the engine's last look at its counter. Fails if the script was killed.
+    /// Lets other clients in if that is due, by the engine's last clock reading. Fails if the script was killed.
     #[inline]
     pub(super) fn check(&mut self) -> Result<(), Raise> {
         if self.engine.running.last_tick >= self.lend_at_ns {
@@ -82,7 +83,7 @@ impl Run<'_> {
     #[cold]
     pub(super) fn lend(&mut self) {
         let duration_ms = self.engine.running.last_tick.saturating_sub(self.start_ns) / 1_000_000;
-        // TIME goes on from here, so that a loop which waits for it ends. Keys still expire by the script's one instant.
+        // Advance TIME, so that a loop which waits for it ends. Keys still expire by the script's fixed time.
         let told_ms = self.busy.as_ref().map_or(0, |busy| busy.duration_ms);
         self.engine.running.us_of_ms += duration_ms.saturating_sub(told_ms) as i64 * 1000;
         let mut busy = self.busy.take().unwrap_or_else(|| self.become_busy(duration_ms));
@@ -122,7 +123,7 @@ impl Run<'_> {
             "Slow script detected: still in execution after {duration_ms} milliseconds. You can try killing the script using the {kill} command. Script name is: {name}."
         );
         self.engine.scripts.log(Level::Warning, &line);
-        // Outputs leave when the script's batch is over.
+        // This output is delivered only when the script's batch is over.
         self.engine.outputs.insert(0, Output::NoLongerBusy);
         Box::new(busy)
     }
@@ -134,7 +135,7 @@ impl Engine {
         self.scripts.busy.as_ref().is_some_and(|busy| busy.ends_process)
     }
 
-    /// Lets other batches run in the midst of this one.
+    /// Lets other batches run in the middle of this one.
     fn lend(&mut self) {
         let Some(outside) = self.scripts.outside.clone() else {
             return;

@@ -15,15 +15,15 @@ use crate::Engine;
 use crate::commands::digest;
 use crate::error::CommandError;
 
-/// So many scripts are kept that SCRIPT LOAD has not asked for.
+/// The maximum number of cached scripts that did not come by SCRIPT LOAD.
 const MOST_UNPINNED: usize = 10_000;
-/// So many of them go at a time: those that have not run for longest.
+/// The number of unpinned scripts that are dropped at a time, least recently run first.
 const DROPPED_AT_ONCE: usize = 500;
 
-/// A SHA-1 in small hexadecimal digits.
+/// A SHA-1 in lowercase hexadecimal digits.
 pub type Sha = [u8; 40];
 
-/// The name of a script with this text.
+/// The SHA-1 that names a script with this text.
 pub(super) fn sha_of(text: &[u8]) -> Sha {
     digest::hex(&Sha1::digest(text).into())
         .as_bytes()
@@ -36,7 +36,7 @@ struct Script {
     sha: Sha,
     body: Arc<[u8]>,
     code: Code,
-    /// The count of calls at its last one.
+    /// The cache's call counter when the script last ran.
     last_call: u64,
     is_pinned: bool,
 }
@@ -54,17 +54,17 @@ pub struct Cache {
 }
 
 impl Cache {
-    /// How many scripts there are.
+    /// The number of cached scripts.
     pub fn count(&self) -> usize {
         self.scripts.len()
     }
 
-    /// Bytes of the texts and their index.
+    /// The memory of the scripts' texts and their index, in bytes.
     pub fn memory(&self) -> usize {
         self.body_bytes + self.count() * 2 * size_of::<Script>()
     }
 
-    /// Bytes of the interpreter.
+    /// The memory of the Lua interpreter, in bytes.
     pub fn vm_memory(&self) -> usize {
         self.vm.as_ref().map_or(0, |vm| vm.memory())
     }

@@ -78,7 +78,7 @@ fn take_bulk<'r>(rest: &mut &'r [u8], len: usize) -> &'r [u8] {
     bytes
 }
 
-/// Pushes a table of `len` keys. Without values of their own they lead to `true`.
+/// Pushes a table of `len` keys. Keys without values of their own map to `true`.
 fn push_pairs(lua: &mut Stack<'_>, rest: &mut &[u8], len: usize, has_values: bool) -> Result<(), Raise> {
     let table = lua.push_table(0, 0);
     for count in 0..len {
@@ -94,7 +94,7 @@ fn push_pairs(lua: &mut Stack<'_>, rest: &mut &[u8], len: usize, has_values: boo
     Ok(())
 }
 
-/// Whether the value is the error of a command.
+/// Whether the value is a command's error, which the statistics have already counted.
 pub fn is_counted(lua: &mut Stack<'_>, at: usize) -> bool {
     lua.push_field(at, COUNTED, Kind::Boolean).is_some_and(|field| lua.is_true(field))
 }
@@ -102,7 +102,7 @@ pub fn is_counted(lua: &mut Stack<'_>, at: usize) -> bool {
 /// Writes the result of a script that has chosen the protocol `chosen`.
 ///
 /// # Errors
-/// The reply is beyond the limit of memory: a few tables that hold each other make one without end.
+/// The reply exceeds the memory limit: a few tables that contain each other make an endless one.
 pub fn write_value(lua: &mut Stack<'_>, at: usize, chosen: Protocol, reply: &mut Reply) -> Result<(), Raise> {
     Writer { start: reply.buf.len(), reply, chosen }.value(lua, at, 0)
 }

@@ -1,4 +1,4 @@
-//! What a script says of itself: the flags in its first line (`#!lua flags=no-writes`) or in `redis.register_function`.
+//! The flags that a script declares in its first line (`#!lua flags=no-writes`) or in `redis.register_function`.
 
 use redoubt_wire::{bits, quoting};
 
@@ -10,17 +10,17 @@ use crate::error::CommandError;
 bits! {
     /// The flags of a script or a function.
     pub struct ScriptFlags(u8) {
-        /// It only reads.
+        /// The script only reads.
         NO_WRITES = 0,
-        /// It may write although `maxmemory` is reached.
+        /// The script may write although `maxmemory` is reached.
         ALLOW_OOM = 1,
-        /// It may run on a replica that serves no stale data and has lost its master.
+        /// The script may run on a replica that serves no stale data and has lost its master.
         ALLOW_STALE = 2,
-        /// It does not run in a cluster.
+        /// The script does not run in a cluster.
         NO_CLUSTER = 3,
-        /// Its keys may lie in several slots.
+        /// The script's keys may lie in several slots.
         ALLOW_CROSS_SLOT_KEYS = 4,
-        /// It has no first line with flags: each of its commands is judged when it is called.
+        /// The script has no first line with flags: each of its commands is checked when it is called.
         UNDECLARED = 5,
     }
 }
@@ -75,7 +75,7 @@ pub(super) fn shebang(text: &[u8]) -> Option<(Vec<String>, &[u8])> {
 }
 
 impl Command {
-    /// Whether it is one of the forms of EVAL and FCALL.
+    /// Whether the command is one of the forms of EVAL and FCALL.
     #[inline]
     pub fn runs_script(&self) -> bool {
         self.has(Flags::NO_MANDATORY_KEYS.with(Flags::NOSCRIPT))

@@ -10,7 +10,7 @@ use super::host::Load;
 use super::vm::{Code, Family, Vm};
 use crate::Engine;
 
-/// A library's own code may run so long, in ns. Nobody is answered meanwhile.
+/// The timeout for a library's top-level code, in ns. No client is answered meanwhile.
 const LOAD_NS: u64 = 500_000_000;
 
 pub(super) const BAD_NAME: &str = "ERR Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
@@ -23,7 +23,7 @@ pub struct Function {
     pub code: Code,
 }
 
-/// What one FUNCTION LOAD brought.
+/// A library of functions, from one FUNCTION LOAD.
 #[derive(Debug)]
 pub struct Library {
     pub name: String,
@@ -31,14 +31,14 @@ pub struct Library {
     pub functions: Vec<Arc<Function>>,
 }
 
-/// What becomes of the libraries that are there when others come.
+/// How existing libraries are treated when new ones are added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
-    /// All stay, so a name that is taken is an error.
+    /// All libraries stay, so a name that is taken is an error.
     Append,
-    /// Those of the same names go.
+    /// Libraries with the same names are removed.
     Replace,
-    /// All go.
+    /// All existing libraries are removed.
     Flush,
 }
 
@@ -46,9 +46,9 @@ pub enum Policy {
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     #[error("ERR Library {0} already exists")]
-    /// A library of this name is there already.
+    /// A library of this name already exists.
     Exists(String),
-    /// The whole error reply.
+    /// Any other failure, with the whole error reply.
     #[error("{0}")]
     Other(String),
 }
@@ -58,7 +58,7 @@ pub enum LoadError {
 pub struct Libraries {
     pub(super) vm: Option<Box<Vm>>,
     by_name: BTreeMap<String, Library>,
-    /// By their names in small letters.
+    /// The functions, by lowercase name.
     functions: HashMap<Vec<u8>, Arc<Function>, ahash::RandomState>,
 }
 
@@ -74,7 +74,7 @@ impl Libraries {
         self.by_name.values()
     }
 
-    /// What a snapshot holds of them.
+    /// The libraries' sources, which a snapshot stores.
     pub fn sources(&self) -> impl Iterator<Item = &[u8]> {
         self.iter().map(|library| &*library.source)
     }
@@ -83,12 +83,12 @@ impl Libraries {
         self.functions.len()
     }
 
-    /// Bytes of the sources and their index.
+    /// The memory of the sources and their index, in bytes.
     pub fn memory(&self) -> usize {
         self.sources().map(<[u8]>::len).sum::<usize>() + self.function_count() * 2 * size_of::<Function>()
     }
 
-    /// Bytes of the interpreter.
+    /// The memory of the Lua interpreter, in bytes.
     pub fn vm_memory(&self) -> usize {
         self.vm.as_ref().map_or(0, |vm| vm.memory())
     }
@@ -100,7 +100,7 @@ impl Libraries {
         self.functions.get(&name[..])
     }
 
-    /// Returns whether there was such a library.
+    /// Deletes a library; returns whether it existed.
     pub fn delete(&mut self, name: &str) -> bool {
         let Some(library) = self.by_name.remove(name) else { return false };
         for function in &library.functions {
@@ -133,7 +133,8 @@ impl Libraries {
         Ok(last.unwrap_or_default())
     }
 
-    /// Runs a library's code. What it has registered goes to `into` also if it fails, to be released.
+    /// Runs a library's code. The functions that it registers go to `into` even if it fails, so that they can be
+    /// released.
     fn build(&mut self, engine: &mut Engine, source: &[u8], into: &mut Vec<Library>) -> Result<(), String> {
         let (name, code) = library_name(source)?;
         let vm = self
@@ -153,7 +154,7 @@ impl Libraries {
         if is_empty { Err("ERR No functions registered".into()) } else { Ok(()) }
     }
 
-    /// The names of the libraries that go when `new` ones come, unless a name would stand twice then.
+    /// The names of the libraries that `new` ones replace. Fails if a name would then exist twice.
     fn displaced_by(&self, new: &[Library], policy: Policy) -> Result<Vec<String>, LoadError> {
         let leaving: Vec<&Library> = match policy {
             Policy::Append => Vec::new(),
@@ -174,7 +175,7 @@ impl Libraries {
                     return Err(LoadError::Other(format!("ERR Function {} already exists", function.name)));
                 }
             }
-            // Redis lets one library have both `f` and `F`, so its files may hold such a one.
+            // Redis lets one library have both `f` and `F`, so its files may hold such a library.
             functions.extend(library.functions.iter().map(|function| function.key()));
         }
         Ok(leaving.iter().map(|library| library.name.clone()).collect())
@@ -217,7 +218,7 @@ impl Engine {
         added
     }
 
-    /// Puts in a library that an RDB holds.
+    /// Loads a library from an RDB.
     pub fn load_library(&mut self, source: &[u8]) -> Result<String, LoadError> {
         let Some(mut incoming) = self.scripts.incoming.take() else {
             return self.add_libraries(&[source], Policy::Replace);

@@ -1,4 +1,4 @@
-//! What the functions that Lua code calls can reach: the interpreter's own settings, and the job that it does.
+//! The context of the Rust functions that Lua code calls: the interpreter's own settings, and its current job.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::run::Run;
 use super::sandbox::Sandbox;
 use crate::Engine;
 
-/// What lives as long as its interpreter.
+/// The host state that lives as long as its interpreter.
 #[derive(Debug)]
 pub struct Fixtures {
     pub sandbox: Sandbox,
@@ -24,7 +24,7 @@ pub struct Fixtures {
     pub failed_at: Option<String>,
 }
 
-/// Lent to the interpreter for one call.
+/// The context that is lent to the interpreter for one call.
 pub struct Host<'h> {
     pub fixtures: &'h mut Fixtures,
     pub job: Job<'h>,
@@ -39,9 +39,9 @@ pub enum Job<'h> {
 
 pub struct Load<'h> {
     pub engine: &'h Engine,
-    /// On the engine's monotonic counter.
+    /// The deadline of the load, on the engine's monotonic counter.
     pub deadline_ns: u64,
-    /// By their names.
+    /// The functions registered so far, by name.
     pub functions: &'h mut BTreeMap<Vec<u8>, Function>,
 }
 

@@ -1,6 +1,6 @@
 //! Scripts and functions: Lua code that runs under the engine's lock and calls the handlers of commands.
 //!
-//! One EVAL on its way:
+//! The path of one EVAL:
 //!
 //! ```text
 //! Engine::gates         EVAL passes with the flags that its first line declares              flags.rs
@@ -46,26 +46,26 @@ use crate::parts::Running;
 /// The stack that a thread needs to run scripts, in bytes. Lua nests 200 calls of C functions, some with buffers of 8 KB.
 pub const STACK_BYTES: usize = 8 * 1024 * 1024;
 
-/// What a running script needs of the driver. It cannot wait for the end of the batch, as outputs do.
+/// The driver's services for a running script, which cannot wait for the end of the batch as outputs do.
 pub trait Outside: std::fmt::Debug + Send + Sync {
-    /// Lets connections that wait for the engine have a turn with it. The engine answers them BUSY.
+    /// Lets connections that wait for the engine run a batch. The engine answers them BUSY.
     fn lend(&self, engine: &mut Engine);
-    /// Has [`Engine::debug_script`] called on a thread of its own.
+    /// Arranges for [`Engine::debug_script`] to be called on a thread of its own.
     fn start_debugger(&self, client: super::session::ClientId) -> std::io::Result<()>;
     /// Writes a line to the log.
     fn log(&self, level: Level, text: &str);
-    /// Stands still for so many µs.
+    /// Sleeps for `us` µs.
     fn sleep(&self, us: u64);
 }
 
-/// All that the engine holds for scripts and functions.
+/// The engine's state for scripts and functions.
 #[derive(Debug, Default)]
 pub struct Scripts {
-    /// Without it a script never lets others in, and logs nothing.
+    /// The driver's services. Without them a script never lets other clients in, and logs nothing.
     pub outside: Option<Arc<dyn Outside>>,
     pub(crate) cache: Cache,
     pub(crate) libraries: Libraries,
-    /// The libraries of a dataset that is loaded beside the other.
+    /// The libraries of a dataset that is being loaded beside the current one.
     pub(super) incoming: Option<Libraries>,
     /// The running command was called by a script.
     pub(super) is_calling: bool,
@@ -74,9 +74,9 @@ pub struct Scripts {
     debugger: Option<Box<debugger::Debugger>>,
     /// The gates found no room below `maxmemory` for the running command. Nothing is evicted within a script.
     pub(super) out_of_memory: bool,
-    /// The script's error is that of a command, which the statistics have already.
+    /// The script's error is that of a command, which the statistics have already counted.
     pub(super) error_is_counted: bool,
-    /// DEBUG SET-DISABLE-DENY-SCRIPTS.
+    /// DEBUG SET-DISABLE-DENY-SCRIPTS: scripts may call commands that are normally denied to them.
     pub(super) may_call_all: bool,
 }
 
@@ -100,7 +100,7 @@ impl Scripts {
 }
 
 impl Engine {
-    /// `lua-memory-limit` in bytes. What comes from our master or from a file has run before, and must run here too.
+    /// `lua-memory-limit` in bytes. A script from our master or from a file has run before, and must run here too.
     fn lua_limit(&self) -> usize {
         match self.settings.config.lua_memory_limit {
             limit if limit == 0 || self.running.is_repeating() => usize::MAX,

@@ -1,6 +1,7 @@
 //! One run of a script: whether it may begin, and the gates of the commands that it calls.
 //!
-//! A script that has written goes on writing, whatever becomes of memory, disk and replicas meanwhile: nobody must see half of it.
+//! A script that has written may keep writing, whatever happens to memory, disk and replicas meanwhile: nobody must see
+//! half of it.
 
 use redoubt_wire::acl::Context;
 use redoubt_wire::resp::reply::Reply;
@@ -21,23 +22,23 @@ use crate::{Engine, error};
 pub(super) const WRONG_ARITY: &str = "ERR Wrong number of args calling Redis command from script";
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 
-/// A script under way.
+/// A running script.
 pub struct Run<'r> {
     pub(super) engine: &'r mut Engine,
     pub(super) session: &'r mut Session,
     pub(super) code: Code,
-    /// Its SHA-1, or the function's name.
+    /// The script's SHA-1, or the function's name.
     pub(super) name: &'r [u8],
-    /// The EVAL or FCALL that began it.
+    /// The EVAL or FCALL that started the script.
     pub(super) args: &'r [&'r [u8]],
     is_read_only: bool,
     pub(super) has_written: bool,
     pub(super) is_killed: bool,
-    /// On the engine's monotonic counter, as the next.
+    /// The start of the script, on the engine's monotonic counter.
     pub(super) start_ns: u64,
-    /// When others get their next turn.
+    /// The time at which other clients are next let in, on the engine's monotonic counter.
     pub(super) lend_at_ns: u64,
-    /// What others are told, once the script has taken too long.
+    /// The state that other clients see once the script has taken too long.
     pub(super) busy: Option<Box<super::Busy>>,
 }
 
@@ -84,7 +85,7 @@ impl Engine {
         *self.scripts.vm(code.family) = Some(vm);
         self.scripts.is_calling = false;
         self.effects.reach = Reach::All;
-        // The time of its commands is the script's as well.
+        // The time of the script's commands also counts as the script's own.
         self.running.last_tick = start_ns;
         session.db = db;
         if self.effects.offset() != offset {
@@ -105,7 +106,7 @@ impl Scripts {
 }
 
 impl Engine {
-    /// Whether a script may begin. The gates have judged its flags, unless the same transaction has loaded it.
+    /// Whether a script may begin. The gates have checked its flags, unless the same transaction has loaded it.
     fn admit_script(&self, flags: ScriptFlags, asks_read_only: bool) -> Handled {
         if flags.has(ScriptFlags::NO_CLUSTER) {
             self.not_in_cluster("ERR Can not run script on cluster, 'no-cluster' flag is set.")?;
@@ -132,7 +133,7 @@ impl Engine {
 }
 
 impl Run<'_> {
-    /// Carries out a command of the script's. `reply` holds its reply alone afterwards.
+    /// Carries out a command that the script calls. `reply` holds only its reply afterwards.
     pub(super) fn command(&mut self, args: &[&[u8]], reply: &mut Reply) {
         reply.buf.clear();
         let resolved = if self.engine.running.applying {
@@ -191,7 +192,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// A command has asked for the outside, as only CLUSTER does and those that DEBUG has allowed.
+    /// Fills the holes of a command that needs the driver: only CLUSTER, and commands that DEBUG has allowed in
+    /// scripts.
     #[cold]
     fn fill_holes(&mut self, from: usize, reply: &mut Reply) {
         self.session.blocked = false;

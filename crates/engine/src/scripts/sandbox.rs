@@ -1,8 +1,8 @@
 //! The globals that scripts see, and what keeps one script from changing them for the next.
 //!
-//! Lua has no tables that are read-only. So scripts get *views*: empty tables whose metatable reads from the real table and refuses
-//! each write. The functions that pass by metatables are guarded: `rawset` and its like refuse a view, and `rawget`, `next` and
-//! `pairs` read the real table without handing it out.
+//! Lua has no tables that are read-only. So scripts get *views*: empty tables whose metatable reads from the real table
+//! and refuses each write. The functions that bypass metatables are guarded: `rawset` and its like refuse a view, and
+//! `rawget`, `next` and `pairs` read the real table without handing it out.
 
 use super::host::Host;
 use super::library::{Natives, bit, json, msgpack, random, redis, structs};
@@ -12,7 +12,7 @@ use super::vm::Family;
 const READ_ONLY: &str = "Attempt to modify a readonly table";
 /// Lua's matcher recurses for each repetition in a pattern, and has no limit of its own.
 const MOST_REPETITIONS: usize = 5000;
-/// A C function of Lua's can return no more values.
+/// The maximum number of values that a C function of Lua's can return.
 const MOST_RESULTS: i64 = 8000;
 
 const BASE: Natives =
@@ -52,9 +52,9 @@ const LIBRARIES: &[(&str, Natives, Natives)] = &[
 pub struct Sandbox {
     /// The real table behind `_G`.
     pub globals: Kept,
-    /// What stands behind `_G` while a library is loaded.
+    /// The real table behind `_G` while a library is being loaded.
     pub load_globals: Kept,
-    /// Leads from each view to its metatable.
+    /// A table that maps each view to its metatable.
     views: Kept,
     plain_next: Kept,
     guarded_next: Kept,
@@ -123,7 +123,7 @@ impl Sandbox {
         if lua.args() == 0 {
             return None;
         }
-        // Nearly all tables have none, which is the quickest way to tell.
+        // Nearly all tables have no metatable, which is the quickest way to rule out a view.
         lua.push_metatable(1)?;
         let views = lua.push_kept(self.views);
         let metatable = lua.push_copy(1);
@@ -132,10 +132,10 @@ impl Sandbox {
     }
 }
 
-/// The places of what all views share.
+/// The stack indexes of the tables that all views share.
 struct Builder {
     views: usize,
-    /// What `getmetatable` answers for a view: the view of an empty table.
+    /// The result of `getmetatable` for a view: the view of an empty table.
     nothing: usize,
 }
 
@@ -233,8 +233,8 @@ fn pairs(lua: &mut Stack<'_>, host: &mut Host<'_>) -> Result<usize, Raise> {
     Ok(3)
 }
 
-/// Calls what lies above the `true` at `status`. Returns how many values that and the results are; after an error, `false` and the
-/// error lie on top.
+/// Calls the function above the `true` at `status`. Returns the number of values, counting that `true` and the results;
+/// after an error, `false` and the error lie on top.
 fn attempt(lua: &mut Stack<'_>, host: &mut Host<'_>, status: usize) -> Option<usize> {
     if lua.call(host, status + 1, true, None).is_ok() {
         return Some(lua.top() + 1 - status);
@@ -244,7 +244,7 @@ fn attempt(lua: &mut Stack<'_>, host: &mut Host<'_>, status: usize) -> Option<us
     None
 }
 
-/// As Lua's, but the error of a command is a string, which scripts for Redis before 7.0 count on.
+/// Like Lua's `pcall`, but the error of a command is a string, which scripts for Redis before 7.0 count on.
 fn pcall(lua: &mut Stack<'_>, host: &mut Host<'_>) -> Result<usize, Raise> {
     if lua.args() == 0 {
         return Err(lua.bad_arg(1, "value expected"));
@@ -259,7 +259,8 @@ fn pcall(lua: &mut Stack<'_>, host: &mut Host<'_>) -> Result<usize, Raise> {
     Ok(results.unwrap_or(2))
 }
 
-/// As Lua's, but the handler runs when the call is over. Lua would run it within the hook that kills, where nothing can end it.
+/// Like Lua's `xpcall`, but the handler runs when the call is over. Lua would run it within the hook that kills, where
+/// nothing can end it.
 fn xpcall(lua: &mut Stack<'_>, host: &mut Host<'_>) -> Result<usize, Raise> {
     if lua.args() < 2 {
         return Err(lua.bad_arg(2, "value expected"));
@@ -270,7 +271,7 @@ fn xpcall(lua: &mut Stack<'_>, host: &mut Host<'_>) -> Result<usize, Raise> {
     if results.is_none() {
         let (error, handler) = (lua.top(), lua.push_copy(2));
         lua.push_copy(error);
-        // An error of the handler's is the result just as well.
+        // If the handler itself fails, its error becomes the result.
         let _ = lua.call(host, handler, false, None);
         lua.replace(error);
     }

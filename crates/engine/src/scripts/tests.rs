@@ -15,7 +15,7 @@ pub(super) fn eval(h: &mut Harness, script: &str) -> String {
     run(h, &["EVAL", script, "0"])
 }
 
-/// The words of encoded commands.
+/// The arguments of encoded commands, as text.
 fn words(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes)
         .lines()

@@ -1,4 +1,4 @@
-//! An interpreter in its sandbox: compiles, runs, and words the errors.
+//! An interpreter in its sandbox: compiles and runs code, and formats its errors.
 
 use redoubt_wire::resp::reply::{Protocol, Reply};
 
@@ -11,18 +11,18 @@ use super::run::Run;
 use super::sandbox::Sandbox;
 use crate::error::{CommandError, Handled};
 
-/// What errors call the text of a script.
+/// The source name of a script in error messages.
 pub(super) const SCRIPT_SOURCE: &str = "@user_script";
-/// Of the buffer for replies so many bytes stay between scripts.
+/// The capacity of the reply buffer that is kept between scripts, in bytes.
 const KEPT_REPLY_BYTES: usize = 16 * 1024;
 const NO_MEMORY: &str = "ERR not enough memory: Lua needs more than 'lua-memory-limit' allows";
 
-/// Which of the two interpreters.
+/// The choice between the two Lua interpreters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Family {
-    /// That of EVAL, where keys and arguments are the globals KEYS and ARGV.
+    /// The interpreter of EVAL, where keys and arguments are the globals KEYS and ARGV.
     Scripts,
-    /// That of FCALL, where they are parameters.
+    /// The interpreter of FCALL, where keys and arguments are parameters.
     Functions,
 }
 
@@ -42,7 +42,7 @@ pub struct Vm {
 }
 
 impl Vm {
-    /// `seed` is for `math.random`.
+    /// Creates an interpreter. `seed` is for `math.random`.
     pub fn new(family: Family, seed: u64) -> Box<Vm> {
         let mut lua = Lua::new();
         let (on_error, sandbox) = lua.with(usize::MAX, |lua| {
@@ -132,11 +132,11 @@ impl Vm {
     }
 }
 
-/// Sees an error that nobody catches, while the calls that led to it are still there.
+/// Records the source position of an uncaught error, while the calls that led to it are still on the stack.
 fn note_place(lua: &mut Stack<'_>, host: &mut Host<'_>) -> Result<usize, Raise> {
     let mut callers = (1..=3).map_while(|level| lua.caller(level));
     host.fixtures.failed_at = callers.find_map(|(_, source, line)| Some(format!("{source}:{}", line?)));
-    // A number becomes its text.
+    // An error that is a number is converted to text.
     lua.arg_bytes(1);
     Ok(1)
 }

@@ -1,4 +1,4 @@
-//! A dataset as the commands that make it: the base of an append-only file with `aof-use-rdb-preamble no`.
+//! A dataset as the commands that recreate it: the base of an append-only file with `aof-use-rdb-preamble no`.
 
 use redoubt_keyspace::object::{Object, ValueRef};
 use redoubt_values::Entry;
@@ -6,16 +6,16 @@ use redoubt_values::stream::{Stream, StreamId};
 use redoubt_wire::resp::double::DoubleText;
 use redoubt_wire::resp::value::encode_command;
 
-/// Elements that one command adds at most, as in Redis.
+/// The maximum number of elements that one command adds, as in Redis.
 const ELEMENTS: usize = 64;
-/// A command ends earlier if its elements are so long together.
+/// A command ends early once its elements total this many bytes.
 const COMMAND_BYTES: usize = 64 * 1024;
 
 /// Commands under construction.
 #[derive(Debug, Default)]
 pub(crate) struct Commands {
     pub(crate) out: Vec<u8>,
-    /// The database that they have selected.
+    /// The database that the commands so far have selected.
     db: Option<usize>,
 }
 
@@ -30,12 +30,13 @@ pub(crate) fn argument(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 impl Commands {
-    /// Commands that go on behind `out`, for a reader that is in database `db`.
+    /// Commands that are appended to `out`, for a reader that is in database `db`.
     pub(crate) fn in_db(db: usize, out: Vec<u8>) -> Commands {
         Commands { out, db: Some(db) }
     }
 
-    /// Writes the commands that make `object` in database `db`. `pass` is called now and then, and may take what there is.
+    /// Writes the commands that recreate `object` in database `db`. `pass` is called now and then, and may take the
+    /// output so far.
     ///
     /// # Errors
     /// The first error of `pass`.
@@ -100,7 +101,7 @@ impl Commands {
         pass(&mut self.out)
     }
 
-    /// Writes a stream entry by entry: as the one argument of a RESTORE, a long one would exceed what is read back.
+    /// Writes a stream entry by entry: as the one argument of a RESTORE, a long one would be too large to read back.
     fn stream<E>(
         &mut self,
         key: &[u8],
@@ -109,10 +110,10 @@ impl Commands {
     ) -> Result<(), E> {
         let (log, out) = (&stream.log, &mut self.out);
         let count = |count: u64| count.min(i64::MAX as u64).to_string().into_bytes();
-        // An empty stream whose last ID is still 0-0.
+        // Create an empty stream whose last ID is still 0-0.
         encode_command(out, &[b"XGROUP", b"CREATE", key, b"", b"0", b"MKSTREAM"]);
         encode_command(out, &[&b"XGROUP"[..], b"DESTROY", key, b""]);
-        // Only an entry that exists can be claimed. So those that are pending but deleted get a stand-in for a while.
+        // Only an entry that exists can be claimed. So those that are pending but deleted get a temporary placeholder.
         let pending =
             stream.groups().iter().flat_map(|group| group.pending().iter().map(|pending| pending.id));
         let deleted: std::collections::BTreeSet<StreamId> =
@@ -149,7 +150,7 @@ impl Commands {
                 pass(out)?;
             }
         }
-        // A trim takes what a trim has taken, since XDEL would leave a greatest deleted ID behind.
+        // Remove the placeholders of trimmed entries by a trim, since XDEL would leave a greatest deleted ID behind.
         let first = log.first_entry_id().unwrap_or(StreamId::MAX);
         encode_command(out, &[b"XTRIM", key, b"MINID", &first.text()]);
         deleted.range(first..).for_each(|id| encode_command(out, &[b"XDEL", key, &id.text()]));
@@ -161,7 +162,8 @@ impl Commands {
         Ok(())
     }
 
-    /// Writes commands that add `elements`, some at a time. `add` appends the arguments of one and tells how many they are.
+    /// Writes commands that add `elements`, some at a time. `add` appends the arguments of one element and returns
+    /// their number.
     fn elements<T, E>(
         &mut self,
         name: &[u8],

@@ -1,4 +1,5 @@
-//! A dataset that the node has given up, on its way into an RDB. Nothing changes it any more, so it needs no cut and no lock.
+//! A dataset that the node has given up, to be written as an RDB. Nothing changes it any more, so it needs no snapshot
+//! point and no lock.
 
 use redoubt_keyspace::Keyspace;
 use redoubt_persist::rdb::{Preamble, RdbWriter, VERSION_OF_EXPIRING_FIELDS, WriteOptions};
@@ -13,7 +14,7 @@ pub struct Replaced {
     pub keyspace: Keyspace,
     /// The source of each library of functions.
     pub libraries: Vec<Vec<u8>>,
-    /// What the RDB tells of accesses to the keys.
+    /// The access data that the RDB stores for the keys.
     pub notes: AccessNotes,
 }
 

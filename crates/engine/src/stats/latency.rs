@@ -4,11 +4,11 @@
 //! there on each doubling has 128. So a figure is right to one part in 128, and to count a time takes a shift and an
 //! addition. These are the classes of Redis (an HDR histogram of two digits), so that the figures compare.
 
-/// The longest time that is told from longer ones, in ns.
+/// The longest time that the histogram distinguishes, in ns.
 const MAX_NS: u64 = 1_000_000_000;
-/// Classes of each doubling.
+/// The number of histogram classes for each doubling of time.
 const STEPS: usize = 128;
-/// The shortest time that LATENCY HISTOGRAM tells from shorter ones, in ns; then come its doublings.
+/// The first level of LATENCY HISTOGRAM, in ns; each further level doubles it.
 const FIRST_LEVEL_NS: u64 = 1024;
 
 /// The class that a time belongs to.
@@ -24,7 +24,7 @@ fn longest_of(class: usize) -> u64 {
     (((class - doublings * STEPS + 1) as u64) << doublings) - 1
 }
 
-/// The distribution of one command's times. It takes memory, 24 KiB, from the first time on.
+/// The distribution of one command's times. It allocates 24 KiB when the first time is recorded.
 #[derive(Clone, Debug, Default)]
 pub struct Latency {
     counts: Vec<u64>,

@@ -20,9 +20,9 @@ use super::value::Form;
 pub(super) struct Header(u64);
 
 impl Header {
-    /// The size of the word itself.
+    /// The size of the header in bytes.
     pub const BYTES: usize = 8;
-    /// What the key length field holds if the key is this long or longer.
+    /// The value of the key length field for a key of this length or longer.
     pub const LONG_KEY: usize = (1 << 15) - 1;
     const VALUE_LEN_MAX: usize = (1 << 15) - 1;
 
@@ -35,13 +35,13 @@ impl Header {
         header
     }
 
-    /// The word as it is stored.
+    /// The header's raw bits, as stored.
     #[inline]
     pub const fn bits(self) -> u64 {
         self.0
     }
 
-    /// A stored word.
+    /// The header with these stored bits.
     #[inline]
     pub const fn from_bits(bits: u64) -> Header {
         Header(bits)
@@ -127,7 +127,7 @@ impl Header {
         (len != Self::LONG_KEY).then_some(len)
     }
 
-    /// Where the key starts.
+    /// The offset at which the key starts.
     #[inline]
     pub fn key_start(self) -> usize {
         if self.short_key_len().is_some() { Self::BYTES } else { Self::BYTES + size_of::<usize>() }

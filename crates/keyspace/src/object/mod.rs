@@ -11,16 +11,16 @@
 //! Long strings and aggregates live outside, in a box whose pointer is the value; they share their structure
 //! when cloned, so duplicating an object costs no more than its key.
 //!
-//! Allocations are always whole size classes of the allocator. The class that the contents need follows
-//! from the header; how many classes above it the allocation really is (its slack) stands in three bits of it. So
-//! a value can shrink and grow in place, and the allocation's size is known when it is released.
+//! Allocations are always whole size classes of the allocator. The class that the contents need follows from the
+//! header; how many classes above it the allocation really is (its slack) is stored in three bits of the header. So a
+//! value can shrink and grow in place, and the allocation's size is known when it is released.
 //!
 //! Invariants of the unsafe code here:
 //! - The pointer owns an allocation, aligned to 8, of `capacity()` bytes: the class of `size()` plus the slack.
 //! - Header, key (its length beside it if long) and expiry are initialised, and `value_len` bytes of
 //!   value; in the boxed forms these are a pointer that `Value::into_raw` gave with the form, owned by this object.
-//! - Whoever changes a field of the header that moves or resizes something moves or resizes it before
-//!   anything else sees the object.
+//! - Code that changes a header field which moves or resizes something must move or resize it before anything else sees
+//!   the object.
 
 #![allow(unsafe_code)]
 
@@ -36,7 +36,7 @@ use std::ops::{Deref, DerefMut};
 use std::ptr::{self, NonNull};
 
 use redoubt_values::Blob;
-/// Reads the canonical text of an integer, the one form in which a string is stored as one.
+/// Parses the canonical text of an integer, the only form of a string that is stored as an integer.
 pub use redoubt_values::entry::canonical_int as parse_int;
 use redoubt_values::memory::{class_index, class_size, prefetch, size_class};
 
@@ -63,10 +63,10 @@ const _: () = {
     const fn thread_safe<T: Send + Sync>() {}
     thread_safe::<Value>();
 };
-// SAFETY: an object owns its allocation alone, and what it points to is of types that may cross threads, as
-// the assertion above holds them to.
+// SAFETY: an object is the sole owner of its allocation, and the types that it points to may cross threads, as the
+// assertion above checks.
 unsafe impl Send for Object {}
-// SAFETY: as above; a shared object is only read.
+// SAFETY: the types that an object points to may cross threads, and a shared object is only read.
 unsafe impl Sync for Object {}
 
 impl Object {
@@ -92,7 +92,7 @@ impl Object {
         object
     }
 
-    /// Any value. Bytes are kept as they are, never made an integer.
+    /// Creates an object with any value. Bytes are kept as they are, never converted to an integer.
     pub fn new(key: &[u8], value: Value, expiry_ms: Option<i64>) -> Object {
         match value.into_raw() {
             Ok((form, pointer)) => {
@@ -115,7 +115,7 @@ impl Object {
         object
     }
 
-    /// Takes the value out.
+    /// Consumes the object and returns its value.
     pub fn into_value(mut self) -> Value {
         match self.value() {
             ValueRef::Int(n) => Value::Int(n),
@@ -149,20 +149,20 @@ impl Object {
         new
     }
 
-    /// The key.
+    /// The object's key.
     #[inline]
     pub fn key(&self) -> &[u8] {
         // SAFETY: the key is initialised and lies within the allocation, which lives as long as `self`.
         unsafe { std::slice::from_raw_parts(self.at(self.header().key_start()), self.key_len()) }
     }
 
-    /// What TYPE tells.
+    /// The value's type, as TYPE reports it.
     #[inline]
     pub fn kind(&self) -> Kind {
         self.header().form().kind()
     }
 
-    /// The value.
+    /// The object's value.
     #[inline]
     pub fn value(&self) -> ValueRef<'_> {
         // SAFETY: in each form, the value is what the form says, initialised and owned by `self`.
@@ -191,8 +191,8 @@ impl Object {
         }
     }
 
-    /// Replaces the value, of whatever kind, by a string, as [`Object::new_string`] would store it. Takes no memory if the
-    /// allocation fits, and gives none back unless half of it or more would be left over.
+    /// Replaces the value, of whatever kind, by a string, as [`Object::new_string`] would store it. Does not allocate
+    /// if the allocation fits, and shrinks it only if half of it or more would be unused.
     pub fn set_string(&mut self, value: &[u8]) {
         match parse_int(value) {
             Some(n) => self.set_int(n),
@@ -250,7 +250,7 @@ impl Object {
     /// Makes a string, however it is stored, a [`Blob`] that can be edited.
     ///
     /// # Panics
-    /// If the value is not a string; commands check the type first.
+    /// Panics if the value is not a string; commands check the type first.
     pub fn promote_to_blob(&mut self) -> &mut Blob {
         let blob = match self.value() {
             ValueRef::Int(n) => Some(Blob::from(itoa::Buffer::new().format(n).as_bytes())),
@@ -319,13 +319,13 @@ impl Object {
         self.set_header(header);
     }
 
-    /// The snapshot's bit: inserted or emitted since the cut.
+    /// The snapshot mark: the object was inserted or emitted since the snapshot point.
     #[inline]
     pub fn mark(&self) -> bool {
         self.header().marked()
     }
 
-    /// Sets the snapshot's bit.
+    /// Sets the snapshot mark.
     #[inline]
     pub fn set_mark(&mut self, marked: bool) {
         let mut header = self.header();
@@ -339,7 +339,7 @@ impl Object {
         self.set_header(header);
     }
 
-    /// What OBJECT ENCODING tells.
+    /// The encoding's name, as OBJECT ENCODING reports it.
     pub fn encoding_name(&self) -> &'static str {
         match self.value() {
             ValueRef::Bytes(bytes) if bytes.len() <= EMBSTR_MAX && !self.header().raw() => "embstr",
@@ -347,13 +347,13 @@ impl Object {
         }
     }
 
-    /// The bytes that the object takes in usable sizes, a boxed value and its box included; those of a large aggregate judged
-    /// from `samples` of its parts (0: all of them).
+    /// The object's memory usage by the allocator's usable sizes, including a boxed value and its box. A large
+    /// aggregate is estimated from `samples` of its parts (0: all of them).
     pub fn memory_usage(&self, samples: usize) -> usize {
         self.capacity() + self.value().memory_outside(samples)
     }
 
-    /// Starts loading the object's first two cache lines: a key and a short value.
+    /// Prefetches the object's first two cache lines: a key and a short value.
     #[inline]
     pub(super) fn prefetch(&self) {
         prefetch(self.0.as_ptr());
@@ -362,7 +362,7 @@ impl Object {
 }
 
 /// The bytes of a short string in its object. A string whose bytes are changed in place is called `raw` from then on;
-/// to look at them changes nothing.
+/// reading them changes nothing.
 #[repr(transparent)]
 pub struct ShortText(Object);
 
@@ -392,7 +392,7 @@ impl fmt::Debug for ShortText {
     }
 }
 
-/// The layout: where things are, and how the allocation follows them.
+/// The memory layout: the offsets of an object's parts, and the resizing of its allocation.
 impl Object {
     /// An object whose value, of `value_len` bytes, is still to be written.
     fn allocate(key: &[u8], expiry_ms: Option<i64>, form: Form, value_len: usize) -> Object {
@@ -404,7 +404,8 @@ impl Object {
         };
         let mut object = Object(start);
         object.set_header(header);
-        // SAFETY: `size` has counted each of these, so they lie within the new allocation, which overlaps nothing.
+        // SAFETY: `size` has counted each part that is written here, so they lie within the new allocation, which
+        // overlaps nothing.
         unsafe {
             if header.short_key_len().is_none() {
                 object.at(Header::BYTES).cast::<usize>().write(key.len());
@@ -420,7 +421,7 @@ impl Object {
     /// An object with another key and all else equal, the value copied bit by bit.
     ///
     /// # Safety
-    /// If the value is boxed, only one of the two may go on owning it.
+    /// If the value is boxed, only one of the two objects may go on owning it.
     unsafe fn copied_to(&self, new_key: &[u8]) -> Object {
         let header = self.header();
         let mut new = Self::allocate(new_key, self.expiry_ms(), header.form(), header.value_len());
@@ -454,13 +455,13 @@ impl Object {
         unsafe { self.0.write(header.bits()) }
     }
 
-    /// The place `offset` bytes into the allocation.
+    /// A pointer `offset` bytes into the allocation.
     ///
     /// # Safety
     /// `offset` must not lie beyond the allocation's end.
     #[inline]
     unsafe fn at(&self, offset: usize) -> *mut u8 {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees that `offset` is not beyond the allocation's end.
         unsafe { self.0.as_ptr().cast::<u8>().add(offset) }
     }
 
@@ -468,7 +469,7 @@ impl Object {
     fn key_len(&self) -> usize {
         match self.header().short_key_len() {
             Some(len) => len,
-            // SAFETY: a long key's length stands right after the header, aligned as it is.
+            // SAFETY: a long key's length is stored right after the header, with the same alignment.
             None => unsafe { self.at(Header::BYTES).cast::<usize>().read() },
         }
     }
@@ -496,14 +497,14 @@ impl Object {
         class_index(Self::size(self.header(), self.key_len())) + self.header().slack()
     }
 
-    /// The bytes of the allocation.
+    /// The size of the allocation in bytes.
     #[inline]
     fn capacity(&self) -> usize {
         class_size(self.held_class())
     }
 
-    /// Makes the allocation, now of class `held`, hold what `header` describes, and stores `header`. What lies within
-    /// the smaller of both sizes stays.
+    /// Resizes the allocation, now of class `held`, to hold what `header` describes, and stores `header`. The contents
+    /// are preserved up to the smaller of the two sizes.
     fn fit(&mut self, mut header: Header, held: u32) {
         let needed = class_index(Self::size(header, self.key_len()));
         if needed > held || class_size(held) > class_size(needed) * WASTE_KEPT {
@@ -573,7 +574,7 @@ impl Drop for Object {
     fn drop(&mut self) {
         let layout = Self::layout(self.capacity());
         let boxed = self.take_boxed();
-        // SAFETY: the allocation is of this layout, and nobody uses it after `drop`.
+        // SAFETY: the allocation has this layout, and is not used after `drop`.
         unsafe { dealloc(self.0.as_ptr().cast(), layout) };
         drop(boxed);
     }

@@ -1,4 +1,4 @@
-//! The values an object can hold: one row a type, and all that the object and others match on.
+//! The values an object can hold: one row per type, and the enums that the object and other code match on.
 //!
 //! To add a type, add its row to `value_types!`. The row needs a struct of that name in `redoubt_values` with
 //! `clone`, which shares what is large, `encoding_name` and `memory_usage`. From the row follow its [`Kind`], its
@@ -6,7 +6,7 @@
 //! (`engine/typed.rs`). Strings have no row: an integer and short bytes lie in the object itself.
 //!
 //! A value outside of its object travels as an untyped word beside its form. For most types the word is a pointer
-//! from `Box::into_raw`; a type that is a word itself (`engine/types/thin.rs`) is that word, and needs no box. Each
+//! from `Box::into_raw`; a type that is a word itself (`values/src/thin.rs`) is that word, and needs no box. Each
 //! word comes from [`Value::into_raw`], and only the functions here turn one back.
 
 use std::mem::ManuallyDrop;
@@ -37,12 +37,12 @@ macro_rules! value_types {
     };
 }
 
-/// Whether a value of this type is the word that stands for it.
+/// Whether a value of this type is stored directly in its word, without a box.
 const fn is_word<T>() -> bool {
     size_of::<T>() == size_of::<*mut ()>() && align_of::<T>() == 1
 }
 
-/// The word that stands for `value`, which it owns from now on.
+/// Converts `value` into an untyped word, which owns it from now on.
 fn into_word<T>(value: Box<T>) -> *mut () {
     if !is_word::<T>() {
         return Box::into_raw(value).cast();
@@ -52,12 +52,12 @@ fn into_word<T>(value: Box<T>) -> *mut () {
     unsafe { ptr::from_ref(&value).cast::<*mut ()>().read_unaligned() }
 }
 
-/// The value that `word` stands for.
+/// Converts the untyped `word` back into its value.
 ///
 /// # Safety
-/// `into_word` gave the word for this type, and nobody uses it afterwards.
+/// `word` must come from `into_word` for this type, and must not be used afterwards.
 unsafe fn from_word<T>(word: *mut ()) -> Box<T> {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees that the word has this form, and that access to the value is exclusive.
     unsafe {
         if is_word::<T>() {
             Box::new(ptr::from_ref(&word).cast::<T>().read())
@@ -67,24 +67,24 @@ unsafe fn from_word<T>(word: *mut ()) -> Box<T> {
     }
 }
 
-/// Where the value is that the word at `place` stands for.
+/// A pointer to the value that the word at `place` represents.
 ///
 /// # Safety
-/// `into_word` gave the word for this type, and it is still in use.
+/// The word must come from `into_word` for this type, and still be live.
 #[inline]
 unsafe fn locate<T>(place: *mut u8) -> *mut T {
-    // SAFETY: the caller's promise; a word may lie anywhere.
+    // SAFETY: the caller guarantees a live word of this type; the word may be unaligned.
     unsafe { if is_word::<T>() { place.cast() } else { place.cast::<*mut T>().read_unaligned() } }
 }
 
-/// Bytes of the box of a value of this type.
+/// The size in bytes of the box for a value of this type.
 const fn box_bytes<T>() -> usize {
     if is_word::<T>() { 0 } else { size_class(size_of::<T>()) }
 }
 
 macro_rules! values {
     ($($(#[$doc:meta])* $Type:ident = $number:literal, $name:literal, $get:ident, $get_mut:ident;)+) => {
-        /// What a key holds, as TYPE tells; numbered as in RDB files and MODULE interfaces.
+        /// The type of a key's value, as TYPE reports it; numbered as in RDB files and MODULE interfaces.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         #[repr(u8)]
         pub enum Kind {
@@ -109,7 +109,7 @@ macro_rules! values {
         pub(super) enum Form {
             /// A 64-bit integer.
             Int,
-            /// The bytes themselves.
+            /// A short string, stored inline.
             Bytes,
             /// A pointer to a `Blob`.
             Blob,
@@ -128,7 +128,7 @@ macro_rules! values {
             }
         }
 
-        /// A value by itself, to build an object of or taken out of one.
+        /// An owned value, used to build an object or taken out of one.
         #[derive(Debug)]
         pub enum Value {
             /// A string that is the text of an integer.
@@ -151,12 +151,14 @@ macro_rules! values {
                 })
             }
 
-            /// The value that `word` stands for; `None` for the forms that lie in the object, which ignore it.
+            /// The value that `word` represents; `None` for the forms that are stored inside the object, which ignore
+            /// `word`.
             ///
             /// # Safety
-            /// For any other form, `into_raw` gave the word with it, and nobody uses it afterwards.
+            /// For a form stored outside the object, `word` must come from `into_raw` with that form, and must not be
+            /// used afterwards.
             pub(super) unsafe fn from_raw(form: Form, word: *mut ()) -> Option<Value> {
-                // SAFETY: the caller's promise.
+                // SAFETY: the caller guarantees that the word has this form, and that access to the value is exclusive.
                 Some(unsafe {
                     match form {
                         Form::Int | Form::Bytes => return None,
@@ -167,7 +169,7 @@ macro_rules! values {
             }
         }
 
-        /// A value in its object.
+        /// A borrowed value inside its object.
         #[derive(Clone, Copy, Debug)]
         pub enum ValueRef<'a> {
             /// A string that is the text of an integer.
@@ -180,14 +182,14 @@ macro_rules! values {
         }
 
         impl<'a> ValueRef<'a> {
-            /// The value that the word at `place` stands for.
+            /// Mutably borrows the value that the word at `place` represents.
             ///
             /// # Safety
-            /// The word is one that `into_raw` gave with the form, and it and the value stay and do not change for as long
-            /// as the result lives.
+            /// The word must come from `into_raw` with this form. It and the value must stay alive and unchanged for as
+            /// long as the result lives.
             #[inline]
             pub(super) unsafe fn from_raw(form: Form, place: *mut u8) -> ValueRef<'a> {
-                // SAFETY: the caller's promise.
+                // SAFETY: the caller guarantees that the word has this form, and that access to the value is exclusive.
                 unsafe {
                     match form {
                         Form::Int | Form::Bytes => unreachable!("the caller looked at the form"),
@@ -197,7 +199,7 @@ macro_rules! values {
                 }
             }
 
-            /// A copy by itself, which shares with the original what is large.
+            /// An owned copy, which shares its large parts with the original.
             pub fn to_value(self) -> Value {
                 match self {
                     ValueRef::Int(number) => Value::Int(number),
@@ -207,7 +209,7 @@ macro_rules! values {
                 }
             }
 
-            /// What OBJECT ENCODING tells; of bytes, what it tells after APPEND.
+            /// The name that OBJECT ENCODING reports; for bytes, the one that it reports after APPEND.
             pub fn encoding_name(self) -> &'static str {
                 match self {
                     ValueRef::Int(_) => "int",
@@ -216,8 +218,8 @@ macro_rules! values {
                 }
             }
 
-            /// The bytes outside of the object, in usable sizes; those of a large aggregate judged from `samples` of its
-            /// parts (0: all of them).
+            /// The memory used outside of the object, by the allocator's usable sizes. A large aggregate is estimated
+            /// from `samples` of its parts (0: all of them).
             pub fn memory_outside(self, samples: usize) -> usize {
                 match self {
                     ValueRef::Int(_) | ValueRef::Bytes(_) => 0,
@@ -251,14 +253,14 @@ macro_rules! values {
         }
 
         impl<'a> ValueMut<'a> {
-            /// The value that the word at `place` stands for.
+            /// Mutably borrows the value that the word at `place` represents.
             ///
             /// # Safety
-            /// The word is one that `into_raw` gave with the form, and nobody else uses it or the value for as long as the
-            /// result lives.
+            /// The word must come from `into_raw` with this form, and nothing else may use it or the value for as long
+            /// as the result lives.
             #[inline]
             pub(super) unsafe fn from_raw(form: Form, place: *mut u8) -> ValueMut<'a> {
-                // SAFETY: the caller's promise.
+                // SAFETY: the caller guarantees that the word has this form, and that access to the value is exclusive.
                 unsafe {
                     match form {
                         Form::Int | Form::Bytes => unreachable!("the caller looked at the form"),

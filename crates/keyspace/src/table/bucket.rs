@@ -4,9 +4,9 @@
 //! | slot 0 | slot 1 | slot 2 | slot 3 | slot 4 | slot 5 | slot 6 or child | tags 0–6, 7 bytes | meta |
 //! ```
 //!
-//! A slot's tag is a byte of its key's hash, never 0; 0 stands for an empty slot. All seven tags are compared at once in a
-//! register, and only the object of an equal tag is looked at: one time in 250 for nothing. The meta byte has a bit a
-//! slot for "has an expiry", and its top bit says that slot 6 is not an object but points to a child bucket.
+//! A slot's tag is a byte of its key's hash, never 0; 0 marks an empty slot. All seven tags are compared at once in a
+//! register, and only an object with an equal tag is read: one time in 250 that is a false match. The meta byte has one
+//! bit per slot for "has an expiry", and its top bit says that slot 6 is not an object but points to a child bucket.
 //!
 //! Invariants:
 //! - A slot holds an object if and only if its tag is not 0, and its expiry bit is only set if it does.
@@ -23,7 +23,7 @@ use redoubt_values::bytes::same;
 
 use super::super::object::Object;
 
-/// Slots of a bucket.
+/// The number of slots in a bucket.
 pub(super) const SLOTS: usize = 7;
 
 const LOW_BITS: u64 = 0x0001_0101_0101_0101;
@@ -59,7 +59,7 @@ pub(super) const fn tag_of(hash: u64) -> u8 {
 pub(super) struct SlotSet(u64);
 
 impl SlotSet {
-    /// How many there are.
+    /// The number of slots in the set.
     #[inline]
     pub fn len(self) -> usize {
         self.0.count_ones() as usize
@@ -80,7 +80,7 @@ impl Iterator for SlotSet {
     }
 }
 
-/// An object on its way between buckets, with what its slot knew of it.
+/// An object being moved between buckets, with its tag and expiry bit.
 pub(super) struct Loose {
     pub object: Object,
     pub tag: u8,
@@ -88,7 +88,7 @@ pub(super) struct Loose {
 }
 
 impl Loose {
-    /// An object on its way into the table.
+    /// Wraps an object that is about to be inserted into the table.
     #[inline]
     pub fn new(hash: u64, object: Object) -> Loose {
         Loose { tag: tag_of(hash), expires: object.expires(), object }
@@ -96,7 +96,7 @@ impl Loose {
 }
 
 impl Bucket {
-    /// The slots whose bytes of `word` are zero. No carry crosses a byte, so there are no false ones.
+    /// The slots whose bytes of `word` are zero. No carry crosses a byte, so there are no false positives.
     #[inline]
     const fn zero_bytes(word: u64) -> SlotSet {
         let low7 = ALL_TAGS & !HIGH_BITS;
@@ -109,7 +109,7 @@ impl Bucket {
         Self::zero_bytes(self.control ^ (LOW_BITS * tag as u64))
     }
 
-    /// Starts loading the first object with this tag; false if there is none.
+    /// Prefetches the first object with this tag; false if there is none.
     #[inline]
     pub fn prefetch_match(&self, tag: u8) -> bool {
         let slot = self.matching(tag).next();
@@ -168,17 +168,17 @@ impl Bucket {
     /// The slot must be occupied.
     #[inline]
     pub unsafe fn object(&self, slot: usize) -> &Object {
-        // SAFETY: an occupied slot holds an object, as the caller vouches.
+        // SAFETY: the caller guarantees that the slot is occupied, so it holds an object.
         unsafe { &self.slots[slot].object }
     }
 
-    /// The object in `slot`, to be changed. If its expiry comes or goes, [`Bucket::note_expiry`] must hear of it.
+    /// The object in `slot`, to be changed. If it gains or loses its expiry, [`Bucket::note_expiry`] must be called.
     ///
     /// # Safety
     /// The slot must be occupied.
     #[inline]
     pub unsafe fn object_mut(&mut self, slot: usize) -> &mut Object {
-        // SAFETY: an occupied slot holds an object, as the caller vouches.
+        // SAFETY: the caller guarantees that the slot is occupied, so it holds an object.
         unsafe { &mut self.slots[slot].object }
     }
 
@@ -214,7 +214,8 @@ impl Bucket {
         let expires = self.expiry_noted(slot);
         self.note_expiry(slot, false);
         self.control &= !(0xff << (8 * slot));
-        // SAFETY: the slot is occupied, as the caller vouches, and is marked empty now, so nothing takes it twice.
+        // SAFETY: the caller guarantees that the slot is occupied, and it is marked empty now, so nothing takes it
+        // twice.
         let object = unsafe { ManuallyDrop::take(&mut self.slots[slot].object) };
         Loose { object, tag, expires }
     }
@@ -235,16 +236,16 @@ unsafe fn free_child(child: NonNull<Bucket>) {
     unsafe { dealloc(child.as_ptr().cast(), Layout::new::<Bucket>()) }
 }
 
-/// Where an object is.
+/// An object's location: its bucket and slot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Place {
     pub bucket: NonNull<Bucket>,
     pub slot: usize,
 }
 
-/// A bucket of the table's own and the children behind it.
+/// One of the table's top-level buckets, and its chain of child buckets.
 ///
-/// The methods that add or free a child keep `children`, the table's count of them.
+/// The methods that add or free a child update `children`, the table's count of child buckets.
 #[derive(Clone, Copy)]
 pub(super) struct Chain {
     head: NonNull<Bucket>,
@@ -254,8 +255,8 @@ impl Chain {
     /// The chain that starts at `head`.
     ///
     /// # Safety
-    /// `head` must be a bucket of a table which, while the chain and the places it gave out are used, is borrowed
-    /// as the methods called demand: exclusively for those with `&mut self`, at least shared for the others.
+    /// `head` must be a bucket of a table. While the chain and the locations that it returned are in use, that table
+    /// must stay borrowed: exclusively for methods with `&mut self`, at least shared for the others.
     #[inline]
     pub unsafe fn new(head: NonNull<Bucket>) -> Chain {
         Chain { head }
@@ -283,15 +284,16 @@ impl Chain {
     /// The buckets from the first to the last.
     #[inline]
     fn buckets(self) -> impl Iterator<Item = NonNull<Bucket>> {
-        // SAFETY: the chain's buckets live while it is used, as whoever made it vouched.
+        // SAFETY: the creator of the chain guaranteed that its buckets live while it is used.
         std::iter::successors(Some(self.head), |bucket| unsafe { bucket.as_ref() }.child())
     }
 
-    /// The objects' places in the slots that `choose` picks of each bucket; these must be occupied.
+    /// The locations of the objects in the slots that `choose` picks from each bucket; these slots must be occupied.
     #[inline]
     pub fn places(self, choose: impl Fn(&Bucket) -> SlotSet) -> impl Iterator<Item = Place> {
         self.buckets().flat_map(move |bucket| {
-            // SAFETY: as in `buckets`; the reference ends before the caller gets the place.
+            // SAFETY: as in `buckets`, the chain's buckets live while it is used; the reference ends before the caller
+            // gets the location.
             let slots = choose(unsafe { bucket.as_ref() });
             slots.map(move |slot| Place { bucket, slot })
         })
@@ -320,7 +322,7 @@ impl Chain {
         }
     }
 
-    /// Takes an object out, and keeps the chain packed by moving one of the last bucket into its place.
+    /// Removes an object, and keeps the chain packed by moving an object from the last bucket into its slot.
     pub fn take(&mut self, place: Place, children: &mut usize) -> Object {
         let Place { mut bucket, slot } = place;
         // SAFETY: the table is borrowed exclusively, and each reference ends before the next one is made. `place` holds an

@@ -2,9 +2,10 @@
 //!
 //! # Structure
 //!
-//! A *bucket* is one cache line with up to seven objects and a byte of each one's hash ([`bucket`]). A lookup computes the hash,
-//! loads one bucket, and follows the one pointer whose tag matches: two cache misses. A bucket that overflows grows a
-//! chain of child buckets. Buckets live in segments of 64 KiB ([`segments`]).
+//! A *bucket* is one cache line with up to seven objects and a byte of each one's hash ([`bucket`]). The design of the
+//! buckets comes from Valkey's hash table. A lookup computes the hash, loads one bucket, and follows the one pointer
+//! whose tag matches: two cache misses. A bucket that overflows grows a chain of child buckets. Buckets live in
+//! segments of 64 KiB ([`segments`]).
 //!
 //! # Growing and shrinking
 //!
@@ -62,19 +63,19 @@ use super::bit_tree::BitTree;
 use super::database::ExpiringSlots;
 use super::object::Object;
 
-/// The table grows when there are more objects than this a bucket, in halves of an object.
+/// The table grows when the average number of objects per bucket exceeds this, counted in halves of an object.
 const GROW_ABOVE_HALVES: usize = 9;
-/// The table shrinks when there are fewer objects than this a bucket. Far enough from the other limit that a table whose size
-/// oscillates does not split and join for nothing.
+/// The table shrinks when the average number of objects per bucket is below this. It is far enough from the growth
+/// limit that a table whose size oscillates does not split and join needlessly.
 const SHRINK_BELOW: usize = 2;
-/// The most buckets that one insertion adds or one removal gives up.
+/// The maximum number of buckets that one insertion adds or one removal drops.
 const STEPS_PER_WRITE: usize = 2;
 
 /// A hash table of [`Object`]s by their keys.
 ///
-/// Hashes are computed by the caller with [`Table::hash`], once a command, so that it can prefetch with them. Their top 14 bits do
-/// not matter here: a table for one hash slot is given hashes that have the slot there.
-// What a lookup reads lies in the first cache line.
+/// The caller computes hashes with [`Table::hash`], once per command, so that it can prefetch with them. Their top 14
+/// bits do not matter here: a table for one hash slot is given hashes that have the slot there.
+// The fields that a lookup reads lie in the first cache line.
 #[repr(C, align(64))]
 pub struct Table {
     segments: Segments,
@@ -84,7 +85,7 @@ pub struct Table {
     expiring: usize,
     children: usize,
     hasher: RandomState,
-    /// Lets expiry and eviction pass over the buckets in which no key expires.
+    /// The buckets that have keys with an expiry, so that expiry and eviction can skip the others.
     expiring_buckets: BitTree,
 }
 
@@ -106,19 +107,19 @@ impl Table {
         hash_of(&self.hasher, key)
     }
 
-    /// Objects in the table.
+    /// The number of objects in the table.
     #[inline]
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there are none.
+    /// Whether the table has no objects.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Objects that have an expiry.
+    /// The number of objects that have an expiry.
     #[inline]
     pub fn expiring(&self) -> usize {
         self.expiring
@@ -128,7 +129,7 @@ impl Table {
     #[inline]
     pub fn find(&self, hash: u64, key: &[u8]) -> Option<&Object> {
         let Place { bucket, slot } = self.place(hash, key)?;
-        // SAFETY: found under the borrow of `self`, which the result extends.
+        // SAFETY: the object was found under the borrow of `self`, which the result extends.
         Some(unsafe { bucket.as_ref().object(slot) })
     }
 
@@ -145,7 +146,8 @@ impl Table {
         self.place(hash, key).map(|place| self.opened(place))
     }
 
-    /// [`Table::open`] for a key that may be the last one again, as that of a queue is. Then it needs no hash.
+    /// [`Table::open`] for a key that may be the same as the last one, as a queue's key often is. In that case no hash
+    /// is computed.
     #[inline(always)]
     pub fn open_again(&mut self, last: &mut Hint, key: &[u8]) -> Option<Opened<'_>> {
         let Hint { index, slot } = *last;
@@ -164,16 +166,18 @@ impl Table {
 
     #[inline(always)]
     fn opened(&mut self, Place { mut bucket, slot }: Place) -> Opened<'_> {
-        // SAFETY: the callers found it under the exclusive borrow of `self`, which the result extends; key and expiry stay.
+        // SAFETY: the callers found the object under the exclusive borrow of `self`, which the result extends; key and
+        // expiry do not change.
         let object = unsafe { bucket.as_mut().object_mut(slot) };
         Opened { expires: cfg!(debug_assertions) && object.expires(), object }
     }
 
-    /// The object with this key, with its access field set.
+    /// Finds the object with this key, and sets its access field (LRU or LFU).
     #[inline]
     pub fn touch(&mut self, hash: u64, key: &[u8], lru: u32) -> Option<&Object> {
         let Place { mut bucket, slot } = self.place(hash, key)?;
-        // SAFETY: found under the exclusive borrow of `self`, which the result extends; key and expiry stay.
+        // SAFETY: the object was found under the exclusive borrow of `self`, which the result extends; key and expiry
+        // do not change.
         let object = unsafe { bucket.as_mut().object_mut(slot) };
         object.set_lru(lru);
         Some(object)
@@ -210,7 +214,7 @@ impl Table {
         }
     }
 
-    /// Puts an object in, and gives back the one that had its key.
+    /// Inserts an object, and returns the one that had its key before.
     pub fn replace(&mut self, hash: u64, object: Object) -> Option<Object> {
         if let Some(mut present) = self.find_mut(hash, object.key()) {
             return Some(std::mem::replace(&mut *present, object));
@@ -219,15 +223,15 @@ impl Table {
         None
     }
 
-    /// Takes the object with this key out.
+    /// Removes the object with this key and returns it.
     #[inline]
     pub fn remove(&mut self, hash: u64, key: &[u8]) -> Option<Object> {
         let place = self.place(hash, key)?;
-        // SAFETY: the place was found under the borrow of `self`.
+        // SAFETY: the object's location was found under the borrow of `self`.
         let expires = unsafe { place.bucket.as_ref() }.expiry_noted(place.slot);
         let index = self.index_of(hash);
         self.len -= 1;
-        // SAFETY: `self` is borrowed exclusively, and the place was found since it last changed.
+        // SAFETY: `self` is borrowed exclusively, and has not changed since the object's location was found.
         let object = unsafe { self.chain(index) }.take(place, &mut self.children);
         if expires {
             self.count_expiry(index, false);
@@ -236,11 +240,11 @@ impl Table {
         Some(object)
     }
 
-    /// Starts loading the objects of these hashes in their tables, for lookups that will follow.
+    /// Prefetches the objects of these hashes in their tables, for lookups that will follow.
     ///
-    /// Each loop touches what the one before has asked for: buckets, then the objects in them and the first children of
-    /// chains, then the objects in those. They are short, so that the processor has many misses (of the TLB as
-    /// well) under way at once.
+    /// Each loop reads what the previous one has prefetched: buckets, then the objects in them and the first children
+    /// of chains, then the objects in those. The loops are short, so that the processor has many cache and TLB misses
+    /// in flight at once.
     pub fn prefetch_objects<'t>(wanted: impl Iterator<Item = (&'t Table, u64)>) {
         let wanted = wanted.filter(|(table, _)| table.segments.len() > 0);
         let heads: Ahead<_> = wanted.map(|(table, hash)| (table.head(hash), hash)).collect();
@@ -257,30 +261,30 @@ impl Table {
             }
         }
         for (child, hash) in chained {
-            // SAFETY: as above; the child belongs to its head.
+            // SAFETY: the table is borrowed, so its child buckets live and are not written.
             unsafe { child.as_ref() }.prefetch_match(tag_of(hash));
         }
     }
 
-    /// Makes room for `keys` objects in all, so that they can be added without splitting buckets. The number must be bounded by
-    /// the caller; it costs about 14 bytes each.
+    /// Reserves room for `keys` objects in total, so that they can be added without splitting buckets. The caller must
+    /// bound the number; each costs about 14 bytes.
     pub fn reserve(&mut self, keys: usize) {
         while self.segments.len() * GROW_ABOVE_HALVES < keys * 2 {
             self.grow();
         }
     }
 
-    /// Whether the table has more or fewer buckets than its number of keys asks for, and too many steps away for the writes
-    /// to come to settle it by the way.
+    /// Whether the number of buckets is too far from what the number of keys requires for upcoming writes to correct it
+    /// along the way.
     #[inline]
     pub fn rehashing(&self) -> bool {
         self.too_full() || self.too_empty()
     }
 
-    /// Splits or joins up to `buckets` buckets where the number of keys asks for it; true if more are due.
+    /// Splits or joins up to `buckets` buckets if the number of keys requires it; true if more are due.
     ///
-    /// Writes do this by themselves; only after [`Table::reserve`], or where keys vanish otherwise than by
-    /// [`Table::remove`], is there anything left for a timer to do.
+    /// Writes resize the table by themselves. A timer has work to do only after [`Table::reserve`], or when keys vanish
+    /// other than by [`Table::remove`].
     pub fn rehash_step(&mut self, buckets: usize) -> bool {
         for _ in 0..buckets {
             if self.too_full() {
@@ -294,8 +298,8 @@ impl Table {
         self.rehashing()
     }
 
-    /// Frees what the last `buckets` buckets hold, and the buckets; true if any are left. Slices the freeing of a
-    /// table that nobody needs any more.
+    /// Frees the last `buckets` buckets and their objects; true if any are left. Lets a discarded table be freed in
+    /// steps.
     pub fn free_some(&mut self, buckets: usize) -> bool {
         for _ in 0..buckets {
             let Some(last) = self.segments.len().checked_sub(1) else { return false };
@@ -311,12 +315,12 @@ impl Table {
         self.segments.len() > 0
     }
 
-    /// The bytes that the table takes beside its objects.
+    /// The bytes that the table uses besides its objects.
     pub fn memory_overhead(&self) -> usize {
         self.segments.bytes() + self.children * size_of::<Bucket>() + self.expiring_buckets.bytes()
     }
 
-    /// The chain at `index` has one object with an expiry more, or one less.
+    /// Records that the chain at `index` has gained or lost an object with an expiry.
     fn count_expiry(&mut self, index: usize, is_more: bool) {
         if is_more {
             self.expiring += 1;
@@ -357,7 +361,7 @@ impl Table {
     /// As for [`Chain::new`]: `self` must stay borrowed while the chain is used.
     #[inline]
     unsafe fn chain(&self, index: usize) -> Chain {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees that `self` stays borrowed while the chain is used.
         unsafe { Chain::new(self.segments.get(index)) }
     }
 
@@ -385,13 +389,13 @@ impl Table {
         unsafe { self.chain(index) }.drain(&mut self.children, each);
     }
 
-    /// The highest bit by which two buckets differ that were or will be one, as a number.
+    /// The value of the highest index bit, which distinguishes the two buckets of a split or a join.
     #[inline]
     fn split_bit(&self) -> usize {
         self.mask.div_ceil(2)
     }
 
-    /// Adds a bucket, and moves to it what belongs there.
+    /// Adds a bucket, and moves into it the objects that now belong there.
     fn grow(&mut self) {
         let new = self.segments.len();
         self.segments.push();
@@ -409,7 +413,7 @@ impl Table {
         }
     }
 
-    /// Starts loading the keys of a bucket's objects, which are about to be read one after the other.
+    /// Prefetches the keys of a bucket's objects, which are about to be read one after the other.
     fn prefetch_chain(&self, index: usize) {
         // SAFETY: `self` is borrowed, and the slots chosen are occupied.
         unsafe {
@@ -419,7 +423,7 @@ impl Table {
         }
     }
 
-    /// Gives up the last bucket, and moves what it holds to where it came from.
+    /// Removes the last bucket, and merges its objects back into the bucket that it was split from.
     fn shrink(&mut self) {
         let last = self.segments.len() - 1;
         let mut moved = smallvec::SmallVec::<[Loose; 32]>::new();
@@ -431,11 +435,11 @@ impl Table {
         self.pop_bucket();
     }
 
-    /// Gives up the last bucket, which is empty.
+    /// Removes the last bucket, which is empty.
     fn pop_bucket(&mut self) {
         self.segments.pop();
         self.mask = self.segments.len().max(1).next_power_of_two() - 1;
-        // Room for twice as many buckets stays, so that a size that oscillates moves no memory.
+        // Keep room for twice as many buckets, so that an oscillating size causes no reallocation.
         if self.segments.len().is_power_of_two() {
             self.expiring_buckets.shrink_to(2 * self.segments.len());
         }
@@ -450,18 +454,19 @@ impl Drop for Table {
 
 /// An object in the table, borrowed to be changed.
 ///
-/// When it is given back, the table learns whether the object has an expiry now. The object's key must stay the same.
+/// When the guard is dropped, the table records whether the object has an expiry now. The object's key must stay the
+/// same.
 pub struct ObjectMut<'a> {
     table: &'a mut Table,
     /// The chain that `place` lies in.
     index: usize,
     place: Place,
-    /// The table's slot and what is known of all slots, where there are several tables.
+    /// With per-slot tables: this table's hash slot, and the expiry counts of all slots.
     of_slot: Option<(usize, &'a mut ExpiringSlots)>,
 }
 
 impl<'a> ObjectMut<'a> {
-    /// Has `slots` follow as well whether the object, which lies in the table of `slot`, has an expiry.
+    /// Makes the guard also update `slots` when the object, which is in the table of `slot`, gains or loses its expiry.
     pub(super) fn counted_in(self, slots: &'a mut ExpiringSlots, slot: usize) -> ObjectMut<'a> {
         let mut counted = self;
         counted.of_slot = Some((slot, slots));
@@ -508,7 +513,8 @@ impl Drop for ObjectMut<'_> {
     }
 }
 
-/// Where an object was last found. It is checked before it is believed, so it may be of any age, and of another table.
+/// A lookup hint: where an object was last found. It is verified before use, so it may be stale, or come from another
+/// table.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Hint {
     index: usize,
@@ -520,7 +526,7 @@ pub struct Hint {
 #[derive(Debug)]
 pub struct Opened<'a> {
     object: &'a mut Object,
-    /// Whether it had an expiry, in debug builds.
+    /// Whether the object had an expiry when it was opened; recorded only in debug builds.
     expires: bool,
 }
 

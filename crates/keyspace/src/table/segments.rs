@@ -1,8 +1,8 @@
 //! The buckets' memory: a directory of segments, so that a table grows and shrinks at its end, without ever
 //! being copied as a whole.
 //!
-//! A segment is 64 KiB, which costs about ten microseconds to get and to touch. Until the first one is full it grows by doubling, so
-//! that a table of a few keys (cluster mode has one table a slot) takes a few cache lines.
+//! A segment is 64 KiB, which costs about ten microseconds to allocate and touch. Until the first one is full it grows
+//! by doubling, so that a table of a few keys (cluster mode has one table per slot) takes a few cache lines.
 //!
 //! Invariants: buckets below `len` are initialised; buckets from `len` up to the capacity have a control word of zero or all
 //! zeros, which is an empty bucket. All segments but the first have [`SEGMENT_BUCKETS`] buckets; so has the first
@@ -17,12 +17,12 @@ use smallvec::SmallVec;
 
 use super::bucket::Bucket;
 
-/// Buckets of a full segment: 64 KiB of them.
+/// The number of buckets in a full segment, which is 64 KiB.
 pub(super) const SEGMENT_BUCKETS: usize = 1024;
 
 /// A sequence of buckets that grows and shrinks at its end.
 pub(super) struct Segments {
-    /// The only segment of a small table stands in place, which spares its lookups a miss of the cache.
+    /// The pointer to a small table's only segment is stored inline, which saves its lookups a cache miss.
     directory: SmallVec<[NonNull<Bucket>; 1]>,
     first_capacity: usize,
     len: usize,
@@ -33,7 +33,7 @@ impl Segments {
         Segments { directory: SmallVec::new(), first_capacity: 0, len: 0 }
     }
 
-    /// Buckets in use.
+    /// The number of buckets in use.
     #[inline]
     pub fn len(&self) -> usize {
         self.len
@@ -67,11 +67,11 @@ impl Segments {
         self.len += 1;
     }
 
-    /// Gives up the last bucket, which must be empty. A small table gives memory back once three quarters of it are
-    /// unused, so that it does not at once need it again.
+    /// Removes the last bucket, which must be empty. A small table frees memory only once three quarters of it are
+    /// unused, so that it does not need it again at once.
     pub fn pop(&mut self) {
         assert!(self.len > 0, "there is a bucket to give up");
-        // SAFETY: the bucket is in use until the next line; nobody else refers to it.
+        // SAFETY: the bucket is in use until the next line; nothing else refers to it.
         debug_assert_eq!(unsafe { self.get(self.len - 1).as_ref() }.occupied().len(), 0);
         self.len -= 1;
         if self.len >= SEGMENT_BUCKETS {
@@ -92,7 +92,8 @@ impl Segments {
         if capacity > 0 {
             let new = new_segment(capacity);
             if let Some(old) = old {
-                // SAFETY: `len` buckets lie within both, which do not overlap; the old ones are not used again.
+                // SAFETY: `len` buckets lie within both segments, which do not overlap; the old buckets are not used
+                // again.
                 unsafe { ptr::copy_nonoverlapping(old.as_ptr(), new.as_ptr(), self.len) };
             }
             self.directory.push(new);
@@ -131,6 +132,6 @@ fn new_segment(capacity: usize) -> NonNull<Bucket> {
 /// # Safety
 /// `segment` must be from [`new_segment`] with this capacity, and not be used again.
 unsafe fn free_segment(segment: NonNull<Bucket>, capacity: usize) {
-    // SAFETY: the caller vouches that it was allocated with this layout.
+    // SAFETY: the caller guarantees that the segment was allocated with this layout.
     unsafe { dealloc(segment.as_ptr().cast(), segment_layout(capacity)) }
 }

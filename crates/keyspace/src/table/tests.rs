@@ -35,8 +35,8 @@ fn filled(keys: std::ops::Range<u32>) -> Table {
     table
 }
 
-/// Everything that must hold between operations: each object is where its hash says, chains are packed, and the
-/// counts count.
+/// Checks the invariants between operations: each object is where its hash says, chains are packed, and the counts are
+/// right.
 fn check(table: &Table) {
     let (mut len, mut expiring, mut children) = (0, 0, 0);
     for index in 0..table.segments.len() {
@@ -152,7 +152,7 @@ fn string(object: &Object) -> Vec<u8> {
     }
 }
 
-/// The table and the model hold the same.
+/// Checks that the table and the model have the same contents.
 fn compare(table: &Table, model: &Model) {
     check(table);
     assert_eq!(table.len(), model.len());
@@ -220,7 +220,8 @@ proptest! {
     ) {
         let (mut table, mut model) = (table(), Model::new());
         apply(&mut table, &mut model, &Op::InsertMany(0, first));
-        // What a cut must contain: each key present now, once, whether it is walked to or leaves before.
+        // A snapshot must contain each key that is present now exactly once, whether the walk reaches it or it is
+        // removed before.
         let mut due: BTreeSet<Vec<u8>> = model.keys().map(|&k| key(k)).collect();
         let mut from = Some(0u64);
         let mut ops = ops.into_iter();
@@ -242,7 +243,7 @@ proptest! {
                 }
             }
             let Some(cursor) = from else { break };
-            // Keys in front of the cursor may go; those behind it were walked.
+            // Keys ahead of the cursor may be removed; those behind it were already walked.
             let before: BTreeSet<u32> = model.keys().copied().collect();
             apply(&mut table, &mut model, &op);
             for k in before.into_iter().filter(|k| !model.contains_key(k)).map(key) {
@@ -386,7 +387,7 @@ proptest! {
                 1 => (n..n + 10).for_each(|n| drop(remove(&mut table, n))),
                 _ => {}
             }
-            // The second look follows the hint that the first has left.
+            // The second lookup uses the hint that the first has left.
             for key in [key(n / 20), key(n), key(n)] {
                 let expected = table.find(table.hash(&key), &key).map(std::ptr::from_ref);
                 prop_assert_eq!(table.open_again(&mut hint, &key).map(|object| std::ptr::from_ref(&*object)), expected);

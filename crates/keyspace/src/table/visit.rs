@@ -14,7 +14,7 @@ use super::bucket::{Bucket, Place, SlotSet};
 use super::{ObjectMut, Table};
 use crate::object::Object;
 
-/// How often [`Table::random`] may meet an empty bucket before it looks for a full one systematically.
+/// The number of empty buckets that [`Table::random`] may hit before it searches for a non-empty one systematically.
 const RANDOM_TRIES: usize = 64;
 
 /// The bucket that a position lies in, and the bucket's whole range of positions.
@@ -24,23 +24,23 @@ struct Range {
     last: u64,
 }
 
-/// Figures of a table's shape, for DEBUG HTSTATS.
+/// Statistics on a table's shape, for DEBUG HTSTATS.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Objects.
+    /// The number of objects.
     pub len: usize,
-    /// Objects with an expiry.
+    /// The number of objects with an expiry.
     pub expiring: usize,
-    /// Buckets that hashes choose directly.
+    /// The number of top-level buckets, which hashes select directly.
     pub buckets: usize,
-    /// Buckets behind full ones.
+    /// The number of child buckets, chained to full ones.
     pub children: usize,
-    /// Of the buckets that hashes choose, how many have n objects in their chains, at n.
+    /// A histogram: index n has the number of top-level buckets with n objects in their chains.
     pub objects_per_bucket: Vec<usize>,
 }
 
 impl Stats {
-    /// Takes in the figures of another table.
+    /// Adds the statistics of another table.
     pub fn add(&mut self, other: &Stats) {
         self.len += other.len;
         self.expiring += other.expiring;
@@ -53,7 +53,7 @@ impl Stats {
 }
 
 impl Table {
-    /// An object's place in scan order, from its key's hash.
+    /// An object's position in scan order, from its key's hash.
     #[inline]
     pub const fn position(hash: u64) -> u64 {
         hash.reverse_bits()
@@ -61,8 +61,8 @@ impl Table {
 
     /// Hands one bucket's objects to `f`, and gives the cursor for the next call; 0 starts, and 0 is the end.
     ///
-    /// Whatever is in the table from the first call to the last is handed out, some of it perhaps more than
-    /// once, as SCAN promises. Any number is a valid cursor.
+    /// Every object that is in the table from the first call to the last is returned, some perhaps more than once, as
+    /// SCAN promises. Any number is a valid cursor.
     pub fn scan(&self, cursor: u64, f: impl FnMut(&Object)) -> u64 {
         if self.segments.len() == 0 {
             return 0;
@@ -92,7 +92,7 @@ impl Table {
 
     fn visit(&self, index: usize, choose: impl Fn(&Bucket) -> SlotSet, mut f: impl FnMut(&Object)) {
         step();
-        // SAFETY: `self` is borrowed, and the places are occupied.
+        // SAFETY: `self` is borrowed, and the chosen slots are occupied.
         unsafe {
             for Place { bucket, slot } in self.chain(index).places(choose) {
                 f(bucket.as_ref().object(slot));
@@ -112,7 +112,7 @@ impl Table {
         let range = self.range_at(from);
         self.prefetch_chain(range.index);
         super::prefetch(self.head(range.last.wrapping_add(1).reverse_bits()).as_ptr());
-        // SAFETY: the places are occupied; `self` is borrowed exclusively, and the iterator holds no reference into a
+        // SAFETY: the slots are occupied; `self` is borrowed exclusively, and the iterator holds no reference into a
         // bucket between its steps. `f` cannot reach the table, so the chain stays as it is.
         unsafe {
             for place @ Place { bucket, slot } in self.chain(range.index).places(Bucket::occupied) {
@@ -148,7 +148,7 @@ impl Table {
     }
 
     fn random_in(&self, range: &Range, rng: &mut impl RngCore) -> Option<&Object> {
-        // SAFETY: `self` is borrowed, which the result extends, and the place is occupied.
+        // SAFETY: `self` is borrowed, which the result extends, and the slot is occupied.
         unsafe {
             let places = || self.chain(range.index).places(Bucket::occupied);
             let count = places().count();
@@ -160,7 +160,7 @@ impl Table {
         }
     }
 
-    /// Figures of the table's shape. Visits every bucket.
+    /// Statistics on the table's shape. Visits every bucket.
     pub fn stats(&self) -> Stats {
         let mut stats = Stats {
             len: self.len,

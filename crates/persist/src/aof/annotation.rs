@@ -1,30 +1,31 @@
 //! Annotations: lines between the commands that begin with `#`, and that change no data.
 //!
-//! Redis writes `#TS:<Unix time>` if `aof-timestamp-enabled` is set, and skips all others. Redoubt also notes where in the
-//! replication history the commands stand, so that a node that was restarted with this file can go on with a partial
-//! synchronisation. [`History`] follows that place.
+//! Redis writes `#TS:<Unix time>` if `aof-timestamp-enabled` is set, and skips all others. Redoubt also notes the
+//! commands' position in the replication history, so that a node that was restarted with this file can continue with a
+//! partial synchronisation. [`History`] tracks that position.
 
 use redoubt_replication::lineage::{REPLID_LEN, ReplId};
 
-/// A line that is no command.
+/// A line of the AOF that is not a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Annotation {
     /// The commands that follow were written at this Unix time, in seconds.
     Time(i64),
-    /// What stands before is the dataset at this offset of that history. `None`: nobody can continue from here.
+    /// The commands so far produce the dataset at this offset of this replication history. `None`: no partial sync is
+    /// possible from here.
     Place(Option<(ReplId, u64)>),
-    /// Something of another program.
+    /// An annotation written by another program.
     Unknown,
 }
 
 impl Annotation {
-    /// Reads a line, with or without its end.
+    /// Parses a line, with or without its line break.
     pub fn parse(line: &[u8]) -> Annotation {
         let line = line.trim_ascii_end();
         if let Some(seconds) = line.strip_prefix(b"#TS:") {
             number(seconds).map_or(Annotation::Unknown, Annotation::Time)
         } else if let Some(place) = line.strip_prefix(b"#REPL:") {
-            // What cannot be understood must not let anybody continue at a wrong place.
+            // An unreadable position becomes "unknown", so that no partial sync continues from a wrong offset.
             Annotation::Place(parse_place(place))
         } else {
             Annotation::Unknown
@@ -41,21 +42,21 @@ fn number<T: std::str::FromStr>(digits: &[u8]) -> Option<T> {
     std::str::from_utf8(digits).ok()?.parse().ok()
 }
 
-/// A place in a replication history.
+/// A position in a replication history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// The history's name.
+    /// The history's replication id.
     pub replid: ReplId,
-    /// The offset in it.
+    /// The offset in that history.
     pub offset: u64,
-    /// The database that is selected there.
+    /// The database that is selected at that offset.
     pub db: u32,
 }
 
-/// The place in the replication history that a reader of the file has reached.
+/// The position in the replication history that a reader of the file has reached.
 ///
-/// It moves with each byte of a command. Where that would be wrong the writer notes that no place is known, and later the
-/// next one:
+/// The position advances with each byte of a command. Where that would be wrong, the writer notes that the position is
+/// unknown, and later notes the next one:
 ///
 /// ```text
 /// #REPL:<id> 100            offset 100
@@ -65,23 +66,24 @@ pub struct Place {
 /// #REPL:<id> 141            a PING of 14 bytes went to replicas alone
 /// ```
 ///
-/// Another program may go on with the file, without notes. It begins with a SELECT, as Redis does after each start. So no place
-/// is known after a SELECT of the database that is selected already; where the stream itself has one, the next note follows it.
+/// Another program may append to the file without annotations. It begins with a SELECT, as Redis does after each start.
+/// So the position is unknown after a SELECT of the database that is already selected; where the stream itself has such
+/// a SELECT, an annotation follows it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct History {
     place: Option<(ReplId, u64)>,
-    /// The database that the stream has selected, as far as it has.
+    /// The database that the stream has selected, if any.
     db: Option<u32>,
-    /// The last command, if it was a SELECT and no place was known.
+    /// The database of the last command, if that was a SELECT and the position was unknown.
     selected: Option<u32>,
-    /// A SELECT has made the place unknown. If a note follows, the commands before it were the stream's.
+    /// A SELECT has made the position unknown. If an annotation follows, the commands before it were the stream's.
     doubts: bool,
 }
 
 impl History {
-    /// What comes before the file is at this place.
+    /// The history of a file whose preceding data end at this position.
     pub(super) fn after(place: Option<Place>) -> History {
-        // Whoever adds commands notes a place first.
+        // A writer that appends commands annotates their position first.
         let mut history = History::default();
         if let Some(Place { replid, offset, db }) = place {
             history.annotate(Annotation::Place(Some((replid, offset))));
@@ -90,7 +92,7 @@ impl History {
         history
     }
 
-    /// The place, if one is known.
+    /// The current position, if it is known.
     pub(super) fn place(&self) -> Option<Place> {
         let (replid, offset) = self.place?;
         Some(Place { replid, offset, db: self.db.unwrap_or(0) })
@@ -100,12 +102,12 @@ impl History {
         if let Annotation::Place(place) = annotation {
             self.place = place;
             self.doubts = false;
-            // A SELECT that leads back to the stream is for the file alone.
+            // A SELECT just before the annotation exists only in the file, and restores the stream's database.
             self.db = self.selected.take().or(self.db);
         }
     }
 
-    /// A command of `bytes` follows, which selects a database or not.
+    /// Advances over a command of `bytes` bytes; `selects` is its database if it is a SELECT.
     pub(super) fn command(&mut self, bytes: u64, selects: Option<u32>) {
         match &mut self.place {
             Some(_) if selects.is_some() && (selects == self.db || self.db.is_none()) => {

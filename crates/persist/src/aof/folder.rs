@@ -14,7 +14,7 @@ use super::manifest::{BaseFormat, Manifest, ManifestError, Part, manifest_name};
 use super::strays::{self, Kind, Stray};
 use crate::rdb::{is_being_written, temporary_name};
 
-/// A manifest larger than this is none: it has a line of some 60 bytes for each file.
+/// The maximum size of a manifest. A real one has only a line of some 60 bytes for each file.
 const MANIFEST_MAX_BYTES: u64 = 16 << 20;
 
 /// The folder, and the manifest that is in force.
@@ -26,25 +26,25 @@ pub struct Folder {
     manifest: Manifest,
 }
 
-/// What is wrong with the folder or its manifest.
+/// An error in the AOF folder or its manifest.
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
-    /// The operating system refused.
+    /// A file operation failed.
     #[error("{doing} {}: {source}", path.display())]
     Io {
         /// What was attempted, as the start of a sentence.
         doing: &'static str,
-        /// On which file.
+        /// The file on which the operation failed.
         path: PathBuf,
-        /// Why it failed.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The manifest cannot be understood.
+    /// The manifest cannot be parsed.
     #[error("{error}, in {0}; redoubt-node check-aof --fix {0} rebuilds it from the files beside it", path.display())]
     Manifest {
-        /// Where it is.
+        /// The manifest's path.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The parse error.
         error: ManifestError,
     },
     /// There are files with data that no manifest names.
@@ -53,7 +53,7 @@ pub enum FolderError {
         path.display(), files.join(", ")
     )]
     Missed {
-        /// Where the manifest is, or would be.
+        /// The path at which the manifest is, or would be.
         path: PathBuf,
         /// The names of the files.
         files: Vec<String>,
@@ -70,7 +70,7 @@ impl Folder {
     /// no files; nothing is created.
     ///
     /// # Errors
-    /// The manifest is there and cannot be read or understood.
+    /// The manifest exists, but cannot be read or parsed.
     pub fn open(path: PathBuf, stem: String) -> Result<Folder, FolderError> {
         let file = path.join(manifest_name(&stem));
         let manifest = match read_bounded(&file) {
@@ -104,7 +104,7 @@ impl Folder {
         files
     }
 
-    /// Those among them that have something in them, and that the manifest does not name.
+    /// The non-empty files that are named as parts, but that the manifest does not list.
     pub fn strays(&self) -> Vec<Stray> {
         let next = read_bounded(&self.temporary_path()).ok();
         let next = next.and_then(|text| Manifest::parse(&self.stem, &text).ok());
@@ -117,17 +117,17 @@ impl Folder {
         files.map(stray).collect()
     }
 
-    /// Makes sure that the manifest names all files that may belong to the dataset.
+    /// Checks that the manifest names all files that may belong to the dataset.
     ///
     /// # Errors
-    /// It does not, or there is none although there are such files.
+    /// The manifest does not name all such files, or there are such files but no manifest.
     pub fn check_complete(&self) -> Result<(), FolderError> {
         let files = strays::missed(&self.manifest, &self.strays());
         if files.is_empty() { Ok(()) } else { Err(FolderError::Missed { path: self.manifest_path(), files }) }
     }
 
-    /// Says on disk that `manifest` is to come into force. To be called before a file with data gets a name that only this manifest
-    /// has: after a crash such a file would look like one whose manifest was lost.
+    /// Records on disk that `manifest` is about to take effect. Call this before a file with data gets a name that only
+    /// this manifest has: otherwise, after a crash, that file would look like one whose manifest was lost.
     ///
     /// # Errors
     /// The folder cannot be written.
@@ -141,25 +141,25 @@ impl Folder {
         &self.manifest
     }
 
-    /// Where the folder is.
+    /// The folder's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Where the manifest is.
+    /// The manifest's path.
     pub fn manifest_path(&self) -> PathBuf {
         self.path.join(manifest_name(&self.stem))
     }
 
-    /// Where a file of the folder is.
+    /// The path of a file in the folder.
     pub fn path_of(&self, part: &Part) -> PathBuf {
         self.path.join(&part.name)
     }
 
-    /// Makes the folder, if it is not there.
+    /// Creates the folder, if it does not exist.
     ///
     /// # Errors
-    /// It cannot be made, or something else has its name.
+    /// The folder cannot be created, or something else has its name.
     pub fn create(&self) -> Result<(), FolderError> {
         match fs::create_dir(&self.path) {
             Ok(()) => sync_folder(self.path.parent().unwrap_or(Path::new("."))),
@@ -169,8 +169,8 @@ impl Folder {
         .map_err(failed("Can't open or create append-only dir", &self.path))
     }
 
-    /// Opens a file to add to its end, and makes it if it is not there. It stays locked for as long as it is open, so that no
-    /// second node takes the same folder for its own.
+    /// Opens a file for appending, and creates it if necessary. It stays locked while it is open, so that no second
+    /// node uses the same folder.
     ///
     /// # Errors
     /// The file cannot be opened, or another process has it open.
@@ -180,8 +180,8 @@ impl Folder {
         file.and_then(lock).map_err(failed("Can't open the append-only file", &path))
     }
 
-    /// Makes a snapshot the base of an append-only file that has no files yet: of a node that had snapshots alone
-    /// before. The snapshot stays where it is as well.
+    /// Makes a snapshot the base of an append-only file that has no files yet, for a node that only had snapshots
+    /// before. The snapshot also stays where it is.
     ///
     /// # Errors
     /// The files cannot be changed.
@@ -191,7 +191,7 @@ impl Folder {
         if let Some(part) = manifest.base() {
             let (path, temporary) = (self.path_of(part), self.path.join(temporary_name()));
             self.announce(&manifest)?;
-            // A copy, not a link: people copy backups over the snapshot.
+            // Copy the snapshot instead of linking it: people copy backups over the snapshot.
             fs::copy(snapshot, &temporary)
                 .and_then(|_| File::open(&temporary)?.sync_all())
                 .and_then(|()| fs::rename(&temporary, &path))
@@ -210,12 +210,13 @@ impl Folder {
     pub fn replace(&mut self, manifest: Manifest) -> Result<(), FolderError> {
         self.create()?;
         if let Err(error) = self.write(&manifest) {
-            // It may be in place already, and only the folder not synced. What fails here as well has failed before.
+            // Restore the old manifest: the new one may already be in place, with only the folder not synced. An error
+            // here only repeats the first one.
             let _ = match self.manifest.is_empty() {
                 true => fs::remove_file(self.path.join(manifest_name(&self.stem))).map_err(drop),
                 false => self.write(&self.manifest).map_err(drop),
             };
-            // Its files stay where they are, and have never been in force.
+            // Announce the failed manifest again: its files remain, and were never in force.
             let _ = self.announce(&manifest);
             return Err(error);
         }
@@ -224,8 +225,8 @@ impl Folder {
         Ok(())
     }
 
-    /// Deletes the files that are history, and then takes them out of the manifest. What cannot be deleted stays in it,
-    /// for the next time.
+    /// Deletes the history files (those replaced by a rewrite), and then removes them from the manifest. A file that
+    /// cannot be deleted stays listed for the next time.
     pub fn delete_history(&mut self) {
         if self.manifest.history().is_empty() {
             return;
@@ -234,7 +235,7 @@ impl Folder {
         for part in self.manifest.history() {
             let path = self.path_of(part);
             notice!("Removing the history file {} in the background", part.name.display());
-            // The file's space is freed when it is closed, which takes a while if it is large.
+            // Keep the file open: its space is freed on close, which takes a while if it is large.
             open.extend(File::open(&path).ok());
             match fs::remove_file(&path) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -244,7 +245,7 @@ impl Folder {
                 _ => {}
             }
         }
-        // Without a thread they are closed here.
+        // If no thread can be started, the files are closed here.
         let _ = std::thread::Builder::new().name("aof-delete".into()).spawn(move || drop(open));
         let rest = self.manifest.without_history();
         match self.write(&rest) {
@@ -298,7 +299,7 @@ impl Folder {
         OpenOptions::new()
             .write(true)
             .create(true)
-            // Emptied first, it would for a moment not say what was announced.
+            // Do not truncate first: the file would briefly lose the announced manifest.
             .truncate(false)
             .open(&temporary)
             .and_then(|mut file| {
@@ -323,7 +324,7 @@ impl Folder {
 /// Locks a file for this process.
 ///
 /// # Errors
-/// Another one has locked it.
+/// Another process has locked the file.
 pub fn lock(file: File) -> io::Result<File> {
     match is_being_written(&file) {
         false => Ok(file),
@@ -361,7 +362,7 @@ mod tests {
         names
     }
 
-    /// Makes the last increment, as the writer does before the manifest names it.
+    /// Installs a manifest after creating its files, as the writer creates an increment before the manifest names it.
     fn put(folder: &mut Folder, manifest: Manifest) {
         folder.create().unwrap();
         for part in manifest.parts() {
@@ -396,7 +397,7 @@ mod tests {
         let mut folder = open(dir.path()).unwrap();
         let first = folder.manifest().with_new_increment();
         put(&mut folder, first.clone());
-        // A folder in the place of the temporary file.
+        // Block the temporary file's path with a directory.
         fs::create_dir(folder.path().join("temp-appendonly.aof.manifest")).unwrap();
         let error = folder.replace(first.with_new_increment()).unwrap_err().to_string();
         assert!(error.contains("temp-appendonly.aof.manifest"), "{error}");
@@ -411,7 +412,7 @@ mod tests {
         let mut folder = open(dir.path()).unwrap();
         assert!(!folder.take_over_single_file().unwrap());
         fs::write(&old, "old").unwrap();
-        // A crash between the manifest and the move.
+        // Simulate a crash between writing the manifest and moving the file.
         folder.create().unwrap();
         folder.write(&Manifest::of_single_file("appendonly.aof")).unwrap();
         let mut folder = open(dir.path()).unwrap();
@@ -420,7 +421,7 @@ mod tests {
         let base = folder.manifest().base().unwrap();
         assert_eq!(fs::read(folder.path_of(base)).unwrap(), b"old");
         assert_eq!(folder.manifest().text(), "file appendonly.aof seq 1 type b\n");
-        // One that is put there later is not ours to touch.
+        // A single-file AOF that appears later must be left alone.
         fs::write(&old, "another").unwrap();
         assert!(!folder.take_over_single_file().unwrap());
         assert!(old.exists());
@@ -431,7 +432,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let dump = dir.path().join("dump.rdb");
         fs::write(&dump, "REDIS").unwrap();
-        // What an interrupted try has left.
+        // Leftovers of an interrupted attempt.
         fs::create_dir(dir.path().join("appendonlydir")).unwrap();
         fs::write(dir.path().join("appendonlydir/appendonly.aof.1.base.rdb"), "half").unwrap();
         let mut folder = open(dir.path()).unwrap();

@@ -23,16 +23,16 @@ use redoubt_wire::quoting::{quote, split};
 /// Longest line of a manifest in bytes, as in Redis.
 const LINE_MAX: usize = 1024;
 
-/// One of the files.
+/// A file that the manifest lists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// Its name within the folder.
+    /// The file's name within the folder.
     pub name: OsString,
-    /// Its number among the files of its kind. They count from 1.
+    /// The file's sequence number among the files of its kind, counted from 1.
     pub seq: u64,
 }
 
-/// What a base file holds.
+/// The format of a base file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BaseFormat {
     /// An RDB (`aof-use-rdb-preamble yes`).
@@ -41,10 +41,10 @@ pub enum BaseFormat {
     Commands,
 }
 
-/// The files of an append-only file.
+/// The list of files that make up an append-only file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Manifest {
-    /// What the names of new files begin with (`appendfilename`).
+    /// The prefix of new files' names (`appendfilename`).
     stem: String,
     base: Option<Part>,
     increments: Vec<Part>,
@@ -57,17 +57,17 @@ pub struct Manifest {
 /// Why a manifest cannot be read. The texts are Redis's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ManifestError {
-    /// It has no line.
+    /// The manifest has no lines.
     #[error("Found an empty AOF manifest")]
     Empty,
-    /// One line is wrong.
+    /// A line is invalid.
     #[error("{what} (line {number} of the manifest: '{}')", .line.escape_ascii())]
     Line {
-        /// What is wrong with it.
+        /// The problem with the line.
         what: &'static str,
-        /// Its number, counted from 1.
+        /// The line's number, counted from 1.
         number: usize,
-        /// The line.
+        /// The line's contents.
         line: Vec<u8>,
     },
 }
@@ -75,7 +75,7 @@ pub enum ManifestError {
 const BAD_FORMAT: &str = "Invalid AOF manifest file format";
 
 impl Manifest {
-    /// No files yet. The names of new ones will begin with `stem`.
+    /// An empty manifest. The names of new files will begin with `stem`.
     pub fn new(stem: &str) -> Manifest {
         Manifest {
             stem: stem.into(),
@@ -90,7 +90,8 @@ impl Manifest {
     /// Reads the text of a manifest.
     ///
     /// # Errors
-    /// The first line that Redis would refuse as well. But what editors make of it is taken: their encodings, and blank lines at either end.
+    /// The first line that Redis would refuse as well. Changes that editors make are tolerated: their encodings, and
+    /// blank lines at either end.
     pub fn parse(stem: &str, text: &[u8]) -> Result<Manifest, ManifestError> {
         let text = decoded(text);
         if text.trim_ascii().is_empty() {
@@ -100,7 +101,7 @@ impl Manifest {
         let lines: Vec<&[u8]> = text.split(|&byte| byte == b'\n').collect();
         let is_comment = |line: &[u8]| line.trim_ascii_start().starts_with(b"#");
         let names_file = |line: &&[u8]| !is_comment(line) && !line.trim_ascii().is_empty();
-        // A blank line between two others may stand where a file was named.
+        // Blank lines are allowed only at either end: one in between may be where a file was listed.
         let first = lines.iter().position(names_file).unwrap_or(0);
         let end = lines.iter().rposition(names_file).map_or(0, |last| last + 1);
         for (index, &line) in lines.iter().enumerate().take(end).skip(first) {
@@ -181,7 +182,7 @@ impl Manifest {
         self.base.is_none() && self.increments.is_empty()
     }
 
-    /// The dataset that the increments change.
+    /// The base file: the dataset that the increments change.
     pub fn base(&self) -> Option<&Part> {
         self.base.as_ref()
     }
@@ -196,12 +197,12 @@ impl Manifest {
         &self.history
     }
 
-    /// What is read at the start, in this order: the base, then the increments.
+    /// The files that are read at startup, in order: the base, then the increments.
     pub fn parts(&self) -> impl Iterator<Item = &Part> {
         self.base.iter().chain(&self.increments)
     }
 
-    /// The same files and a new increment behind them, which is `increments().last()`.
+    /// This manifest with a new increment appended, which is `increments().last()`.
     #[must_use]
     pub fn with_new_increment(&self) -> Manifest {
         let mut new = self.clone();
@@ -211,8 +212,8 @@ impl Manifest {
         new
     }
 
-    /// A new base, and behind it the last `following` increments, whose commands it does not contain. All other
-    /// files become history.
+    /// A manifest with a new base, followed by the last `following` increments, whose commands the base does not
+    /// contain. All other files become history.
     #[must_use]
     pub fn with_new_base(&self, format: BaseFormat, following: usize) -> Manifest {
         let mut new = self.clone();
@@ -230,24 +231,24 @@ impl Manifest {
         new
     }
 
-    /// `name` as the base and nothing else: how the single file of Redis before version 7 is taken over.
+    /// A manifest with `stem` as the base and nothing else, used to adopt the single file of Redis before version 7.
     pub(super) fn of_single_file(stem: &str) -> Manifest {
         Manifest::of_parts(stem, Some(Part { name: stem.into(), seq: 1 }), Vec::new())
     }
 
-    /// These files, the increments in the order of their numbers.
+    /// A manifest of these files. The increments are in the order of their numbers.
     pub fn of_parts(stem: &str, base: Option<Part>, increments: Vec<Part>) -> Manifest {
         let last_base = base.as_ref().map_or(0, |part| part.seq);
         let last_increment = increments.last().map_or(0, |part| part.seq);
         Manifest { base, increments, last_base, last_increment, ..Manifest::new(stem) }
     }
 
-    /// Whether it has a line for the file, be it as history.
+    /// Whether the manifest lists the file, even as history.
     pub fn names(&self, name: &OsStr) -> bool {
         self.parts().chain(&self.history).any(|part| part.name == name)
     }
 
-    /// The same without the history, whose files have been deleted.
+    /// This manifest without its history entries, whose files have been deleted.
     pub(super) fn without_history(&self) -> Manifest {
         Manifest { history: Vec::new(), ..self.clone() }
     }
@@ -363,7 +364,7 @@ mod tests {
         #[test]
         fn any_text_is_read_or_refused(text in "([a-z# \"\\\\./]|file |seq |type |b|i|h|[0-9]|\n){0,80}") {
             if let Ok(manifest) = parse(&text) {
-                // What was read is written such that it reads as the same.
+                // A parsed manifest must be written so that it parses to the same again.
                 let again = manifest.text();
                 if !again.is_empty() {
                     prop_assert_eq!(parse(&again).unwrap(), manifest);

@@ -1,6 +1,6 @@
 //! The append-only file: the commands that changed the dataset, in the order in which they did.
 //!
-//! Since Redis 7 it is no single file but several, in a folder of their own (`appenddirname`):
+//! Since Redis 7 it is not a single file but several, in a folder of their own (`appenddirname`):
 //!
 //! ```text
 //! appendonlydir/appendonly.aof.2.base.rdb    the dataset at the last rewrite

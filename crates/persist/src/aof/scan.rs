@@ -1,4 +1,4 @@
-//! Reads commands back: bytes in, commands and annotations out, and the place up to which the file is whole.
+//! Reads commands back: bytes in, commands and annotations out, and the offset up to which the file is intact.
 //!
 //! The scanner does no I/O. It holds the bytes of the record that it is in, and no more than were fed to it, whatever lengths
 //! the file claims:
@@ -26,13 +26,13 @@ use smallvec::SmallVec;
 
 use super::annotation::{Annotation, History, Place};
 
-/// How much is read at a time.
+/// The number of bytes read at a time.
 const CHUNK_BYTES: u64 = 256 * 1024;
 /// Longest annotation in bytes, as in Redis.
 const ANNOTATION_MAX: usize = 1024;
 /// Longest argument that is accepted whatever the directives say: the default of `proto-max-bulk-len`.
 pub const ARGUMENT_MAX: u64 = 512 << 20;
-/// Places of arguments that are kept from one command to the next.
+/// The number of argument spans whose memory is kept from one command to the next.
 const KEPT_SPANS: usize = 4096;
 
 /// The arguments of a command, its name first.
@@ -53,39 +53,39 @@ pub enum Step {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("offset {offset}: {what}")]
 pub struct Damage {
-    /// Where they are in the file.
+    /// The offset of the damaged bytes in the file.
     pub offset: u64,
-    /// What is wrong with them, in the words of redis-check-aof where it has some.
+    /// A description of the damage, in redis-check-aof's words where it has some.
     pub what: String,
 }
 
 /// How a file ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// With a whole unit.
+    /// The file ends after a complete command or transaction.
     Whole,
-    /// In the midst of a command.
+    /// The file ends in the middle of a command.
     InCommand,
-    /// In the midst of a transaction, but between two of its commands.
+    /// The file ends in the middle of a transaction, between two of its commands.
     InTransaction,
-    /// In the midst of a command that has swallowed others: its length is wrong, and what stands behind it may be good.
+    /// The file ends in a command that has swallowed others: its length is wrong, and the data after it may be good.
     Damaged(Damage),
 }
 
 /// The state of reading a file.
 #[derive(Debug)]
 pub struct Scanner {
-    /// From the current record on.
+    /// The buffered bytes, from the current record on.
     buf: Vec<u8>,
-    /// The place in the file of the first byte of `buf`.
+    /// The file offset of the first byte of `buf`.
     base: u64,
     /// Where in `buf` the current record begins.
     start: usize,
-    /// How much of it is understood.
+    /// How far the current record has been parsed.
     pos: usize,
-    /// The arguments understood so far, counted from `start`.
+    /// The arguments parsed so far, as offsets from `start`.
     spans: Vec<Span>,
-    /// Arguments that are still to come.
+    /// The number of arguments that are still to come.
     missing: u64,
     /// The last call has completed the record.
     complete: bool,
@@ -115,7 +115,7 @@ impl Scanner {
         }
     }
 
-    /// What comes before the file is at this place of a replication history.
+    /// Sets the position in a replication history at which the data before this file end.
     #[must_use]
     pub fn after(mut self, place: Option<Place>) -> Scanner {
         self.history = History::after(place);
@@ -129,16 +129,16 @@ impl Scanner {
         self.buf.extend_from_slice(bytes);
     }
 
-    /// Adds the next bytes of `source`. Returns how many there were: none at its end.
+    /// Adds the next bytes of `source`. Returns their number, which is 0 at its end.
     ///
     /// # Errors
-    /// The source's.
+    /// Any error from reading `source`.
     pub fn read_from(&mut self, source: &mut impl Read) -> io::Result<usize> {
         self.make_room();
         source.by_ref().take(CHUNK_BYTES).read_to_end(&mut self.buf)
     }
 
-    /// Drops the records that are done with.
+    /// Drops the records that are already processed.
     fn make_room(&mut self) {
         self.finish_record();
         self.buf.drain(..self.start);
@@ -158,17 +158,17 @@ impl Scanner {
         }
     }
 
-    /// The place of the record that the last call has returned, or of the one that is not complete.
+    /// The file offset of the record that the last call returned, or of the incomplete one.
     pub fn offset(&self) -> u64 {
         self.base + self.start as u64
     }
 
-    /// The place of the record that the next call will look at.
+    /// The file offset of the record that the next call will read.
     pub fn offset_of_next(&self) -> u64 {
         self.offset() + if self.complete { self.pos as u64 } else { 0 }
     }
 
-    /// Up to where the file consists of whole units.
+    /// The offset up to which the file consists of complete commands and transactions.
     pub fn whole(&self) -> u64 {
         self.whole
     }
@@ -178,16 +178,15 @@ impl Scanner {
         self.in_transaction
     }
 
-    /// The place in the replication history that belongs to [`Scanner::whole`], if the file tells of one.
+    /// The position in the replication history that corresponds to [`Scanner::whole`], if the file records one.
     pub fn place(&self) -> Option<Place> {
         self.history_of_whole.place()
     }
 
-    /// The next record of what was fed.
+    /// Parses the next record from the bytes fed so far.
     ///
     /// # Errors
-    /// The first thing that is wrong. The scanner is of no more use then, but for [`Scanner::whole`] and
-    /// [`Scanner::rest_is_blank`].
+    /// The first damage found. After that, only [`Scanner::whole`] and [`Scanner::rest_is_blank`] are usable.
     #[expect(clippy::should_implement_trait, reason = "unlike an iterator it can ask for more")]
     pub fn next(&mut self) -> Result<Step, Damage> {
         self.finish_record();
@@ -245,7 +244,7 @@ impl Scanner {
         Ok(Step::Annotation(annotation))
     }
 
-    /// All arguments are there.
+    /// Completes a command whose arguments have all been read.
     fn command(&mut self) -> Result<Step, Damage> {
         let record = &self.buf[self.start..];
         let name = self.spans[0].of(record);
@@ -283,7 +282,8 @@ impl Scanner {
         }
     }
 
-    /// The number on the line at `at`, which begins with `marker`, and the length of the line. `None` if it goes on.
+    /// The number on the line at `at`, which begins with `marker`, and the length of the line. `None` if the line is
+    /// incomplete.
     fn number(&self, at: usize, marker: u8) -> Result<Option<(u64, usize)>, Damage> {
         number(&self.buf[self.start + at..], marker).map_err(|(wrong, what)| self.damage(at + wrong, what))
     }
@@ -314,7 +314,7 @@ impl Scanner {
     /// `source`. A file system leaves them after a power cut where it had noted a file's length before its content.
     ///
     /// # Errors
-    /// The source's.
+    /// Any error from reading `source`.
     pub fn rest_is_blank(&self, offset: u64, source: &mut impl Read) -> io::Result<bool> {
         let blank = |bytes: &[u8]| bytes.iter().all(|&byte| byte == 0);
         let held = self.buf.get((offset - self.base) as usize..).unwrap_or_default();
@@ -332,8 +332,8 @@ impl Scanner {
     }
 }
 
-/// The number on a line that begins with `marker`, and the line's length. `None` if the line goes on beyond `line`; an
-/// error is the place of the wrong byte and what is wrong with it.
+/// The number on a line that begins with `marker`, and the line's length. `None` if the line continues beyond `line`;
+/// an error is the offset of the wrong byte and what is wrong with it.
 fn number(line: &[u8], marker: u8) -> Result<Option<(u64, usize)>, (usize, String)> {
     let Some(&first) = line.first() else { return Ok(None) };
     if first != marker {
@@ -359,8 +359,8 @@ fn number(line: &[u8], marker: u8) -> Result<Option<(u64, usize)>, (usize, Strin
     Ok(None)
 }
 
-/// Where a whole command stands in the bytes of another one that is not complete, with another behind it or nothing.
-/// Such bytes may be part of a value, but seldom are: in doubt nothing must be dropped.
+/// Finds a complete command inside the bytes of an incomplete one, followed by another command or by nothing. Such
+/// bytes may be part of a value, but seldom are: when in doubt, nothing must be dropped.
 fn find_command(record: &[u8]) -> Option<usize> {
     let mut candidates = memmem::find_iter(record, b"\r\n*").map(|at| at + 2);
     candidates.find(|&at| {

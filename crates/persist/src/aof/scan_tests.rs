@@ -1,4 +1,4 @@
-//! Tests of reading commands back: every place at which a file can be cut, and every kind of damage.
+//! Tests of reading commands back: every offset at which a file can be truncated, and every kind of damage.
 
 use proptest::prelude::*;
 use redoubt_replication::lineage::ReplId;
@@ -6,7 +6,7 @@ use redoubt_wire::resp::value::encode_command;
 
 use super::*;
 
-/// What is found in `bytes` that arrive in chunks of `size`: commands as text, how the file ends, and the scanner.
+/// Scans `bytes` in chunks of `size`. Returns the commands as text, how the file ends, and the scanner.
 fn scan(bytes: &[u8], size: usize) -> (Vec<String>, Result<Ending, Damage>, Scanner) {
     let mut scanner = Scanner::new(0, 0);
     let (mut found, mut chunks) = (Vec::new(), bytes.chunks(size.max(1)));

@@ -8,7 +8,7 @@ use std::ffi::{OsStr, OsString};
 
 use super::manifest::Manifest;
 
-/// What a file's name says that it is.
+/// The kind of an AOF part, judged by its file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// A base with this number.
@@ -18,7 +18,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Reads a name as the node and Redis make them of `stem`.
+    /// Parses a file name that Redoubt or Redis would derive from `stem`.
     pub fn of(stem: &str, name: &OsStr) -> Option<Kind> {
         let rest = name.to_str()?.strip_prefix(stem)?;
         if rest.is_empty() {
@@ -35,14 +35,14 @@ impl Kind {
     }
 }
 
-/// One such file. It is a regular one, and not empty.
+/// A regular, non-empty file that is named like an AOF part, but that the manifest does not list.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stray {
     /// The kind of file, judged by its name.
     pub kind: Kind,
-    /// Its name within the folder.
+    /// The file's name within the folder.
     pub name: OsString,
-    /// A manifest that has not come into force names it.
+    /// The file is listed in a manifest that has not come into force.
     pub is_announced: bool,
 }
 

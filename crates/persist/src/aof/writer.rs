@@ -1,9 +1,10 @@
 //! Writes the stream into an increment of the append-only file.
 //!
-//! An increment is a text of commands. Two things in it are not in the stream. A SELECT stands where the commands that follow
-//! are for another database than the file has selected last. And annotations tell which place in the history of writes the file
-//! has reached ([`Annotation`]), so that a node that is started from it can go on with a partial synchronisation. They stand
-//! only where the bytes of the commands do not tell it, and not at all while there is no history that replicas could continue.
+//! An increment is a text of commands. Two things in it are not in the stream. A SELECT is inserted where the commands
+//! that follow are for another database than the file has selected last. And annotations record which position in the
+//! history of writes the file has reached ([`Annotation`]), so that a node that is started from it can continue with a
+//! partial synchronisation. They are written only where the position does not follow from the bytes of the commands,
+//! and not at all while there is no history that replicas could continue.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
@@ -15,38 +16,38 @@ use redoubt_wire::resp::value::encode_command;
 
 use super::Annotation;
 
-/// How much is made ready before it is written.
+/// The number of bytes buffered before a write.
 const CHUNK_BYTES: usize = 128 * 1024;
-/// A buffer that has grown larger than this is given back.
+/// A buffer that has grown larger than this is freed.
 const KEEP_BYTES: usize = 256 * 1024;
 
 /// A replication id and the offset in that history.
 pub type At = (ReplId, u64);
 
-/// What the text says so far.
+/// The state that a reader would derive from the text written so far.
 #[derive(Debug, Default)]
 struct Text {
-    /// The database that it has selected.
+    /// The database that the text has selected.
     db: Option<u32>,
-    /// The place that a reader takes it for.
+    /// The replication position that a reader would assume.
     told: Option<At>,
-    /// A reader may have lost the place at the last SELECT ([`History`](super::annotation::History)).
+    /// A reader may have lost the replication position at the last SELECT ([`History`](super::annotation::History)).
     is_doubtful: bool,
-    /// The time noted last, in s.
+    /// The time of the last timestamp annotation, in seconds.
     noted_s: i64,
 }
 
 impl Text {
     fn select(&mut self, into: &mut Vec<u8>, db: u32) {
         if self.db != Some(db) {
-            // A SELECT that is not in the stream must not be counted.
+            // A SELECT that is not in the stream must not count towards the replication offset.
             self.tell(into, None);
             encode_command(into, &[b"SELECT", itoa::Buffer::new().format(db).as_bytes()]);
             self.db = Some(db);
         }
     }
 
-    /// What stands here is the dataset at this place, or at none that is known.
+    /// Annotates the replication position that the text has reached here, or that it is unknown.
     fn tell(&mut self, into: &mut Vec<u8>, place: Option<At>) {
         if self.told != place || self.is_doubtful {
             Annotation::Place(place).write(into);
@@ -60,7 +61,7 @@ impl Text {
             self.select(into, db);
         }
         if !piece.continues {
-            // What no replica gets must not be counted either.
+            // Bytes that replicas do not get must not count towards the replication offset either.
             self.tell(into, piece.place.filter(|_| piece.is_fed).map(at));
         }
         into.extend_from_slice(piece.bytes);
@@ -77,7 +78,7 @@ fn at((name, offset): (Name, u64)) -> At {
 }
 
 impl Annotation {
-    /// Appends the line.
+    /// Appends the annotation's line.
     pub fn write(self, into: &mut Vec<u8>) {
         let line = match self {
             Annotation::Time(unix_s) => format!("#TS:{unix_s}\r\n"),
@@ -95,27 +96,28 @@ pub struct IncrementWriter {
     reader: FileReader,
     text: Text,
     file: Arc<File>,
-    /// Its size up to the end of what was written whole.
+    /// The file's size up to the end of the last complete write.
     size: u64,
-    /// Made and not yet written.
+    /// Bytes that are encoded but not yet written.
     buffer: Vec<u8>,
-    /// The position in the stream up to which the file has all.
+    /// The stream position up to which the file has everything.
     written: u64,
     /// The last chunk ended between units, where comments may stand.
     between_units: bool,
 }
 
-/// How a new increment begins.
+/// The state of the stream at which a new increment begins.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Beginning {
-    /// The database that the stream has selected there.
+    /// The database that the stream has selected at that point.
     pub db: Option<u32>,
-    /// The place in the history of writes.
+    /// The position in the replication history.
     pub place: Option<At>,
 }
 
 impl IncrementWriter {
-    /// Goes on at the end of `file`, which has `size` bytes and was opened to append, with what `reader` gives.
+    /// Creates a writer that appends what `reader` yields to `file`, which has `size` bytes and was opened for
+    /// appending.
     pub fn new(reader: FileReader, file: File, size: u64) -> IncrementWriter {
         let written = reader.position();
         IncrementWriter {
@@ -129,11 +131,11 @@ impl IncrementWriter {
         }
     }
 
-    /// Says where the file begins, or goes on.
+    /// Writes the database and the replication position at which the file begins or resumes.
     pub fn begin(&mut self, beginning: Beginning) {
         if beginning.place.is_some() {
-            // A reader takes a new file for the place at which the one before has ended, and what is selected here is not in
-            // the stream.
+            // Mark the position as unknown first: a reader assumes that a new file continues where the previous one
+            // ended, and the SELECT that follows is not in the stream.
             Annotation::Place(None).write(&mut self.buffer);
         }
         if let Some(db) = beginning.db {
@@ -142,7 +144,7 @@ impl IncrementWriter {
         self.text.tell(&mut self.buffer, beginning.place);
     }
 
-    /// What follows goes into another file, which is empty. All that was read so far must be written.
+    /// Switches to another, empty file. Everything read so far must have been written.
     pub fn change_file(&mut self, file: File, beginning: Beginning) {
         debug_assert!(self.buffer.is_empty(), "what was made for one file would end up in the next");
         self.file = Arc::new(file);
@@ -151,7 +153,7 @@ impl IncrementWriter {
         self.begin(beginning);
     }
 
-    /// What the stream has up to `position`, which lies between units, is not to be written any more.
+    /// Skips the stream up to `position`, which lies between units, without writing it.
     pub fn skip_to(&mut self, position: u64) {
         while !self.reader.read(position, |_| {}) {}
         self.buffer.clear();
@@ -159,12 +161,12 @@ impl IncrementWriter {
         self.between_units = true;
     }
 
-    /// The file, to be synced by somebody else meanwhile.
+    /// A handle to the file, so that it can be synced concurrently.
     pub fn file(&self) -> Arc<File> {
         self.file.clone()
     }
 
-    /// Puts another file in the place of the present one, as a disk that fails or recovers would.
+    /// Replaces the current file, to simulate a disk that fails or recovers.
     #[cfg(any(test, feature = "testing"))]
     pub fn exchange_file(&mut self, file: Arc<File>) -> Arc<File> {
         std::mem::replace(&mut self.file, file)
@@ -175,7 +177,7 @@ impl IncrementWriter {
         self.size
     }
 
-    /// The position in the stream up to which the file has all that is for it.
+    /// The stream position up to which the file has everything that is meant for it.
     pub fn written(&self) -> u64 {
         self.written
     }
@@ -185,7 +187,7 @@ impl IncrementWriter {
         self.reader.end()
     }
 
-    /// The place in the history of writes up to which the file has all.
+    /// The position in the replication history up to which the file has everything.
     pub fn place(&self) -> Option<At> {
         self.reader.place().map(at)
     }
@@ -194,7 +196,7 @@ impl IncrementWriter {
     /// changed.
     ///
     /// # Errors
-    /// The file takes no more. What was not written is written by the next call.
+    /// A write to the file failed. The next call writes what is left.
     pub fn write(&mut self, until: u64, now_s: Option<i64>) -> io::Result<()> {
         loop {
             self.put()?;
@@ -215,18 +217,19 @@ impl IncrementWriter {
                 });
             }
             if whole && text.is_doubtful {
-                // The process may end before the next unit brings the note.
+                // Annotate the position now: the process may end before the next unit would do so.
                 text.tell(buffer, text.told);
             }
             self.between_units = whole;
         }
     }
 
-    /// Tells the present place, which may lie behind messages to replicas. For the end of the process. `at_end` is the node's
-    /// own word on the place of all that is written: a history can get a new name without a byte in the stream.
+    /// At process exit, annotates the current replication position, which may lie after messages meant only for
+    /// replicas. `at_end` is the node's own value for the position of all that is written: a history can get a new id
+    /// without a byte in the stream.
     ///
     /// # Errors
-    /// The file takes no more.
+    /// A write to the file failed.
     pub fn close(&mut self, at_end: Option<At>) -> io::Result<()> {
         if let Some(place) = at_end.or(self.place()).filter(|_| self.between_units) {
             self.text.tell(&mut self.buffer, Some(place));
@@ -234,7 +237,7 @@ impl IncrementWriter {
         self.put()
     }
 
-    /// Writes the buffer. If that fails midway, what was written of it is taken back.
+    /// Writes the buffer. If that fails midway, the partial write is truncated away.
     fn put(&mut self) -> io::Result<()> {
         let mut done = 0;
         while done < self.buffer.len() {
@@ -248,7 +251,7 @@ impl IncrementWriter {
                 Err(error) => error,
             };
             if done > 0 && self.file.set_len(self.size).is_err() {
-                // It stays, so the next try goes on behind it.
+                // The partial write cannot be truncated away, so the next attempt continues after it.
                 self.size += done as u64;
                 self.buffer.drain(..done);
             }
@@ -378,7 +381,7 @@ mod tests {
     #[test]
     fn a_file_that_takes_nothing_gets_it_all_later() {
         let mut stage = Stage::new(None);
-        // Opened to be read: each write fails.
+        // The file is opened read-only, so each write fails.
         let bad = Arc::new(File::open(stage.dir.path().join("1")).expect("it is there"));
         let good = stage.writer.exchange_file(bad);
         append(&stage.stream, Audience::All, 0, "one ");

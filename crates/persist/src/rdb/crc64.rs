@@ -3,7 +3,7 @@
 
 use crc_fast::{CrcAlgorithm, Digest};
 
-/// A checksum in the making. Feed it whole buffers: a call costs more than the bytes of a small one.
+/// A running checksum. Feed it whole buffers: a call costs more than the bytes of a small one.
 #[derive(Clone)]
 pub struct Crc64(Digest);
 
@@ -14,7 +14,7 @@ impl Default for Crc64 {
 }
 
 impl Crc64 {
-    /// Takes in the next bytes.
+    /// Adds the next bytes to the checksum.
     pub fn update(&mut self, bytes: &[u8]) {
         if !bytes.is_empty() {
             self.0.update(bytes);
@@ -38,7 +38,7 @@ mod tests {
 
     use super::*;
 
-    /// Bit by bit from the definition, to check the library against.
+    /// Computes the checksum bit by bit from its definition, to check the library against.
     fn slow(bytes: &[u8]) -> u64 {
         const REFLECTED: u64 = 0xad93_d235_94c9_35a9_u64.reverse_bits();
         bytes.iter().fold(0, |crc, &byte| {

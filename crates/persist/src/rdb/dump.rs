@@ -1,5 +1,5 @@
-//! The payloads of DUMP, RESTORE and MIGRATE: a single value, the RDB version (two bytes), a checksum (eight).
-//! FUNCTION DUMP has libraries in the place of the value.
+//! The payloads of DUMP, RESTORE and MIGRATE: a single value, the RDB version (two bytes), a checksum (eight). FUNCTION
+//! DUMP has libraries instead of the value.
 
 use redoubt_keyspace::object::{Value, ValueRef};
 
@@ -16,13 +16,13 @@ const SUM_BYTES: usize = 8;
 /// Why a payload was refused. The texts are those of Redis's replies.
 #[derive(Debug, thiserror::Error)]
 pub enum PayloadError {
-    /// Too short, too new, or not what was written.
+    /// The payload is too short, its version is too new, or its checksum is wrong.
     #[error("DUMP payload version or checksum are wrong")]
     Footer,
-    /// FUNCTION RESTORE was given a value.
+    /// FUNCTION RESTORE was given a value instead of libraries.
     #[error("given type is not a function")]
     NoFunction,
-    /// The value itself is unsound, or of a type not held here.
+    /// The value itself is corrupt, or of an unsupported type.
     #[error("Bad data format")]
     Value(#[source] Option<RdbError>),
 }
@@ -34,7 +34,7 @@ pub fn dump_payload(value: ValueRef<'_>, options: &EncodeOptions) -> Vec<u8> {
     encoder.take_payload()
 }
 
-/// The value in a payload. `options.checksum` says whether its checksum counts.
+/// Parses the value in a payload. `options.checksum` says whether its checksum is verified.
 ///
 /// # Errors
 ///
@@ -62,11 +62,11 @@ pub fn dump_libraries<'s>(sources: impl Iterator<Item = &'s [u8]>, options: &Enc
     encoder.take_payload()
 }
 
-/// The sources in a payload of FUNCTION DUMP.
+/// Parses the libraries' source code from a payload of FUNCTION DUMP.
 ///
 /// # Errors
 ///
-/// [`PayloadError`].
+/// [`PayloadError`] if the payload is refused.
 pub fn parse_libraries(payload: &[u8], options: &ReadOptions) -> Result<Vec<Vec<u8>>, PayloadError> {
     let mut scanner = Scanner::new(false, options.max_string);
     scanner.feed(without_footer(payload, options)?.0.to_vec());
@@ -80,7 +80,7 @@ pub fn parse_libraries(payload: &[u8], options: &ReadOptions) -> Result<Vec<Vec<
     Ok(sources)
 }
 
-/// What a payload holds, and its version.
+/// Strips a payload's footer. Returns its contents and its RDB version.
 fn without_footer<'p>(payload: &'p [u8], options: &ReadOptions) -> Result<(&'p [u8], u32), PayloadError> {
     let (summed, sum) = payload.split_last_chunk::<SUM_BYTES>().ok_or(PayloadError::Footer)?;
     let (value, version) = summed.split_last_chunk::<VERSION_BYTES>().ok_or(PayloadError::Footer)?;

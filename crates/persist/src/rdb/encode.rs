@@ -20,10 +20,10 @@ use super::{
 /// Strings up to this length are not worth compressing (the limit Redis uses).
 const SHORTEST_COMPRESSED: usize = 21;
 
-/// Stands before a length of eight bytes.
+/// The marker byte before an eight-byte length.
 const LENGTH_64: u8 = 0x81;
 
-/// How to write values.
+/// Options for writing values.
 #[derive(Debug, Clone)]
 pub struct EncodeOptions {
     /// The RDB version whose types may be used, 9 to 12 (others count as the nearest).
@@ -38,35 +38,35 @@ impl Default for EncodeOptions {
     }
 }
 
-/// What stands before a value.
+/// The data that precede a value.
 #[derive(Debug, Clone, Copy)]
 pub enum Head<'a> {
-    /// In a file: the key it belongs to.
+    /// In a file, a value is preceded by its key.
     Key {
-        /// Its name.
+        /// The key's name.
         key: &'a [u8],
-        /// What else is known of it.
+        /// The key's expiry and access metadata.
         meta: KeyMeta,
     },
-    /// In a DUMP payload: nothing.
+    /// In a DUMP payload, no key precedes the value.
     Payload,
 }
 
 impl<'a> Head<'a> {
-    /// The head of a key of which nothing else is known.
+    /// The head of a key without metadata.
     pub fn key(key: &'a [u8]) -> Self {
         Head::Key { key, meta: KeyMeta::default() }
     }
 }
 
-/// What an RDB says of a key beside its value.
+/// The metadata that an RDB stores for a key besides its value.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct KeyMeta {
-    /// When it expires, in milliseconds since 1970.
+    /// When the key expires, in milliseconds since 1970.
     pub expiry_ms: Option<i64>,
-    /// For how many seconds it has not been used; written only with an LRU policy.
+    /// The key's idle time in seconds; written only with an LRU policy.
     pub idle_s: Option<u64>,
-    /// How often it was used, logarithmic; written only with an LFU policy.
+    /// The key's logarithmic access counter; written only with an LFU policy.
     pub freq: Option<u8>,
 }
 
@@ -87,18 +87,18 @@ impl Encoder {
         }
     }
 
-    /// Says that the keys that follow belong to database `db`.
+    /// Writes the record that assigns the following keys to database `db`.
     pub fn select_db(&mut self, db: u32) {
         self.out.push(opcode::SELECT_DB);
         self.length(u64::from(db));
     }
 
-    /// How many bytes wait to be taken.
+    /// The number of buffered bytes that wait to be taken.
     pub fn buffered(&self) -> usize {
         self.out.len()
     }
 
-    /// Takes away what has been written.
+    /// Takes the written bytes out of the buffer.
     pub fn take(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.out)
     }
@@ -198,7 +198,7 @@ impl Encoder {
         self.out.extend_from_slice(text);
     }
 
-    /// Writes a string of `len` bytes by its LZF form.
+    /// Writes a string of `len` bytes in its LZF-compressed form.
     pub(super) fn compressed(&mut self, packed: &[u8], len: usize) {
         self.out.push(encoding::MARK | encoding::LZF);
         self.length(packed.len() as u64);

@@ -1,4 +1,4 @@
-//! What can be wrong with an RDB, each naming the place, the key if there is one, and the fault.
+//! Errors in an RDB, each naming the offset, the key if there is one, and the fault.
 //!
 //! Where Redis has a known text for a fault, the message starts with it: people search their logs for it.
 
@@ -11,7 +11,7 @@ pub enum RdbError {
     /// The first bytes are not `REDIS`.
     #[error("Wrong signature trying to load DB from file")]
     Signature,
-    /// The code of a function library fails, with this error.
+    /// Loading the code of a function library failed, with this error.
     #[error("Failed loading library, {0}. Delete or mend the library at the source, and save again.")]
     Library(String),
     /// A version this reader does not know.
@@ -20,13 +20,13 @@ pub enum RdbError {
          take the data from a server that writes one of these."
     )]
     Version(u32),
-    /// The bytes ended too early.
+    /// The input ended too early.
     #[error(
         "Short read or OOM loading DB. Unrecoverable error, aborting now. \
          (the data ends at offset {offset}{key}, before its end-of-file mark)"
     )]
     ShortRead {
-        /// How many bytes there were.
+        /// The number of bytes that were read.
         offset: u64,
         /// The key being read.
         key: InKey,
@@ -34,19 +34,19 @@ pub enum RdbError {
     /// The checksum at the end disagrees with the bytes before it.
     #[error("Wrong RDB checksum expected: ({expected:x}) but got ({found:x}). Aborting now. RDB CRC error")]
     Checksum {
-        /// What the bytes sum to.
+        /// The checksum computed from the bytes.
         expected: u64,
-        /// What the file says.
+        /// The checksum stored in the file.
         found: u64,
     },
     /// Bytes that no writer of the format produces.
     #[error("Internal error in RDB reading offset {offset}{key} -> {what}")]
     Corrupt {
-        /// Where the reader stood.
+        /// The reader's offset at the error.
         offset: u64,
         /// The key being read.
         key: InKey,
-        /// The fault.
+        /// A description of the fault.
         what: String,
     },
     /// A value of a type that this server does not hold.
@@ -58,23 +58,23 @@ pub enum RdbError {
     Unsupported {
         /// Where the key's record begins.
         offset: u64,
-        /// The database it is in.
+        /// The key's database.
         db: u32,
-        /// The key.
+        /// The key's name.
         key: Vec<u8>,
-        /// The number of its type in the format.
+        /// The value's RDB type number.
         kind: u8,
         /// The type's name.
         name: &'static str,
     },
-    /// The operating system refused.
+    /// A file operation failed.
     #[error("{doing} {}: {source}", path.display())]
     Io {
         /// What was attempted, as the start of a sentence.
         doing: &'static str,
-        /// On which file.
+        /// The file on which the operation failed.
         path: PathBuf,
-        /// Why it failed.
+        /// The error that ended the transfer.
         source: io::Error,
     },
     /// The transfer that was being read broke.
@@ -82,7 +82,7 @@ pub enum RdbError {
     Source {
         /// How many bytes had arrived.
         offset: u64,
-        /// Why it failed.
+        /// The error that ended the transfer.
         source: io::Error,
     },
 }

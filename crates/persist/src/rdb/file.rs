@@ -10,7 +10,7 @@ use super::error::RdbError;
 /// With incremental syncing, how many bytes may wait in the page cache.
 const SYNC_EVERY_BYTES: u64 = 4 << 20;
 
-/// How to bring a file to disk.
+/// Options for writing a file to disk.
 #[derive(Debug, Clone)]
 pub struct FileOptions {
     /// Whether to sync every 4 MiB, so that the last sync has little left to do and other I/O is not held up
@@ -24,7 +24,7 @@ impl Default for FileOptions {
     }
 }
 
-/// A file being written. Dropped before [`RdbFileWriter::finish`], it takes the temporary file with it.
+/// An RDB file being written. If it is dropped before [`RdbFileWriter::finish`], the temporary file is removed.
 pub struct RdbFileWriter {
     file: File,
     dir: PathBuf,
@@ -34,7 +34,7 @@ pub struct RdbFileWriter {
     synced: u64,
 }
 
-/// A file that vanishes with its owner, unless it was given its final name.
+/// A file that is removed on drop, unless it was given its final name.
 struct TempFile {
     path: PathBuf,
     renamed: bool,
@@ -43,7 +43,7 @@ struct TempFile {
 impl Drop for TempFile {
     fn drop(&mut self) {
         if !self.renamed {
-            // It may be gone already, and nobody is left to tell if it cannot be removed.
+            // Ignore errors: the file may be gone already, and there is no caller to report a failure to.
             let _ = fs::remove_file(&self.path);
         }
     }
@@ -51,20 +51,21 @@ impl Drop for TempFile {
 
 impl RdbFileWriter {
     /// Opens `temp-<pid>.rdb` in `dir`, overwriting one that an earlier process left behind. The file is locked while
-    /// it is written, so that others can tell it from one that nobody writes any more.
+    /// it is written, so that others can tell it from an abandoned one.
     ///
     /// # Errors
     ///
-    /// [`RdbError::Io`] if it cannot be created, or if a process of the same number in another container writes it.
+    /// [`RdbError::Io`] if the file cannot be created, or if a process with the same pid in another container is
+    /// writing it.
     pub fn create(dir: &Path, options: &FileOptions) -> Result<Self, RdbError> {
         RdbFileWriter::create_as(dir, &temporary_name(), options)
     }
 
-    /// The same under another temporary name.
+    /// Like `create`, but with a given temporary name.
     ///
     /// # Errors
     ///
-    /// As [`RdbFileWriter::create`].
+    /// The same errors as [`RdbFileWriter::create`].
     pub fn create_as(dir: &Path, temporary: &str, options: &FileOptions) -> Result<Self, RdbError> {
         let path = dir.join(temporary);
         let opened = File::options().write(true).create(true).truncate(false).open(&path);
@@ -99,7 +100,7 @@ impl RdbFileWriter {
         self.written
     }
 
-    /// Syncs the file, gives it the name `name` in its directory, and syncs that. Tells its size in bytes.
+    /// Syncs the file, renames it to `name` in its directory, and syncs the directory. Returns its size in bytes.
     ///
     /// # Errors
     ///
@@ -116,7 +117,7 @@ impl RdbFileWriter {
         Ok(self.written)
     }
 
-    /// Gives up; the temporary file is removed.
+    /// Abandons the file; the temporary file is removed.
     pub fn abort(self) {}
 }
 
@@ -137,13 +138,13 @@ fn take_over(file: File) -> io::Result<File> {
     Ok(file)
 }
 
-/// Whether another process has locked `file`, as [`RdbFileWriter`] does; if not, it is locked from now on. A file
-/// system without locks counts as if nobody had.
+/// Whether another process has locked `file`, as [`RdbFileWriter`] does; if not, it is locked from now on. On a file
+/// system without locks the answer is no.
 pub fn is_being_written(file: &File) -> bool {
     matches!(file.try_lock(), Err(TryLockError::WouldBlock))
 }
 
-/// Makes the error for something that failed with `path`.
+/// Builds the error for a failed operation on `path`.
 pub(super) fn failed(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> RdbError {
     let path = path.to_path_buf();
     move |source| RdbError::Io { doing, path, source }

@@ -1,8 +1,8 @@
-//! Loading an RDB with a thread of its own that reads, decompresses, validates and parses ahead of whoever
-//! puts the keys into the engine.
+//! Loads an RDB on a separate thread that reads, decompresses, validates and parses ahead of the code that puts the
+//! keys into the engine.
 //!
-//! Items come in batches through a channel of few places: the thread is never far ahead, so that memory is
-//! bounded, and neither side pays for a hand-over per key.
+//! Items come in batches through a short bounded channel: the thread is never far ahead, so that memory is bounded, and
+//! neither side pays for a hand-over per key.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -21,17 +21,17 @@ use super::read::{BATCH_BYTES_MAX, Item, RdbReader, ReadOptions, Step};
 const CHUNK_BYTES: usize = 128 * 1024;
 const BATCH_ITEMS: usize = 1024;
 const BATCHES_AHEAD: usize = 4;
-/// How many elements to look at to guess what a value takes.
+/// The number of elements sampled to estimate a value's memory.
 const SIZE_SAMPLES: usize = 5;
 
 type Batch = Result<Vec<Item>, RdbError>;
 
-/// How far a load has come.
+/// The progress of a load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
     /// The bytes parsed so far; after the end, the size of the RDB alone, without what follows it.
     pub read: u64,
-    /// The bytes there are, zero if that is not known.
+    /// The total size in bytes, or zero if it is not known.
     pub total: u64,
 }
 
@@ -49,7 +49,7 @@ impl RdbLoader {
     ///
     /// # Errors
     ///
-    /// [`RdbError::Io`] if it cannot be opened.
+    /// [`RdbError::Io`] if the file cannot be opened.
     pub fn open(path: &Path, options: &ReadOptions) -> Result<Self, RdbError> {
         let failed = || failed("Fatal error: can't open the RDB file for reading:", path);
         let file = File::open(path).map_err(failed())?;
@@ -57,13 +57,12 @@ impl RdbLoader {
         Self::start(file, total, false, options).map_err(failed())
     }
 
-    /// Begins to load what `source` yields, `total` bytes if that is known, zero otherwise. The last
-    /// batch is followed by the end only when the source has come to its own: an RDB is not complete
-    /// before whoever sends it says so.
+    /// Begins to load what `source` yields, `total` bytes if that is known, zero otherwise. The iterator ends only when
+    /// the source has ended too: an RDB is not complete before its sender says so.
     ///
     /// # Errors
     ///
-    /// If no thread can be started.
+    /// No thread can be started.
     pub fn spawn(source: impl Read + Send + 'static, total: u64, options: &ReadOptions) -> io::Result<Self> {
         Self::start(source, total, true, options)
     }
@@ -89,7 +88,7 @@ impl RdbLoader {
         Ok(RdbLoader { batches: Some(batches), thread: Some(thread), read, total })
     }
 
-    /// How far it has come.
+    /// The progress of the load.
     pub fn progress(&self) -> Progress {
         Progress { read: self.read.load(Ordering::Relaxed), total: self.total }
     }
@@ -115,16 +114,16 @@ impl Iterator for RdbLoader {
 
 impl Drop for RdbLoader {
     fn drop(&mut self) {
-        // A panic there was of use to nobody who still asks for items.
+        // Ignore a panic of the parser thread: no caller is waiting for its items any more.
         let _ = self.join();
     }
 }
 
-/// The thread's side.
+/// The state of the loader's parsing thread.
 struct Parser {
     reader: RdbReader,
     batch: Vec<Item>,
-    /// Reads the source to its end, beyond that of the RDB.
+    /// Whether to read the source to its end, beyond the end of the RDB.
     to_end: bool,
     batch_bytes: usize,
     batch_limit: usize,
@@ -134,9 +133,9 @@ struct Parser {
 
 /// How far parsing went.
 enum Parsed {
-    /// To the end of the RDB.
+    /// Parsing reached the end of the RDB.
     Whole,
-    /// Until the consumer was gone.
+    /// Parsing stopped because the consumer was gone.
     Unwanted,
 }
 
@@ -149,7 +148,7 @@ impl Parser {
             Ok(Parsed::Whole) if self.to_end => self.read_on(&mut source),
             other => other.map(drop),
         };
-        // Whatever was understood goes first. If nobody listens any more, nobody minds.
+        // Send the parsed items before any error. If the consumer is gone, ignore that.
         let _ = self.flush();
         if let Err(error) = outcome {
             let _ = self.sender.send(Err(error));
@@ -213,7 +212,7 @@ impl Parser {
     }
 }
 
-/// About how much memory an item takes.
+/// The approximate memory that an item uses.
 fn size(item: &Item) -> usize {
     let content = match item {
         Item::Aux { name, value } => name.len() + value.len(),

@@ -7,11 +7,10 @@
 //! everything before it. Numbers and lengths are packed into one to nine bytes; strings come verbatim, as
 //! small integers in binary, or LZF-compressed.
 //!
-//! Of the engine this layer knows the types of values, and nothing else: it turns bytes into [`Item`]s and
-//! values into bytes.
+//! This layer knows only the value types of the engine: it turns bytes into [`Item`]s and values into bytes.
 //!
-//! - [`RdbReader`] is pushed chunks as they arrive, from a file or a socket, and yields items;
-//!   [`RdbLoader`] runs one on its own thread, ahead of whoever consumes the items.
+//! - [`RdbReader`] is pushed chunks as they arrive, from a file or a socket, and yields items; [`RdbLoader`] runs one
+//!   on its own thread, ahead of the items' consumer.
 //! - [`RdbWriter`] appends to a buffer that its owner takes away piece by piece;
 //!   [`RdbFileWriter`] brings those pieces to disk so that a file appears whole or not at all.
 //! - [`parse_payload`] and [`Encoder::take_payload`] are RESTORE's and DUMP's form of a single value.
@@ -43,7 +42,7 @@ pub use read::{Checksum, HEADER_BYTES, Item, RdbKey, RdbReader, ReadOptions, Ste
 pub use values::ValueLimits;
 pub use write::{Preamble, RdbWriter, Replication, WriteOptions};
 
-/// The newest version of Redis's that can be read.
+/// The newest Redis RDB version that can be read.
 pub const MAX_VERSION: u32 = 14;
 /// The newest version that can be written.
 pub const MAX_WRITE_VERSION: u32 = 12;
@@ -107,7 +106,7 @@ mod kind {
     pub const STREAM_LISTPACKS_4: u8 = 26;
     pub const STREAM_LISTPACKS_5: u8 = 27;
 
-    /// The name of a type that exists but is not held here.
+    /// The name of a type that exists but is not supported here.
     pub fn unsupported_name(kind: u8) -> Option<&'static str> {
         Some(match kind {
             22 | 23 => "hash of a release candidate of Redis 7.4",

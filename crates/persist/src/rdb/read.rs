@@ -22,57 +22,57 @@ use super::scan::{Parsed, Scan, Scanner, Stop, number, numbers};
 use super::values::{ValueLimits, ValueParser};
 use super::{MAX_VERSION, VALKEY_VERSIONS, kind, opcode};
 
-/// How to read.
+/// Options for reading an RDB.
 #[derive(Debug, Clone)]
 pub struct ReadOptions {
     /// Whether to check the sum at the end (`rdbchecksum`; not set with `skip-checksum-validation`).
     pub checksum: bool,
-    /// The longest string to accept, in bytes. Without a limit by default, as in Redis: whatever was held must be loaded
-    /// again, and memory is taken as bytes arrive.
+    /// The longest string to accept, in bytes. Unlimited by default, as in Redis: every stored value must load again,
+    /// and memory is allocated only as bytes arrive.
     pub max_string: usize,
-    /// In which form to build values.
+    /// The limits that decide the encoding of loaded values.
     pub limits: ValueLimits,
     /// How many bytes of keys and values a loader hands over at a time.
     pub batch_bytes: usize,
 }
 
-/// The most that a loader hands over at a time, in bytes.
+/// The maximum size of a loader's batch, in bytes.
 pub const BATCH_BYTES_MAX: usize = 512 * 1024;
 
 impl ReadOptions {
-    /// The default directives, with checksums counting.
+    /// The default options with the given limits. Checksums are verified.
     pub fn with_limits(limits: ValueLimits) -> Self {
         ReadOptions { checksum: true, max_string: usize::MAX, limits, batch_bytes: BATCH_BYTES_MAX }
     }
 }
 
-/// What an RDB consists of.
+/// An item read from an RDB.
 #[derive(Debug)]
 pub enum Item {
-    /// A note of the writer: `redis-ver`, `ctime`, `repl-id`, … Unknown ones are to be ignored.
+    /// An auxiliary field: `redis-ver`, `ctime`, `repl-id`, … Unknown ones are to be ignored.
     Aux {
-        /// Its name.
+        /// The key's name.
         name: Vec<u8>,
-        /// Its value.
+        /// The key's value.
         value: Vec<u8>,
     },
     /// The keys that follow belong to this database.
     SelectDb(u32),
-    /// How many keys the current database has. A hint of the peer: bound it before taking memory.
+    /// How many keys the current database has. This is an untrusted hint: bound it before allocating.
     ResizeDb {
-        /// All keys.
+        /// The total number of keys.
         keys: u64,
-        /// Those that expire.
+        /// The number of keys with an expiry.
         expires: u64,
     },
     /// A key with its value.
     Key(RdbKey),
-    /// A key whose value is empty, written by servers with a long repaired fault. Redis logs
-    /// `rdbLoadObject skipping empty key: …` and goes on.
+    /// A key whose value is empty, written by servers with a bug that was fixed long ago. Redis logs
+    /// `rdbLoadObject skipping empty key: …` and continues.
     EmptyKey {
-        /// The database it would be in.
+        /// The database that the key would be in.
         db: u32,
-        /// Its name.
+        /// The key's name.
         key: Vec<u8>,
     },
     /// The source of a function library.
@@ -82,36 +82,36 @@ pub enum Item {
         /// The module type's name, nine characters.
         module: String,
     },
-    /// The end. Nothing follows.
+    /// The end of the RDB. No item follows.
     End(Checksum),
 }
 
 /// A key with its value.
 #[derive(Debug)]
 pub struct RdbKey {
-    /// The database it is in.
+    /// The key's database.
     pub db: u32,
-    /// Its name.
+    /// The key's name.
     pub key: Vec<u8>,
-    /// When it expires, in milliseconds since 1970. May have passed.
+    /// When the key expires, in milliseconds since 1970. May be in the past.
     pub expiry_ms: Option<i64>,
-    /// For how many seconds it had not been used (with an LRU policy).
+    /// The key's idle time in seconds (with an LRU policy).
     pub idle_s: Option<u64>,
-    /// How often it was used, logarithmic (with an LFU policy).
+    /// The key's logarithmic access counter (with an LFU policy).
     pub freq: Option<u8>,
-    /// Its value.
+    /// The key's value.
     pub value: Value,
 }
 
-/// What is known of the file's integrity.
+/// The result of checking the file's checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Checksum {
-    /// It agrees.
+    /// The checksum matches.
     Valid,
-    /// The file was written without one (the field is zero). Redis logs
+    /// The file was written without a checksum (the field is zero). Redis logs
     /// `RDB file was saved with checksum disabled: no check performed.`
     Disabled,
-    /// It was not asked for, or the version has none.
+    /// No check was requested, or the version has no checksum.
     NotChecked,
 }
 
@@ -122,7 +122,7 @@ pub enum Step {
     Item(Item),
     /// Everything fed has been read, and the RDB is not complete.
     NeedMore,
-    /// [`Item::End`] was given before.
+    /// [`Item::End`] was already returned.
     End,
 }
 
@@ -138,7 +138,7 @@ pub struct RdbReader {
     pending: Pending,
 }
 
-/// What opcodes before a key say of it.
+/// The metadata from the opcodes that precede a key.
 #[derive(Default)]
 struct Pending {
     expiry_ms: Option<i64>,
@@ -188,17 +188,17 @@ impl RdbReader {
         }
     }
 
-    /// Hands over the next bytes of the RDB, best after [`Step::NeedMore`]: what has not been read by then is
-    /// kept, at the price of copying `chunk`. Gives back an earlier chunk, empty, to be filled again.
+    /// Feeds the next bytes of the RDB, best after [`Step::NeedMore`]: unread bytes are kept, at the price of copying
+    /// `chunk`. Returns an earlier chunk, emptied, for reuse.
     pub fn feed(&mut self, chunk: Vec<u8>) -> Vec<u8> {
         self.scanner.feed(chunk)
     }
 
-    /// The next item of what has been fed. After an error the reader is of no more use.
+    /// Parses the next item from the bytes fed so far. After an error the reader is unusable.
     ///
     /// # Errors
     ///
-    /// What is wrong with the bytes, with its offset and key.
+    /// The fault in the bytes, with its offset and key.
     #[expect(clippy::should_implement_trait, reason = "unlike an iterator it can ask for more")]
     pub fn next(&mut self) -> Result<Step, RdbError> {
         loop {
@@ -236,12 +236,12 @@ impl RdbReader {
         self.version
     }
 
-    /// After the end: the bytes fed that are not of the RDB (an AOF's tail, a replication stream).
+    /// After the end, the fed bytes that follow the RDB (an AOF's tail, a replication stream).
     pub fn rest(&self) -> &[u8] {
         self.scanner.rest()
     }
 
-    /// Reads one thing.
+    /// Reads one token or string, and returns an item if that completes one.
     fn step(&mut self) -> Scan<Option<Item>> {
         let item = match &mut self.state {
             State::Signature => {
@@ -322,7 +322,7 @@ impl RdbReader {
             RecordHead::ExpiryMs(when) => self.pending.expiry_ms = (when != -1).then_some(when),
             RecordHead::Idle(seconds) => self.pending.idle_s = Some(seconds),
             RecordHead::Freq(freq) => self.pending.freq = Some(freq),
-            // The sum is taken here: the field that holds it is not part of what it sums up.
+            // Take the checksum here: the field that holds it is not part of the checksummed bytes.
             RecordHead::Eof => self.state = State::Checksum { expected: self.scanner.checksum() },
             RecordHead::Type(kind) => self.state = State::Key { kind },
         }
@@ -359,15 +359,15 @@ impl RdbReader {
     }
 }
 
-/// How many bytes at its start say what an RDB is.
+/// The size of an RDB's header: its signature and version.
 pub const HEADER_BYTES: usize = 9;
 
-/// Judges an RDB by its first bytes, before anything is given up for it. Returns its version, or `None` as long as
+/// Validates an RDB by its first bytes, before any data are dropped for it. Returns its version, or `None` as long as
 /// `start` has less than [`HEADER_BYTES`].
 ///
 /// # Errors
 ///
-/// [`RdbError::Signature`] if it is no RDB, [`RdbError::Version`] if it is of a version that cannot be read.
+/// [`RdbError::Signature`] if the bytes are not an RDB, [`RdbError::Version`] if its version cannot be read.
 pub fn check_header(start: &[u8]) -> Result<Option<u32>, RdbError> {
     let Some(header) = start.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
     let (digits, known) = match header {
@@ -380,7 +380,7 @@ pub fn check_header(start: &[u8]) -> Result<Option<u32>, RdbError> {
     if known.contains(&version) { Ok(Some(version)) } else { Err(RdbError::Version(version)) }
 }
 
-/// The header as a token. The inner error is the verdict on a complete but wrong one.
+/// Parses the header as a token. The inner error is for a complete but invalid header.
 fn signature(bytes: &[u8]) -> Parsed<Result<u32, RdbError>> {
     Ok(check_header(bytes).transpose().map(|verdict| (verdict, HEADER_BYTES)))
 }
@@ -424,7 +424,7 @@ fn record_head(bytes: &[u8]) -> Parsed<RecordHead> {
 
 const MODULE_UINT: u64 = 2;
 
-/// One datum of a module's, or for strings, its marker.
+/// One item of a module's data; for a string, only its marker.
 enum ModuleDatum {
     End,
     Number,

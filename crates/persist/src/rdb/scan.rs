@@ -13,17 +13,17 @@ use super::crc64::Crc64;
 use super::encoding;
 use super::error::{InKey, RdbError};
 
-/// One record head: an opcode and three 64-bit lengths.
+/// The size of the longest token, a record head with an opcode and three 64-bit lengths.
 const LONGEST_TOKEN: usize = 1 + 3 * 9;
 
-/// How much is taken for a string before its bytes have arrived; from then on as much as has arrived.
+/// The initial allocation for a string before its bytes have arrived. After that it grows by as much as has arrived.
 const FIRST_BODY_BYTES: usize = 64 * 1024;
 
-/// Why there is no result yet.
+/// The reason why the scanner returns no result.
 pub(super) enum Stop {
     /// All bytes have been read: feed more and call again.
     More,
-    /// The bytes are wrong.
+    /// The bytes are invalid.
     Bad(RdbError),
 }
 
@@ -35,10 +35,10 @@ impl From<RdbError> for Stop {
 
 pub(super) type Scan<T> = Result<T, Stop>;
 
-/// What a token parser says: the token and its length, or that more bytes are needed, or what is wrong.
+/// A token parser's result: the token and its length, `None` if more bytes are needed, or an error.
 pub(super) type Parsed<T> = Result<Option<(T, usize)>, String>;
 
-/// A string where it lies.
+/// A string that was read, borrowed in place if possible.
 #[derive(Debug)]
 pub(super) enum Piece<'a> {
     Int(i64),
@@ -64,7 +64,7 @@ impl Piece<'_> {
     }
 }
 
-/// The length field of a string, or the integer that stands in its place.
+/// The length field of a string, or the integer that replaces it.
 #[derive(Debug, Clone, Copy)]
 enum StringHead {
     Int(i64),
@@ -72,7 +72,7 @@ enum StringHead {
     Lzf { packed: u64, length: u64 },
 }
 
-/// A string part of which has arrived.
+/// A string that has only partly arrived.
 struct Body {
     head: StringHead,
     wanted: usize,
@@ -81,9 +81,9 @@ struct Body {
 
 pub(super) struct Scanner {
     chunk: Vec<u8>,
-    /// What of the chunk has been read.
+    /// How many bytes of the chunk have been read.
     at: usize,
-    /// What of the chunk is in the checksum.
+    /// How many bytes of the chunk are included in the checksum.
     summed: usize,
     crc: Option<Crc64>,
     /// The offset of the chunk's first byte.
@@ -109,7 +109,7 @@ impl Scanner {
         }
     }
 
-    /// Takes the next chunk, and gives back the spent one, empty, for its memory.
+    /// Takes the next chunk, and returns the spent one, emptied, so that its memory can be reused.
     pub(super) fn feed(&mut self, mut chunk: Vec<u8>) -> Vec<u8> {
         if self.at < self.chunk.len() {
             self.chunk.append(&mut chunk);
@@ -129,7 +129,7 @@ impl Scanner {
         self.base + self.at as u64
     }
 
-    /// Where the token began of which a part has been read, or else where the next one begins.
+    /// The offset of the partly read token, or else of the next one.
     pub(super) fn token_start(&self) -> u64 {
         self.offset() - self.carried as u64
     }
@@ -164,7 +164,7 @@ impl Scanner {
             self.at += length;
             return Ok(token);
         }
-        // Byte by byte, so that the carry never holds more than the token.
+        // Copy byte by byte, so that the carry buffer never holds more than the token.
         while self.at < self.chunk.len() {
             self.carry[self.carried] = self.chunk[self.at];
             self.carried += 1;
@@ -222,7 +222,7 @@ impl Scanner {
         }
     }
 
-    /// Moves what has arrived of a string; tells whether it is complete.
+    /// Appends the available bytes of a string to `body`. Returns whether it is complete.
     fn fill(&mut self, body: &mut Body) -> bool {
         let missing = body.wanted - body.bytes.len();
         let step = missing.min(self.chunk.len() - self.at);

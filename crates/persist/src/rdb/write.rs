@@ -9,7 +9,7 @@ use redoubt_keyspace::object::ValueRef;
 use super::encode::{EncodeOptions, Encoder, Head};
 use super::{Crc64, DEFAULT_VERSION, opcode, values};
 
-/// How to write an RDB.
+/// Options for writing an RDB.
 #[derive(Debug, Clone)]
 pub struct WriteOptions {
     /// The version, 9 to 12 (others count as the nearest).
@@ -26,7 +26,7 @@ impl Default for WriteOptions {
     }
 }
 
-/// The notes at the start of every RDB.
+/// The auxiliary fields at the start of every RDB.
 #[derive(Debug, Clone)]
 pub struct Preamble<'a> {
     /// The version of Redis to present.
@@ -35,20 +35,20 @@ pub struct Preamble<'a> {
     pub ctime_s: u64,
     /// The memory in use, in bytes.
     pub used_memory: u64,
-    /// Where in the history of writes this state stands, if somebody may want to go on from there.
+    /// The snapshot's position in the replication history, if a node may want to continue from there.
     pub replication: Option<Replication<'a>>,
     /// Whether this is the base of an append-only file.
     pub aof_base: bool,
 }
 
-/// A place in the history of writes.
+/// A position in the replication history.
 #[derive(Debug, Clone, Copy)]
 pub struct Replication<'a> {
     /// The database selected in the replication stream, -1 if none.
     pub stream_db: i64,
     /// The replication id, 40 hexadecimal digits.
     pub id: &'a str,
-    /// The offset.
+    /// The replication offset.
     pub offset: i64,
 }
 
@@ -67,7 +67,7 @@ impl RdbWriter {
         RdbWriter { encoder, crc: checksum.then(Crc64::default) }
     }
 
-    /// Writes the notes that Redis writes, in its order.
+    /// Writes the auxiliary fields that Redis writes, in its order.
     pub fn preamble(&mut self, preamble: &Preamble<'_>) {
         self.aux(b"redis-ver", preamble.redis_version.as_bytes());
         self.aux_number(b"redis-bits", usize::BITS as i64);
@@ -81,14 +81,14 @@ impl RdbWriter {
         self.aux_number(b"aof-base", preamble.aof_base as i64);
     }
 
-    /// Writes a note.
+    /// Writes an auxiliary field.
     pub fn aux(&mut self, name: &[u8], value: &[u8]) {
         self.encoder.out.push(opcode::AUX);
         self.encoder.text(name);
         self.encoder.text(value);
     }
 
-    /// Writes a note that is a number.
+    /// Writes an auxiliary field whose value is a number.
     pub fn aux_number(&mut self, name: &[u8], value: i64) {
         self.encoder.out.push(opcode::AUX);
         self.encoder.text(name);
@@ -139,17 +139,17 @@ impl RdbWriter {
         })
     }
 
-    /// What writes the keys.
+    /// The encoder that writes the keys.
     pub fn keys(&mut self) -> &mut Encoder {
         &mut self.encoder
     }
 
-    /// How many bytes wait to be taken.
+    /// The number of buffered bytes that wait to be taken.
     pub fn buffered(&self) -> usize {
         self.encoder.out.len()
     }
 
-    /// Takes away what has been written, and goes on in `spare` (emptied), so that buffers can be reused.
+    /// Takes the written bytes, and continues in `spare` (emptied), so that buffers can be reused.
     pub fn take(&mut self, mut spare: Vec<u8>) -> Vec<u8> {
         spare.clear();
         if let Some(crc) = &mut self.crc {
@@ -158,7 +158,7 @@ impl RdbWriter {
         std::mem::replace(&mut self.encoder.out, spare)
     }
 
-    /// Ends the RDB and gives what has not been taken yet.
+    /// Ends the RDB, and returns the bytes that have not been taken yet.
     pub fn finish(mut self) -> Vec<u8> {
         self.encoder.out.push(opcode::EOF);
         let mut last = self.take(Vec::new());

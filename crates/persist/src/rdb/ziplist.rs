@@ -1,8 +1,8 @@
 //! Ziplists: how lists were packed before listpacks, up to Redis 6.2. They are only read.
 //!
-//! A ziplist is one byte string that was somebody's memory image, so nothing in it is believed: lengths are
-//! checked against the bytes that are there, each entry's idea of the one before it against that one, and the
-//! header against what was found.
+//! A ziplist is one byte string that was another process's memory image, so nothing in it is trusted: lengths are
+//! checked against the bytes that are there, each entry's previous-entry length against that entry, and the header
+//! against what was found.
 //!
 //! Layout: total bytes (u32), offset of the last entry (u32), count (u16, 65535 if unknown), entries, 0xff.
 //! An entry is the length of the one before it (a byte, or 254 and a u32), then its encoding and data.
@@ -13,7 +13,7 @@ const HEADER: usize = 10;
 const END: u8 = 0xff;
 const UNKNOWN_COUNT: usize = u16::MAX as usize;
 
-/// The elements of a ziplist, if it is sound.
+/// The elements of a ziplist, if it is valid.
 pub(super) fn read_ziplist(bytes: &[u8]) -> Option<Vec<Entry<'_>>> {
     if bytes.len() < HEADER + 1 || unsigned(&bytes[..4]) != bytes.len() || bytes.last() != Some(&END) {
         return None;
@@ -37,7 +37,7 @@ pub(super) fn read_ziplist(bytes: &[u8]) -> Option<Vec<Entry<'_>>> {
     (tail_fits && (claimed == UNKNOWN_COUNT || claimed == found.len())).then_some(found)
 }
 
-/// The first entry: what it says of the one before it, its element, its whole length.
+/// Parses the first entry. Returns its previous-entry length, its element, and its own total length.
 fn read_entry(bytes: &[u8]) -> Option<(usize, Entry<'_>, usize)> {
     let (before, header) = match *bytes.first()? {
         254 => (unsigned(bytes.get(1..5)?), 5),

@@ -7,7 +7,7 @@
 const LONG: u8 = 254;
 const END: u8 = 0xff;
 
-/// The fields and values of a zipmap, if it is sound.
+/// The fields and values of a zipmap, if it is valid.
 pub(super) fn read_zipmap(bytes: &[u8]) -> Option<Vec<(&[u8], &[u8])>> {
     let (&count, mut rest) = bytes.split_first()?;
     let mut pairs = Vec::new();

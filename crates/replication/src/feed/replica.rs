@@ -9,17 +9,17 @@ use crate::options::ReplicaOptions;
 /// The states of a replica, as its master sees it. There is no reader for one that wants no stream.
 #[derive(Debug)]
 pub(crate) enum State {
-    /// Waits for a snapshot that includes it.
+    /// The replica waits for a snapshot that includes it.
     WaitStart,
-    /// Takes part in the snapshot under way; what comes after the cut waits in the reader.
+    /// The replica takes part in the running snapshot; the stream after the snapshot point waits in the reader.
     WaitEnd(Option<Reader>),
     /// The file of a finished snapshot is being sent.
     SendBulk(Option<Reader>),
     /// The payload is sent, its end was marked: the stream is held until the first acknowledgement.
     OnlineHeld(Reader),
-    /// Was told to open a second connection, and waits for the cut of the snapshot on that.
+    /// The replica was told to open a second connection, and waits for the snapshot on that one to start.
     WaitSecond,
-    /// Takes the stream while its second connection takes the snapshot.
+    /// The replica receives the stream while its second connection receives the snapshot.
     Beside,
     /// Takes the stream.
     Online,
@@ -31,20 +31,20 @@ pub(crate) struct Replica {
     pub(crate) options: ReplicaOptions,
     pub(crate) peer_ip: String,
     pub(crate) state: State,
-    /// Asked with SYNC: knows no offsets, and acknowledges at most the end of its payload.
+    /// The replica asked with SYNC: it knows no offsets, and acknowledges at most the end of its payload.
     pub(crate) pre_psync: bool,
     pub(crate) attached_ms: u64,
     pub(crate) ack_offset: u64,
     pub(crate) fsynced_offset: u64,
     pub(crate) ack_ms: u64,
-    /// What it vouches for, and its name from when the in-sync set has to know of it.
+    /// The receipt that the replica vouches for, and its address, which is set once the in-sync set has to know of it.
     pub(crate) receipt: Option<Receipt>,
     pub(crate) address: Option<String>,
-    /// It has said that its data may differ from ours.
+    /// The replica has reported that its data may differ from ours.
     pub(crate) may_differ: bool,
-    /// Acknowledged before the driver reported the end of its payload.
+    /// The replica acknowledged before the driver reported the end of its payload.
     pub(crate) early_ack: bool,
-    /// Where the reader is, wherever the reader is.
+    /// Shows the position of the replica's reader, wherever that reader is held.
     pub(crate) probe: Option<ReaderProbe>,
     pub(crate) soft_limit_since: Option<u64>,
     /// Since when a write of the snapshot has been stuck.

@@ -8,7 +8,7 @@ use super::{LinkOutput, ReplicaLink, State, TICK_MS};
 const LINE_TIMEOUT_MS: u64 = 5_000;
 
 impl ReplicaLink {
-    /// When `handle_timeout` wants to be called next. Bytes that have arrived are to be handed in first.
+    /// When `handle_timeout` must be called next. Bytes that have arrived must be passed in first.
     pub fn poll_timeout(&self) -> Option<u64> {
         let silence = self.last_io + self.silence_limit_ms();
         let line = if self.line.is_empty() { u64::MAX } else { self.line_since + LINE_TIMEOUT_MS };

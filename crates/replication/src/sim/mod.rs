@@ -1,9 +1,9 @@
 //! Whole deployments of [`Replication`] on virtual time, for tests.
 //!
-//! Nodes are joined by in-memory pipes that cut what is sent into random pieces, delay it, and
-//! break. The data set of a node is a digest over the writes it has applied, each with its
-//! database. Whoever is master notes the digest at every offset of its history; every replica is
-//! held against these notes at every unit it applies. A run is fixed by its seed.
+//! Nodes are joined by in-memory pipes that split what is sent into random pieces, delay it, and break. The data set of
+//! a node is a digest over the writes it has applied, each with its database. The current master records the digest at
+//! every offset of its history; every replica is checked against these records at every unit it applies. A run is fixed
+//! by its seed.
 
 mod node;
 mod returns;
@@ -19,7 +19,7 @@ use redoubt_simkit::network::{InOrder, Routes};
 use super::feed::FeedConfig;
 use super::lineage::ReplId;
 
-/// What was true of a history: the digest at each of its offsets, and where it forked off.
+/// The reference record of a history: the digest at each of its offsets, and where it forked off.
 #[derive(Default)]
 struct Truth {
     digests: HashMap<(ReplId, u64), u64>,
@@ -72,7 +72,7 @@ struct Conn {
     down: Pipe,
     /// When the connection is made, or found to be impossible.
     established_at: Option<u64>,
-    /// When both sides learn that it is broken.
+    /// When both sides learn that the connection is broken.
     broken_at: Option<u64>,
 }
 
@@ -83,7 +83,7 @@ type ConnId = u64;
 struct Weather {
     max_delay_ms: u64,
     max_piece: usize,
-    /// A master puts no more than this into a connection before the replica takes it.
+    /// The maximum number of bytes that a master puts into a connection before the replica reads them.
     window: usize,
 }
 
@@ -114,7 +114,7 @@ struct World {
     weather: Weather,
     /// Masters introduce themselves, which Redis and Valkey do not.
     introduces: bool,
-    /// Never may two nodes take writes at once, nor may any write be lost.
+    /// Check that two nodes never accept writes at once, and that no write is lost.
     one_writer: bool,
     /// All writes, in the order in which they were taken.
     written: DataSet,
@@ -145,7 +145,7 @@ impl World {
         world
     }
 
-    /// Writes down what holds at a master now.
+    /// Records a master's digest at its current offset.
     fn note(&mut self, who: usize) {
         let node = &self.nodes[who];
         let lineage = node.repl.feed.lineage();
@@ -165,7 +165,7 @@ impl World {
         id
     }
 
-    /// Sends bytes, cut and delayed at random but in order.
+    /// Sends bytes, split and delayed at random but in order.
     fn send(&mut self, conn: ConnId, to_master: bool, mut bytes: &[u8]) {
         let Some(conn) = self.conns.get_mut(&conn) else { return };
         let pipe = if to_master { &mut conn.up } else { &mut conn.down };
@@ -178,7 +178,7 @@ impl World {
         }
     }
 
-    /// One side closes: what is under way still arrives, then the other side learns.
+    /// Closes one side: data in flight still arrive, and then the other side is notified.
     fn close(&mut self, id: ConnId, by_replica: bool) {
         if let Some(conn) = self.conns.get_mut(&id) {
             let pipe = if by_replica { &mut conn.up } else { &mut conn.down };
@@ -186,7 +186,7 @@ impl World {
         }
     }
 
-    /// The network breaks a connection: what was under way is lost.
+    /// Breaks a connection in the network: data in flight are lost.
     fn break_conn(&mut self, id: ConnId) {
         if let Some(conn) = self.conns.get_mut(&id) {
             conn.up.pieces.clear();

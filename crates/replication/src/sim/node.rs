@@ -19,7 +19,7 @@ use crate::options::{Replconf, ReplicaOptions};
 use crate::role::{Directives, Input, MasterEvent, Replication};
 use crate::second::Channel;
 
-/// A data set, reduced to what tells two of them apart.
+/// A data set, reduced to what distinguishes it from others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct DataSet {
     pub(super) digest: u64,
@@ -72,11 +72,11 @@ pub(super) struct Node {
     rng: StdRng,
     selected_db: Option<u32>,
     master_conn: Option<ConnId>,
-    /// Read from the master and not taken yet.
+    /// Bytes that were read from the master but not consumed yet.
     master_input: Vec<u8>,
     second_conn: Option<ConnId>,
     second_input: Vec<u8>,
-    /// The second connection has ended behind `second_input`.
+    /// The second connection has ended after `second_input`.
     second_ended: bool,
     queued: Vec<(u32, Vec<u8>)>,
     sessions: HashMap<ConnId, Session>,
@@ -186,7 +186,7 @@ impl World {
         self.settle(who);
     }
 
-    /// FAILOVER to another node, or to whichever has everything first.
+    /// FAILOVER to a given node, or to the first one that catches up.
     pub(super) fn failover(
         &mut self,
         who: usize,
@@ -239,7 +239,7 @@ impl World {
                 unit.extend_from_slice(&command(&[b"SELECT", db.to_string().as_bytes()]));
             }
             if values == 1 {
-                // Outside MULTI a SELECT is a unit of its own, after which a replica may stand.
+                // Outside MULTI a SELECT is a unit of its own, so a replica's offset may be right after it.
                 self.append(who, &std::mem::take(&mut unit));
             }
             unit.extend_from_slice(&command(&[b"W", &value]));
@@ -276,7 +276,7 @@ impl World {
         }
     }
 
-    /// Carries out all that a node wants done, and moves the stream on.
+    /// Performs all of a node's pending outputs, and advances the stream.
     pub(super) fn settle(&mut self, who: usize) {
         loop {
             let node = &mut self.nodes[who];
@@ -421,7 +421,7 @@ impl World {
         }
     }
 
-    /// Bytes from a replica to its master.
+    /// Delivers bytes from a replica to its master.
     pub(super) fn take_from_replica(&mut self, who: usize, id: ConnId, bytes: &[u8]) {
         let Some(mut session) = self.nodes[who].sessions.remove(&id) else { return };
         session.input.extend_from_slice(bytes);
@@ -505,7 +505,7 @@ impl World {
         }
     }
 
-    /// The master asks this node to take over.
+    /// Handles the master's request that this node take over.
     fn take_over(&mut self, who: usize, replid: &[u8]) -> Result<(), String> {
         let before = self.nodes[who].repl.feed.lineage().clone();
         self.nodes[who].repl.take_over(self.now, replid)?;
@@ -517,7 +517,7 @@ impl World {
         Ok(())
     }
 
-    /// The first replica of a master may have given its history a new name.
+    /// Records a master's digest again, since its first replica may have given its history a new id.
     fn note_if_master(&mut self, who: usize) {
         if self.nodes[who].is_master() {
             self.note(who);

@@ -194,7 +194,7 @@ fn a_replica_that_was_away_needs_proof() {
         let mut world = World::supervised(5, 2);
         world.isolate(1, true);
         world.run_for(2 * HOLD_MS);
-        // After two restarts the master's history has a name that the replica has never heard.
+        // After two restarts the master's history has an id that the replica has never seen.
         let files = world.save(0);
         world.restart(0, files);
         world.write(0, 1, 9);
@@ -243,7 +243,7 @@ fn behind_redis_a_master_with_its_keys_and_without_its_offset_is_followed() {
 #[test]
 fn a_master_that_was_restarted_twice_unseen_keeps_its_later_writes() {
     let mut world = World::supervised(10, 2);
-    // The replica hears nothing of it, as if it were stopped.
+    // Take the replica out so that it misses what follows, as if it were suspended.
     let replica =
         std::mem::replace(&mut world.nodes[1], Node::new(FeedConfig::default(), StdRng::seed_from_u64(0)));
     for _ in 0..2 {
@@ -369,7 +369,7 @@ fn runs_that_lose_writes(hold_timeout_ms: u64) -> Vec<u64> {
         for _ in 0..world.rng.random_range(1..4) {
             let pick = files[world.rng.random_range(0..files.len())];
             world.restart(0, pick);
-            // A start may be cut short, and a synchronisation fail.
+            // A start may be cut short, and a synchronisation may fail.
             world.nodes[0].broken_disk = world.rng.random_bool(0.3);
             let pause = world.rng.random_range(0..6_000);
             world.run_for(pause);

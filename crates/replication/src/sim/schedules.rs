@@ -54,7 +54,7 @@ impl World {
         ids.into_iter().for_each(|id| self.break_conn(id));
     }
 
-    /// Before the target was asked, giving a FAILOVER up is safe.
+    /// Aborts a FAILOVER that is still waiting. That is safe before the target was asked.
     fn give_up_waiting(&mut self, who: usize) {
         if self.nodes[who].repl.failover_state() == FailoverState::WaitingForSync {
             self.abort_failover(who);
@@ -65,7 +65,7 @@ impl World {
         self.rng.random_range(0..self.nodes.len())
     }
 
-    /// One thing that goes wrong, or right.
+    /// Applies one random event, which may be a fault or a recovery.
     fn disturb(&mut self, master: &mut usize) {
         match self.rng.random_range(0..100) {
             0..60 => {
@@ -73,13 +73,13 @@ impl World {
                 self.write(*master, values, len);
             }
             60..64 => {
-                // More than the backlog holds.
+                // Write more than the backlog holds.
                 for _ in 0..60 {
                     self.write(*master, 1, 600);
                 }
             }
             64..67 => {
-                // One of two, if a replica has just opened its second.
+                // Break the newest connection, which is one of two if a replica has just opened its second.
                 if let Some(&newest) = self.conns.keys().max() {
                     self.break_conn(newest);
                 }
@@ -117,7 +117,7 @@ fn series(all: Range<u64>, short: u64) -> Seeds {
     Seeds::new("REPLICATION", all, short)
 }
 
-/// Disturbs a deployment, then heals it, and wants everybody to hold the same in the end.
+/// Disturbs a deployment, then heals it, and checks that all nodes hold the same data in the end.
 fn chaos(seeds: Seeds, nodes: usize, config: &FeedConfig) {
     seeds.run(|seed| {
         let mut world = World::new(seed, nodes, config);
@@ -136,7 +136,7 @@ fn chaos(seeds: Seeds, nodes: usize, config: &FeedConfig) {
         }
         world.promote(master);
         for (i, who) in (0..nodes).filter(|who| *who != master).enumerate() {
-            // The last one follows another replica.
+            // The last replica follows another replica.
             let chained = i > 0 && i == nodes - 2;
             let whom = if chained {
                 (0..nodes).find(|w| *w != master && *w != who).unwrap_or(master)
@@ -172,7 +172,7 @@ fn any_schedule_ends_in_agreement_with_tight_output_limits() {
     chaos(series(3000..3040, 20), 3, &FeedConfig { output_limit, backlog_ttl_ms: 3_000, ..config() });
 }
 
-/// For a long night: `cargo test --release -- --ignored thousands_of_schedules`.
+/// A very long run: `cargo test --release -- --ignored thousands_of_schedules`.
 #[test]
 #[ignore = "takes minutes"]
 fn thousands_of_schedules_end_in_agreement() {
@@ -329,7 +329,7 @@ fn a_silent_master_is_left_and_a_silent_replica_dropped() {
     let mut world = World::new(7, 2, &config());
     world.follow(1, 0);
     world.run_until_in_sync_with(0);
-    // Nothing arrives any more, and nobody is told.
+    // Nothing arrives any more, and neither side is notified.
     world.weather.max_delay_ms = 1_000_000;
     world.run_for(25_000);
     assert!(world.nodes[1].logged("MASTER timeout: no data nor PING received..."));
@@ -369,8 +369,8 @@ fn a_failing_disk_delays_but_does_not_wedge() {
     world.run_until_in_sync_with(0);
 }
 
-/// Hands the mastership around while links break and nodes are cut off, and wants that at no moment
-/// two nodes take writes, and that no write is ever lost.
+/// Hands the mastership around while links break and nodes are cut off. Checks that two nodes never accept writes at
+/// once, and that no write is lost.
 fn failovers(seeds: Seeds, nodes: usize) {
     let (runs, mut handed_over) = (seeds.count(), 0);
     seeds.run(|seed| {
@@ -387,7 +387,7 @@ fn failovers(seeds: Seeds, nodes: usize) {
                     let target = world.some_node();
                     let target = world.rng.random_bool(0.5).then_some(target);
                     let timeout_ms = world.rng.random_range(0..3) * 1_000;
-                    // There may be no such replica.
+                    // Ignore errors: the target may not be a replica of this master.
                     let _ = world.failover(writer, target, timeout_ms, false);
                 }
                 (75..80, None) => (0..nodes).for_each(|who| world.give_up_waiting(who)),
@@ -410,9 +410,9 @@ fn failovers(seeds: Seeds, nodes: usize) {
             }
         }
         (0..nodes).for_each(|who| world.isolate(who, false));
-        // Who waits for a replica that was lost meanwhile waits in vain, as it takes no replicas now.
+        // A master that waits for a lost replica waits in vain, since it accepts no replicas during FAILOVER.
         (0..nodes).for_each(|who| world.give_up_waiting(who));
-        // Whatever else is under way comes to an end.
+        // Let any other FAILOVER in progress finish.
         for _ in 0..600 {
             world.run_for(100);
             let idle = |node: &Node| node.repl.failover_state() == FailoverState::NoFailover;
@@ -462,7 +462,7 @@ fn a_failover_to_a_replica_that_is_cut_off_is_given_up_or_forced() {
         let mut world = World::new(11, 3, &config());
         (1..3).for_each(|who| world.follow(who, 0));
         world.run_until_in_sync_with(0);
-        // Its acknowledgements do not arrive any more, and nobody is told.
+        // The replica's acknowledgements no longer arrive, and neither side is notified.
         world.weather.max_delay_ms = 1_000_000;
         world.write(0, 1, 40);
         world.failover(0, Some(1), 500, force).expect("it begins");

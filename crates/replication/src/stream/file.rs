@@ -5,38 +5,39 @@ use std::sync::Arc;
 use super::Stream;
 use super::segment::{Audience, Name, Segment};
 
-/// The place of the append-only file's writer in the stream.
+/// The position of the append-only file's writer in the stream.
 #[derive(Debug)]
 pub struct FileReader {
     stream: Arc<Stream>,
     position: u64,
-    /// Keeps the segment at the position, and with it all later ones.
+    /// Pins the segment at the reader's position, and with it all later ones.
     pin: Option<Arc<()>>,
     /// The replication history at the position, and the offset in it.
     place: Option<(Name, u64)>,
 }
 
-/// Units for the file that follow one another. The first may be the rest of one whose beginning was in the piece before.
+/// Consecutive units for the file. The first may be the rest of a unit that began in the previous piece.
 #[derive(Clone, Copy, Debug)]
 pub struct Piece<'a> {
-    /// The commands.
+    /// The encoded commands.
     pub bytes: &'a [u8],
-    /// They go on where the segment before has ended, perhaps within a command.
+    /// The bytes continue from the end of the previous segment, perhaps within a command.
     pub continues: bool,
-    /// The database that they take for selected; `None` if that is what the file had last, or if they select one themselves.
+    /// The database that the commands assume to be selected; `None` if that is the file's last one, or if they select
+    /// one themselves.
     pub from: Option<u32>,
-    /// The database that is selected after them, if one is.
+    /// The database that is selected after the commands, if any.
     pub to: Option<u32>,
-    /// They select a database that may be selected already.
+    /// The commands select a database that may already be selected.
     pub selects_again: bool,
     /// The replication id and offset before the first byte; `None` if no replica could continue from there.
     pub place: Option<(Name, u64)>,
-    /// Whether replicas get them, so that the offset moves over them.
+    /// Whether replicas get these commands, so that they advance the offset.
     pub is_fed: bool,
 }
 
 impl Drop for FileReader {
-    /// What only the file needed goes with it.
+    /// Frees the segments that only the file needed.
     fn drop(&mut self) {
         let mut inner = self.stream.inner.lock();
         self.pin = None;
@@ -49,7 +50,7 @@ impl FileReader {
         FileReader { stream, position, pin: Some(pin), place: None }
     }
 
-    /// The position of what was read.
+    /// The stream position up to which this reader has read.
     pub fn position(&self) -> u64 {
         self.position
     }
@@ -65,7 +66,7 @@ impl FileReader {
         self.stream.end()
     }
 
-    /// Gives `take` what one segment has for the file, up to position `until`. Returns whether `until` is reached.
+    /// Passes `take` the file's units from one segment, up to position `until`. Returns whether `until` is reached.
     pub fn read(&mut self, until: u64, mut take: impl FnMut(Piece<'_>)) -> bool {
         if self.position >= until {
             return true;
@@ -81,7 +82,7 @@ impl FileReader {
             }
             None => {
                 self.pin = Some(inner.open.pin.clone());
-                // After a burst the memory does not wait for the next segment to fill.
+                // Trim now, so that after a burst the memory is freed without waiting for the next segment to fill.
                 inner.trim();
                 pieces(&inner.open, self.position, until, &mut take)
             }
@@ -93,7 +94,8 @@ impl FileReader {
     }
 }
 
-/// Gives `take` what `segment` has for the file between two positions. Returns the position after it, and the place there.
+/// Passes `take` the file's units in `segment` between two positions. Returns the stream position after them, and the
+/// replication position there.
 fn pieces(
     segment: &Segment,
     position: u64,
@@ -113,7 +115,8 @@ fn pieces(
             take(Piece {
                 bytes: &segment.bytes[start..end],
                 continues: start == range.start && run.continues,
-                // Whoever goes on in the midst of a stretch has had the units before.
+                // A reader that resumes in the middle of a stretch has already had its earlier units, and so has its
+                // database selected.
                 from: run.part.from.filter(|_| start == range.start && !run.continues),
                 to: run.part.to,
                 selects_again: run.part.selects_again,

@@ -1,8 +1,9 @@
 //! The one stream of effects: what the node's data went through, as the commands that replay it.
 //!
-//! Replicas and the append-only file read it, each at its own place and none under the engine's lock. The stream has a
-//! *position* of its own, which counts its bytes and only ever grows. The replication offset is another number: it follows the
-//! history that the node holds, and leaps when a replica takes over its master's. [`Name`] leads from one to the other.
+//! Replicas and the append-only file read it, each at its own position and none under the engine's lock. The stream has
+//! a *position* of its own, which counts its bytes and only ever grows. The replication offset is another number: it
+//! follows the history that the node holds, and jumps when a replica takes over its master's. [`Name`] converts one to
+//! the other.
 //!
 //! One write on its way, on a master with a replica and an append-only file:
 //!
@@ -18,14 +19,15 @@
 //! REPLCONF ACK 129 FACK 129      the replica has the write, and has it on its disk
 //! ```
 //!
-//! Not everything is for everybody ([`Audience`]). PING and PUBLISH are for replicas alone, and what clients write on a writable
-//! replica is for its own file alone. So the stream knows of each stretch of units whom it is for and in which database it
-//! begins. Stretches that are alike become one, so a busy master's segment has a single one. Whoever needs units of one kind
-//! only (those of a slot, say) gets another field in [`Part`].
+//! Not every unit is for every reader ([`Audience`]). PING and PUBLISH are for replicas alone, and what clients write
+//! on a writable replica is for its own file alone. So the stream records for each stretch of units which readers it is
+//! for and in which database it begins. Stretches that are alike are merged, so a busy master's segment has a single
+//! one. A reader that needs units of one kind only (those of a slot, say) would get another field in [`Part`].
 //!
-//! Bytes are appended to one open segment. When that is full it is sealed: it goes behind an `Arc` and never changes again, so
-//! readers share it. Only what a reader takes of the open segment is copied, under a lock that is held for that copy alone.
-//! A segment stays for as long as a reader stands in it or in one before it, or [`Stream::keep`] asks for it.
+//! Bytes are appended to one open segment. When that is full it is sealed: it goes behind an `Arc` and never changes
+//! again, so readers share it. Only what a reader takes of the open segment is copied, under a lock that is held for
+//! that copy alone. A segment is kept for as long as a reader is in it or in an earlier one, or [`Stream::keep`] asks
+//! for it.
 
 mod file;
 mod reader;
@@ -46,35 +48,35 @@ use segment::{Run, Segment};
 const SEGMENT_MIN: usize = 16 * 1024;
 const SEGMENT_MAX: usize = 64 * 1024;
 
-/// The stream. The engine appends; readers read.
+/// The stream of effects. The engine appends to it; replicas and the append-only file read it.
 #[derive(Debug)]
 pub struct Stream {
     inner: Mutex<Inner>,
     /// The position after the last byte, for readers that only want to know whether there is more. It always lies between
     /// units.
     end: AtomicU64,
-    /// How many bytes before that position are for replicas.
+    /// How many of the bytes before `end` are for replicas.
     fed: AtomicU64,
 }
 
 #[derive(Debug)]
 struct Inner {
     sealed: VecDeque<Arc<Segment>>,
-    /// Their memory.
+    /// The memory that the sealed segments use.
     sealed_bytes: usize,
     open: Segment,
-    /// Bytes to keep although nobody reads them.
+    /// The number of bytes to keep even if no reader needs them.
     keep: Option<u64>,
-    /// The replication history that what is appended belongs to.
+    /// The replication history that appended units belong to.
     name: Option<Arc<Name>>,
 }
 
-/// What [`Stream::append`] did.
+/// The result of [`Stream::append`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
-    /// Bytes that replicas get.
+    /// The number of appended bytes that replicas get.
     pub fed: u64,
-    /// A segment was sealed: the time to look for readers that lag too far behind.
+    /// A segment was sealed, which is the time to check for readers that lag too far behind.
     pub sealed: bool,
 }
 
@@ -104,7 +106,7 @@ impl Inner {
         let next = self.open.successor(self.segment_capacity());
         let full = std::mem::replace(&mut self.open, next);
         if full.bytes.is_empty() {
-            // Who stands in it goes on standing at the same position.
+            // Move the pin, so that readers in the empty segment keep their position.
             self.open.pin = full.pin;
         } else {
             self.sealed_bytes += full.memory_bytes();
@@ -123,11 +125,11 @@ impl Inner {
         }
     }
 
-    /// Somebody has stopped reading, or less is to be kept.
+    /// Frees memory after a reader has stopped, or when less is to be kept.
     fn release(&mut self) {
         self.trim();
         if self.keep.is_none() && self.sealed.is_empty() && !self.open.is_pinned() {
-            // Nobody is left.
+            // No reader is left, so free the open segment too.
             self.open = self.open.successor(0);
         }
     }
@@ -142,7 +144,7 @@ impl Inner {
         self.sealed.get(after.checked_sub(1)?).filter(|segment| position < segment.end())
     }
 
-    /// The sealed segment with the byte for replicas before which there are `fed` others.
+    /// The sealed segment that holds byte number `fed` of the bytes for replicas.
     fn segment_of(&self, fed: u64) -> Option<&Arc<Segment>> {
         let after = self.sealed.partition_point(|segment| segment.fed <= fed);
         self.sealed.get(after.checked_sub(1)?).filter(|segment| fed < segment.fed_end())
@@ -191,12 +193,12 @@ impl Stream {
         self.fed.load(Ordering::Acquire)
     }
 
-    /// How many of those came before the first byte that is still there.
+    /// How many bytes for replicas precede the first byte that is still kept.
     pub fn first_fed(&self) -> u64 {
         self.inner.lock().first().fed
     }
 
-    /// Keeps so many of the last bytes, whoever reads them; `None` keeps only what readers still need.
+    /// Keeps the last `bytes` bytes regardless of readers; `None` keeps only what readers still need.
     pub fn keep(&self, bytes: Option<u64>) {
         let mut inner = self.inner.lock();
         inner.keep = bytes;
@@ -207,12 +209,12 @@ impl Stream {
         inner.release();
     }
 
-    /// How many of the last bytes are kept, whoever reads them.
+    /// How many of the last bytes are kept regardless of readers.
     pub fn kept(&self) -> u64 {
         self.inner.lock().keep.unwrap_or(0)
     }
 
-    /// What is appended from now on belongs to this history, or to none that a replica could continue.
+    /// Sets the history that units belong to from now on; `None` if no replica could continue it.
     pub fn set_name(&self, name: Option<Name>) {
         self.inner.lock().name = name.map(Arc::new);
     }
@@ -231,8 +233,9 @@ impl Stream {
             .saturating_sub(kept_in_sealed)
     }
 
-    /// A reader for a replica that has had all bytes but those after the first `fed`. `None` if they are not all there.
-    /// `offset` is how the replica counts, and the reader ends where `ends` says.
+    /// A reader for a replica that has received the first `fed` bytes for replicas. `None` if the bytes after those are
+    /// not all kept. `offset` is the replica's replication offset there, and the reader stops at the position in
+    /// `ends`.
     pub fn reader(self: &Arc<Self>, fed: u64, offset: u64, ends: Arc<AtomicU64>) -> Option<Reader> {
         let inner = self.inner.lock();
         if !(inner.first().fed..=inner.open.fed_end()).contains(&fed) {
@@ -243,14 +246,14 @@ impl Stream {
         Some(Reader::new(self.clone(), position, offset, pin, ends))
     }
 
-    /// The next unit begins a stretch, so that a file which begins with it learns its database.
+    /// Makes the next unit begin a new stretch, so that a file which begins with it learns its database.
     pub fn end_stretch(&self) {
         if let Some(last) = self.inner.lock().open.runs.last_mut() {
             last.closed = true;
         }
     }
 
-    /// A reader for the append-only file, from the end on.
+    /// A reader for the append-only file, starting at the current end.
     pub fn file_reader(self: &Arc<Self>) -> FileReader {
         self.end_stretch();
         let inner = self.inner.lock();

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::Stream;
 use super::segment::Segment;
 
-/// One replica's place in the stream, counted as replicas do: by replication offset.
+/// One replica's position in the stream, as a replication offset.
 #[derive(Debug)]
 pub struct Reader {
     stream: Arc<Stream>,
@@ -15,7 +15,7 @@ pub struct Reader {
     offset: u64,
     /// The sealed segment that the position is in, so that reading on needs no lock.
     current: Option<Arc<Segment>>,
-    /// Keeps the segment at the position, and with it all later ones.
+    /// Pins the segment at the reader's position, and with it all later ones.
     pin: Option<Arc<()>>,
     /// The position at which the reader's history ended, if it has.
     ends: Arc<AtomicU64>,
@@ -23,7 +23,7 @@ pub struct Reader {
 }
 
 impl Drop for Reader {
-    /// What only this reader kept goes with it, so that the memory of a slow replica is freed at once.
+    /// Frees the segments that only this reader kept, so that a slow replica's memory is released at once.
     fn drop(&mut self) {
         let mut inner = self.stream.inner.lock();
         self.pin = None;
@@ -56,7 +56,7 @@ impl Reader {
                 self.current = None;
                 let inner = self.stream.inner.lock();
                 let Some(segment) = inner.segment_at(self.position) else {
-                    // What is still open is copied; a reader that keeps up never copies more than what is new.
+                    // Bytes of the open segment are copied; a reader that keeps up copies only the new ones.
                     let open = &inner.open;
                     let range = open.for_replicas(
                         (self.position - open.start) as usize,
@@ -96,7 +96,7 @@ impl Reader {
         self.shared_offset.store(self.offset, Ordering::Release);
     }
 
-    /// The replication offset of what was read.
+    /// The replication offset up to which this reader has read.
     pub fn offset(&self) -> u64 {
         self.offset
     }
@@ -112,12 +112,12 @@ impl Reader {
     }
 }
 
-/// Shows where a [`Reader`] is that another thread uses.
+/// Shows the offset of a [`Reader`] that another thread uses.
 #[derive(Clone, Debug)]
 pub struct ReaderProbe(Arc<AtomicU64>);
 
 impl ReaderProbe {
-    /// Bytes that the reader has not taken yet of a stream that ends at offset `end`.
+    /// The bytes that the reader has not read yet, if the stream ends at offset `end`.
     pub fn lag(&self, end: u64) -> u64 {
         end.saturating_sub(self.0.load(Ordering::Acquire))
     }

@@ -5,44 +5,44 @@ use std::sync::Arc;
 
 use crate::lineage::ReplId;
 
-/// Whom units are for.
+/// The readers that units are meant for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audience {
     /// Replicas and the append-only file.
     All,
-    /// Replicas alone: what keeps a link alive, and messages.
+    /// Replicas only: keepalives and pub/sub messages.
     Replicas,
-    /// The append-only file alone: what clients write on a replica.
+    /// The append-only file only: clients' writes on a replica.
     File,
 }
 
 impl Audience {
-    /// Whether replicas get it.
+    /// Whether this audience includes replicas.
     pub fn has_replicas(self) -> bool {
         self != Audience::File
     }
 
-    /// Whether the append-only file gets it.
+    /// Whether this audience includes the append-only file.
     pub fn has_file(self) -> bool {
         self != Audience::Replicas
     }
 }
 
-/// What whole units that follow one another have in common.
+/// The properties shared by a run of consecutive whole units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// Whom they are for.
+    /// The readers that the units are meant for.
     pub audience: Audience,
-    /// The database that the first unit takes for selected; `None` if it selects one itself.
+    /// The database that the first unit assumes to be selected; `None` if it selects one itself.
     pub from: Option<u32>,
-    /// The database that is selected after the last; `None` if none is.
+    /// The database that is selected after the last unit; `None` if none is.
     pub to: Option<u32>,
-    /// It is one unit that selects a database which may be selected already.
+    /// The part is a single unit that selects a database which may already be selected.
     pub selects_again: bool,
 }
 
 impl Part {
-    /// Units for everybody that select their databases themselves.
+    /// Units for all readers that select their databases themselves.
     pub const ALL: Part = Part::new(Audience::All, None, None);
     /// Units for replicas that need no database.
     pub const BARE: Part = Part::new(Audience::Replicas, None, None);
@@ -52,7 +52,7 @@ impl Part {
         Part { audience, from, to, selects_again: false }
     }
 
-    /// Takes in the units that follow, if they are of the same kind.
+    /// Extends this part by the units that follow, if they are of the same kind.
     fn extend(&mut self, next: Part) -> bool {
         let alike = self.audience == next.audience
             && (next.from.is_none() || next.from == self.to)
@@ -64,12 +64,12 @@ impl Part {
     }
 }
 
-/// A part and where it ends in the bytes that it is about.
+/// A run of like units, and where it ends in the bytes that it describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stretch {
-    /// What is known of it.
+    /// The properties of the stretch's units.
     pub part: Part,
-    /// The number of bytes up to its end.
+    /// The number of bytes up to the stretch's end.
     pub end: usize,
 }
 
@@ -89,13 +89,13 @@ pub fn join(stretches: &mut Vec<Stretch>, part: Part, end: usize) {
 pub struct Name {
     /// The replication id.
     pub replid: ReplId,
-    /// What has to be added (and may wrap) to the number of bytes that replicas were given before a place, to get the
-    /// replication offset there.
+    /// The value to add, with wrapping, to the count of bytes for replicas at a position, to get the replication offset
+    /// there.
     pub base: u64,
 }
 
 impl Name {
-    /// The replication offset at a place before which replicas were given `fed` bytes.
+    /// The replication offset at the position before which replicas were given `fed` bytes.
     pub fn offset(&self, fed: u64) -> u64 {
         self.base.wrapping_add(fed)
     }
@@ -104,15 +104,16 @@ impl Name {
 /// A stretch of a segment.
 #[derive(Clone, Debug)]
 pub(super) struct Run {
-    /// What is known of its units.
+    /// The properties of the run's units.
     pub(super) part: Part,
-    /// Their history; none if no replica could continue it.
+    /// The units' history; `None` if no replica could continue it.
     pub(super) name: Option<Arc<Name>>,
-    /// It is the rest of a stretch that the segment before it was too small for, so its first unit may have begun there.
+    /// The run is the rest of a stretch that did not fit into the previous segment, so its first unit may have begun
+    /// there.
     pub(super) continues: bool,
-    /// No later units join it.
+    /// No later units are merged into this run.
     pub(super) closed: bool,
-    /// Where it ends in the segment.
+    /// The offset in the segment at which the run ends.
     pub(super) end: usize,
 }
 
@@ -121,7 +122,7 @@ impl Run {
         Run { part, name, continues: false, closed: false, end: 0 }
     }
 
-    /// What is left for the next segment.
+    /// The run for the bytes that are left for the next segment.
     pub(super) fn rest(self) -> Run {
         Run { part: Part { from: None, ..self.part }, continues: true, ..self }
     }
@@ -139,21 +140,21 @@ impl Run {
 /// A piece of the stream. It does not change once it is sealed.
 #[derive(Debug, Default)]
 pub(super) struct Segment {
-    /// The position of its first byte.
+    /// The stream position of the segment's first byte.
     pub(super) start: u64,
-    /// How many bytes before it are for replicas.
+    /// The number of bytes for replicas before this segment.
     pub(super) fed: u64,
     pub(super) bytes: Vec<u8>,
-    /// They cover all bytes.
+    /// The segment's runs, which together cover all of its bytes.
     pub(super) runs: Vec<Run>,
     /// How many bytes are for the file alone.
     own: usize,
-    /// Held by readers that stand in this segment.
+    /// Held by readers whose position is in this segment.
     pub(super) pin: Arc<()>,
 }
 
 impl Segment {
-    /// An empty one that begins where this one ends.
+    /// An empty segment that begins where this one ends.
     pub(super) fn successor(&self, capacity: usize) -> Segment {
         Segment {
             start: self.end(),
@@ -176,7 +177,7 @@ impl Segment {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        // The segment and its pin each lie behind the two counts of an `Arc`.
+        // The segment and its pin each carry the two reference counts of an `Arc`.
         let counts = 2 * size_of::<usize>();
         let parts = [
             counts + size_of::<Segment>(),
@@ -210,13 +211,13 @@ impl Segment {
         0
     }
 
-    /// The stretches with their places in `bytes`.
+    /// The stretches with their ranges in `bytes`.
     pub(super) fn each_run(&self) -> impl Iterator<Item = (Range<usize>, &Run)> {
         let starts = std::iter::once(0).chain(self.runs.iter().map(|run| run.end));
         starts.zip(&self.runs).map(|(start, run)| (start..run.end, run))
     }
 
-    /// The next bytes for replicas between places `from` and `until`, at most `max`; empty if there are none.
+    /// The next bytes for replicas between offsets `from` and `until`, at most `max`; empty if there are none.
     pub(super) fn for_replicas(&self, from: usize, until: usize, max: usize) -> Range<usize> {
         let len = self.bytes.len().min(until);
         if self.own == 0 {
@@ -234,7 +235,7 @@ impl Segment {
         found.start..found.end.min(found.start.saturating_add(max))
     }
 
-    /// The position of the byte for replicas before which there are `fed` others.
+    /// The stream position of byte number `fed` of the bytes for replicas.
     pub(super) fn position_of(&self, fed: u64) -> u64 {
         let mut left = fed - self.fed;
         for (range, run) in self.each_run().filter(|_| self.own > 0) {

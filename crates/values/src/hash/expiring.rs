@@ -10,7 +10,7 @@ use super::{Entry, Hash, HashLimits, OneOf, ThinBox, Which};
 #[derive(Debug, Clone)]
 #[repr(align(8))]
 pub(super) struct Expiring {
-    /// A listpack or a table.
+    /// The hash's fields, as a listpack or a table.
     pub(super) fields: Hash,
     times: Schedule,
 }
@@ -67,7 +67,7 @@ impl Hash {
         self.expiries().take_while(move |(_, at_ms)| *at_ms < now_ms).map(|(field, _)| field)
     }
 
-    /// Gives an expiry to a field, which must be there.
+    /// Sets the expiry of a field, which must exist.
     pub fn expire_at(&mut self, field: &[u8], at_ms: i64, limits: &HashLimits) {
         debug_assert!(self.contains(field), "only a field that is there has an expiry");
         if self.times().is_none() {
@@ -77,7 +77,7 @@ impl Hash {
         self.times_mut().expect("the schedule was made above").set(field, at_ms, limits.hash_seed);
     }
 
-    /// Takes a field's expiry away; says whether it had one.
+    /// Removes a field's expiry. Returns whether it had one.
     #[inline]
     pub fn persist(&mut self, field: &[u8]) -> bool {
         self.times_mut().is_some_and(|times| times.remove(field))

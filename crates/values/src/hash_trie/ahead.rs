@@ -4,7 +4,8 @@ use super::branch::{Child, Node};
 use super::{KeyHasher, LEVELS_PER_HASH, slot_of, tag_of};
 use crate::memory::{LOOK_AHEAD, prefetch, prefetch_whole};
 
-/// Starts loading the entries of the first keys. All descend together, and each step reads what the one before asked for.
+/// Prefetches the entries of the first keys. All descend together, and each step reads what the previous one
+/// prefetched.
 pub(super) fn look(root: &Child, hasher: &KeyHasher, keys: &[&[u8]]) {
     let mut ways = [(root, 0); LOOK_AHEAD];
     let ways = &mut ways[..keys.len().min(LOOK_AHEAD)];

@@ -5,14 +5,14 @@ use triomphe::Arc;
 use super::leaf::{self, Leaf};
 use super::{BITS, Hashed, KeyHasher, Layout};
 
-/// Slots of a branch.
+/// The number of slots in a branch.
 const SLOTS: u32 = 1 << BITS;
 
 const _: () = assert!(size_of::<Child>() == 32);
 
 /// A subtree and the number of entries in it.
 #[derive(Debug, Clone)]
-// So that it lies in one cache line.
+// Aligned so that a child lies within one cache line.
 #[repr(align(32))]
 pub(super) struct Child {
     pub(super) count: usize,
@@ -25,8 +25,8 @@ pub(super) enum Node {
     Branch(Branch),
 }
 
-/// Children in hash order, each over a run of slots that begins where `starts` has a bit. It lies in its parent, so that a level
-/// costs one step through memory.
+/// Children in hash order, each over a run of slots that begins where `starts` has a bit. A branch is stored inline in
+/// its parent, so that a level costs one memory access.
 #[derive(Debug, Clone)]
 pub(super) struct Branch {
     starts: u64,
@@ -73,7 +73,7 @@ impl Child {
         }
     }
 
-    /// The bytes of the entry of a rank below `count`.
+    /// The bytes of the entry at `rank`, which must be below `count`.
     pub(super) fn entry_at(&self, rank: usize) -> &[u8] {
         let (mut child, mut rank) = (self, rank);
         loop {
@@ -161,7 +161,8 @@ impl Branch {
         Arc::get_mut(&mut self.children).expect("nobody else has them")
     }
 
-    /// Puts `new` children in the place of some. The others are moved: a clone would have to load each one's count of references.
+    /// Replaces a range of children with `new` ones. The others are moved, since a clone would have to load each one's
+    /// reference count.
     fn splice<const N: usize>(&mut self, old: std::ops::Range<usize>, new: [Child; N]) {
         let mut children = Vec::with_capacity(self.children.len() + N);
         children.extend(self.children_mut().iter_mut().map(|child| std::mem::replace(child, new[0].clone())));
@@ -169,10 +170,11 @@ impl Branch {
         self.children = children.into();
     }
 
-    /// Index of the child that covers `slot`: as many as begin up to there, less one.
+    /// The index of the child that covers `slot`: the number of children that begin at or before it, minus one.
     #[inline(always)]
     pub(super) fn index_of(&self, slot: u32) -> usize {
-        // The upper branches of a large table are full, and not every processor counts bits in one step.
+        // Shortcut for full branches, such as the upper ones of a large table: not every processor counts bits in one
+        // instruction.
         if self.starts == u64::MAX {
             return slot as usize;
         }

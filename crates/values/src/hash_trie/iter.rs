@@ -1,4 +1,4 @@
-//! Walking the trie in hash order: whole, or in turns that survive changes between them.
+//! Walking the trie in hash order: whole, or in steps that survive changes between them.
 
 use std::marker::PhantomData;
 use std::ops::Range;
@@ -64,7 +64,7 @@ impl<'a, L: Layout> Iterator for Iter<'a, L> {
     }
 }
 
-/// One turn of a scan.
+/// The state of one scan call.
 pub(super) struct Scan<'a, F> {
     pub(super) hasher: &'a KeyHasher,
     /// The least position to visit.
@@ -75,7 +75,7 @@ pub(super) struct Scan<'a, F> {
 }
 
 impl<F: FnMut(&[u8], &[u8])> Scan<'_, F> {
-    /// Visits what lies under `child`, which covers `positions`; gives the position to go on from if the turn
+    /// Visits the entries under `child`, which covers `positions`. Returns the position to resume from if the scan call
     /// ends here.
     pub(super) fn walk<L: Layout>(&mut self, child: &Child, positions: Range<u64>) -> Option<u64> {
         if positions.end <= self.cursor {
@@ -89,7 +89,7 @@ impl<F: FnMut(&[u8], &[u8])> Scan<'_, F> {
                 self.visit_all::<L>(leaf);
                 (self.left == 0).then_some(positions.end)
             }
-            // Below the last level that positions tell apart, everything is at one position.
+            // Below the last level that positions distinguish, all entries share one position.
             Node::Branch(_) if positions.end - positions.start == 1 => {
                 Leaves::new(child).for_each(|leaf| self.visit_all::<L>(leaf));
                 (self.left == 0).then_some(positions.end)
@@ -107,13 +107,13 @@ impl<F: FnMut(&[u8], &[u8])> Scan<'_, F> {
         self.left = self.left.saturating_sub(leaf.len());
     }
 
-    /// Visits a leaf's entries from the cursor on in the order of their positions, as many as are wanted. Gives the position of
-    /// the first that is left.
+    /// Visits a leaf's entries from the cursor on in the order of their positions, as many as are wanted. Returns the
+    /// position of the first unvisited one.
     fn visit_part<L: Layout>(&mut self, leaf: &Leaf) -> Option<u64> {
         let placed = leaf.entries().map(|entry| (self.hasher.hash(L::split(entry).0).position(), entry));
         let mut ahead: Vec<_> = placed.filter(|(position, _)| *position >= self.cursor).collect();
         ahead.sort_unstable_by_key(|(position, _)| *position);
-        // A cursor cannot part entries that share a position.
+        // A cursor cannot separate entries that share a position.
         for alike in ahead.chunk_by(|a, b| a.0 == b.0) {
             if self.left == 0 {
                 return Some(alike[0].0);

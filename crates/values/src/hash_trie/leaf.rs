@@ -1,4 +1,4 @@
-//! A leaf: up to 48 entries in one run of bytes, each with one byte of its hash in front for a quick no.
+//! A leaf: up to 48 entries in one run of bytes, each with one byte of its hash in front to reject mismatches quickly.
 //!
 //! ```text
 //! | references, lengths, count, tags | ends | entry | entry | … | room |
@@ -16,16 +16,16 @@ use super::{Hashed, KeyHasher, Layout, tag_of};
 use crate::bytes::{places_among_first, same};
 use crate::memory::{prefetch, prefetch_whole, size_class};
 
-/// Most entries of a leaf.
+/// The maximum number of entries in a leaf.
 pub(super) const MAX_ENTRIES: usize = 48;
-/// Most bytes of a leaf with more than one entry.
+/// The maximum size in bytes of a leaf with more than one entry.
 pub(super) const MAX_BYTES: usize = 4096;
-/// Bytes of the allocation before the entries: the count of references and the index.
+/// The bytes of the allocation before the entries: the reference count and the index.
 const HEAD_BYTES: usize = size_of::<usize>() + size_of::<Index>();
 
 const _: () = assert!(size_of::<usize>() + std::mem::offset_of!(Index, ends) <= 64);
 
-/// Entries in the order they came. Clones share them until one changes.
+/// A leaf's entries, in insertion order. Clones share them until one changes.
 #[derive(Debug, Clone)]
 pub(super) struct Leaf(Arc<HeaderSlice<Index, [u8]>>);
 
@@ -35,7 +35,7 @@ pub(super) struct Leaf(Arc<HeaderSlice<Index, [u8]>>);
 struct Index {
     lengths: Lengths,
     count: u8,
-    /// Eight bits of each entry's hash that its place in the trie does not already tell.
+    /// Eight bits of each entry's hash that its position in the trie does not already determine.
     tags: [u8; MAX_ENTRIES],
     /// Where each entry ends. Only [`Lengths::Mixed`] keeps them.
     ends: [u16; MAX_ENTRIES],
@@ -44,11 +44,11 @@ struct Index {
 /// How long the entries of a leaf are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Lengths {
-    /// All have this length.
+    /// All entries have this length.
     Same(u16),
-    /// They differ, or once did.
+    /// The entries differ in length, or once did.
     Mixed,
-    /// The only entry exceeds [`MAX_BYTES`], and the leaf has no room behind it.
+    /// The only entry exceeds [`MAX_BYTES`], and the leaf has no spare room after it.
     Huge,
 }
 
@@ -57,7 +57,7 @@ impl Leaf {
         Self::with_room(0)
     }
 
-    /// An empty leaf that takes `bytes` and, unless they are of a huge entry, whatever more its allocation holds.
+    /// An empty leaf with room for `bytes`, rounded up to the allocation's size class unless they are for a huge entry.
     fn with_room(bytes: usize) -> Self {
         let index =
             Index { lengths: Lengths::Same(0), count: 0, tags: [0; MAX_ENTRIES], ends: [0; MAX_ENTRIES] };
@@ -69,7 +69,7 @@ impl Leaf {
         usize::from(self.0.header.count)
     }
 
-    /// Bytes of all entries.
+    /// The total size of all entries in bytes.
     pub(super) fn byte_len(&self) -> usize {
         self.len().checked_sub(1).map_or(0, |last| self.span(last).end)
     }
@@ -78,7 +78,7 @@ impl Leaf {
         size_class(HEAD_BYTES + self.0.slice.len())
     }
 
-    /// Whether an entry of `len` bytes may join those that are here.
+    /// Whether an entry of `len` bytes fits into this leaf.
     pub(super) fn admits(&self, len: usize) -> bool {
         self.len() == 0 || self.len() < MAX_ENTRIES && self.byte_len().saturating_add(len) <= MAX_BYTES
     }
@@ -88,7 +88,7 @@ impl Leaf {
         &self.0.slice[self.span(index)]
     }
 
-    /// Where an entry lies.
+    /// The byte range of an entry.
     #[inline(always)]
     fn span(&self, index: usize) -> Range<usize> {
         let Index { lengths, ends, .. } = &self.0.header;
@@ -122,7 +122,7 @@ impl Leaf {
         places_among_first(self.len(), tag, &self.0.header.tags)
     }
 
-    /// Starts loading the tags.
+    /// Prefetches the leaf's tags.
     #[inline(always)]
     pub(super) fn prefetch_tags(&self) {
         prefetch(&self.0.header);
@@ -134,7 +134,7 @@ impl Leaf {
         self.0.header.lengths != Lengths::Mixed
     }
 
-    /// Starts loading what tells where an entry of an irregular leaf lies.
+    /// Prefetches the offsets that locate an entry in a leaf of mixed lengths.
     #[inline(always)]
     pub(super) fn prefetch_ends(&self, index: usize) {
         prefetch_whole(&self.0.header.ends[index.saturating_sub(1)..=index]);
@@ -171,8 +171,8 @@ impl Leaf {
         }
     }
 
-    /// Deals the entries to two leaves: those whose slot at `level` is below `middle`, and the others. Where all
-    /// go to one side, nothing is copied.
+    /// Splits the entries into two leaves: those whose slot at `level` is below `middle`, and the others. If all go to
+    /// one side, nothing is copied.
     pub(super) fn halve<L: Layout>(&self, hasher: &KeyHasher, level: u32, middle: u32) -> [Leaf; 2] {
         let mut sides = [false; MAX_ENTRIES];
         let (mut right_count, mut right_bytes) = (0, 0);
@@ -213,7 +213,7 @@ impl Leaf {
         &mut slice[start..start + len]
     }
 
-    /// The leaf, to be changed up to the byte at `end`: a copy if it ends earlier, or if a frozen table shares it.
+    /// Makes the leaf writable up to byte `end`. It is copied if it is shorter, or if a frozen table shares it.
     #[inline(always)]
     fn open(&mut self, end: usize) -> &mut HeaderSlice<Index, [u8]> {
         if !self.0.is_unique() || self.0.slice.len() < end {
@@ -235,7 +235,7 @@ impl Leaf {
 }
 
 impl Index {
-    /// Notes an entry behind the others.
+    /// Appends an entry's tag and range to the index.
     fn push(&mut self, tag: u8, span: Range<usize>) {
         let short = |bytes| u16::try_from(bytes).expect("only an entry alone exceeds MAX_BYTES");
         let index = usize::from(self.count);

@@ -72,7 +72,7 @@ enum Op {
     Remove(u16),
     InsertRun(u16, u16),
     RemoveRun(u16, u16),
-    /// A look ahead at a run of keys, a change of the table, and then a value for each of those keys.
+    /// Prefetches a run of keys, changes the table, and then sets a value for each of those keys.
     Pipeline(u16, Box<Op>, usize),
     Freeze,
 }
@@ -107,7 +107,7 @@ fn contents(trie: &HashTrie<Fields>) -> Model {
     model
 }
 
-/// Does `op` to a table and to its model. `frozen` is the last copy of both.
+/// Applies `op` to a table and to its model. `frozen` is the last copy of both.
 fn apply(op: &Op, trie: &mut HashTrie<Fields>, model: &mut Model, frozen: &mut (HashTrie<Fields>, Model)) {
     let insert = |trie: &mut HashTrie<Fields>, model: &mut Model, key: &[u8], value: &[u8]| {
         assert_eq!(trie.insert(key, value), model.insert(key.to_vec(), value.to_vec()).is_none());
@@ -178,7 +178,7 @@ proptest! {
                 break;
             }
             prop_assert!(cursor < 1 << 53);
-            // Between turns the table grows or shrinks a lot, so that leaves split and merge.
+            // Between scan calls the table grows or shrinks a lot, so that leaves split and merge.
             let (grow, extent) = churn[turn % churn.len()];
             turn += 1;
             for id in 0..extent {

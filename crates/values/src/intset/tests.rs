@@ -8,7 +8,7 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 
 use super::*;
 
-/// Integers of all widths, close enough together that some meet.
+/// Integers of all widths, close enough together that some are equal.
 fn value() -> impl Strategy<Value = i64> {
     prop_oneof![
         4 => -20i64..20,

@@ -10,7 +10,7 @@ use crate::entry::Entry;
 use crate::listpack::Deque;
 use crate::rope::Rope;
 
-/// An end takes room for one in so many of the list's elements, and [`MOST_SPARE_BYTES`] at most.
+/// An end node reserves room for one in this many of the list's elements, and [`MOST_SPARE_BYTES`] at most.
 const SPARE_SHARE: usize = 16;
 const MOST_SPARE_BYTES: usize = 4096;
 
@@ -39,7 +39,8 @@ fn push_elsewhere(rope: &mut Rope<ListNode>, end: Towards, element: &[u8], limit
     insert_at(rope, index, element, limits);
 }
 
-/// Shows `read` the element at one end and removes it, if the list keeps its nodes by that and has several.
+/// Passes the element at one end to `read` and removes it, if the list has several nodes and that does not empty the
+/// end node.
 #[inline(always)]
 pub(super) fn pop<R>(
     rope: &mut Rope<ListNode>,
@@ -61,7 +62,7 @@ fn node_at(rope: &Rope<ListNode>, end: Towards) -> Option<&ListNode> {
     if end == Towards::Head { rope.first() } else { rope.last() }
 }
 
-/// Bytes and elements of the node at one end, if it is a deque or may become one.
+/// The byte and element counts of the node at one end, if it is a deque or may become one.
 #[inline(always)]
 fn size_at(rope: &Rope<ListNode>, end: Towards) -> Option<(usize, usize)> {
     match node_at(rope, end).filter(|_| rope.only_leaf().is_none())? {

@@ -1,7 +1,7 @@
-//! `list-compress-depth`: the nodes of a list that lie further than so many from both ends are LZF-compressed.
+//! `list-compress-depth`: the nodes of a list that are more than that many nodes from both ends are LZF-compressed.
 //!
-//! A read decompresses one node at a time into a copy. A write decompresses the node in its place, and [`settle`] compresses it
-//! again. Any node may have either form, so the directive can change while lists exist.
+//! A read decompresses one node at a time into a copy. A write decompresses the node in place, and [`settle`]
+//! compresses it again. Any node may have either form, so the directive can change while lists exist.
 
 use std::borrow::Cow;
 
@@ -10,17 +10,18 @@ use crate::listpack::ListPack;
 use crate::lzf;
 use crate::rope::{Leaf, Rope};
 
-/// Smaller nodes are not worth compressing, and larger ones would make a push wait for it.
+/// The node sizes that are compressed. Smaller nodes are not worth it, and larger ones would make a push wait.
 const COMPRESSED_SIZES: std::ops::RangeInclusive<usize> = 48..=256 * 1024;
-/// One edit leaves so many nodes in the place of one at most: two halves and a new one between them.
+/// The most nodes that one edit turns a node into: two halves and a new one between them.
 const NODES_OF_AN_EDIT: usize = 3;
 
-/// A node at rest.
+/// An interior node of a list, compressed if that saves space.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Interior {
-    /// Compressed if they are fewer than `len`. Bytes that did not shrink rest here as well, so that no push tries them again.
+    /// The node's bytes, compressed if they are fewer than `len`. Bytes that did not shrink are kept here as well, so
+    /// that no push tries to compress them again.
     bytes: Box<[u8]>,
-    /// Bytes of the listpack or the single element.
+    /// The uncompressed size in bytes of the listpack or the single element.
     len: usize,
     pub(super) elements: usize,
     is_packed: bool,
@@ -37,7 +38,7 @@ impl Interior {
 }
 
 impl NodeRef<'_> {
-    /// A copy that can be read and changed.
+    /// A decompressed copy of the node that can be read and changed.
     pub(super) fn to_node(self) -> ListNode {
         let bytes = match self.is_compressed() {
             true => lzf::decompress(self.bytes, self.len).expect("the node was compressed here"),
@@ -60,7 +61,8 @@ impl ListNode {
         }
     }
 
-    /// Gives the node the form in which any element can be changed: neither compressed, nor with room at its ends.
+    /// Converts the node to the form in which any element can be changed: neither compressed, nor with room at its
+    /// ends.
     #[inline]
     pub(super) fn open(&mut self) -> &mut ListNode {
         match self {
@@ -118,7 +120,7 @@ fn settle_to_depth(rope: &mut Rope<ListNode>, index: usize, depth: usize) {
     }
 }
 
-/// Panics unless exactly the interior nodes are at rest.
+/// Panics unless exactly the interior nodes are in the `Interior` form.
 #[cfg(test)]
 pub(super) fn check(rope: &Rope<ListNode>, depth: usize) {
     let nodes = rope.leaf_count();

@@ -10,11 +10,11 @@ use crate::rope::{Leaf, Rope};
 
 /// Byte limits that `list-max-listpack-size` -1 to -5 stand for.
 const SIZE_CLASSES: [usize; 5] = [4096, 8192, 16384, 32768, 65536];
-/// Byte limit of a listpack of several elements where the directive limits their number.
+/// The byte limit for a listpack of several elements, when the directive limits only their number.
 const SAFE_BYTES: usize = 8192;
-/// Added to an element's length for its encoding and backlen when judging whether it still fits.
+/// Added to an element's length for its encoding and backlen when checking whether it still fits.
 const ELEMENT_OVERHEAD: usize = 8;
-/// Header and terminator of a listpack.
+/// The size in bytes of a listpack's header and terminator.
 const PACK_OVERHEAD: usize = 7;
 
 /// The directives that shape lists.
@@ -37,7 +37,7 @@ impl Default for ListLimits {
 }
 
 impl ListLimits {
-    /// Most bytes and most elements; what the directive does not limit is `usize::MAX`.
+    /// The maximum bytes and elements of a node; a quantity that the directive does not limit is `usize::MAX`.
     #[inline]
     fn bounds(&self) -> (usize, usize) {
         match usize::try_from(self.max_listpack_size) {
@@ -49,7 +49,7 @@ impl ListLimits {
         }
     }
 
-    /// Whether a listpack of so many bytes and elements would be too large.
+    /// Whether a listpack with this many bytes and elements would be too large.
     #[inline]
     pub(super) fn exceeded_by(&self, bytes: usize, elements: usize) -> bool {
         let (max_bytes, max_elements) = self.bounds();
@@ -68,7 +68,7 @@ impl ListLimits {
         stored.is_packed && self.holds(stored.len, node.weight() + 1, len)
     }
 
-    /// Whether a listpack of `bytes` may take an element of `len` bytes, with which it has so many `elements`.
+    /// Whether a listpack of `bytes` bytes may take an element of `len` bytes, after which it has `elements` elements.
     #[inline]
     pub(super) fn holds(&self, bytes: usize, elements: usize, len: usize) -> bool {
         len < self.packed_threshold && !self.exceeded_by(bytes + len + ELEMENT_OVERHEAD, elements)
@@ -80,11 +80,11 @@ impl ListLimits {
 pub enum ListNode {
     /// A listpack of elements.
     Packed(ListPack),
-    /// The same at an end of the list, where elements come and go.
+    /// A listpack at an end of the list, with room for pushes and pops.
     End(Box<Deque>),
     /// A single element that is too large for a listpack.
     Plain(Vec<u8>),
-    /// Any of them, compressed.
+    /// An interior node: a listpack or a single element, compressed.
     Interior(Box<Interior>),
 }
 
@@ -128,7 +128,8 @@ impl ListNode {
         }
     }
 
-    /// Visits the elements of this node, which begins at `begin` of its list, that lie in `range` of the list. Some do.
+    /// Visits this node's elements that lie in `range` of the list; at least one does. The node starts at index `begin`
+    /// of the list.
     #[inline]
     pub(super) fn visit<E>(
         &self,
@@ -179,7 +180,7 @@ impl ListNode {
         }
     }
 
-    /// The node as nodes that are not much larger than any limit asks for, and none empty.
+    /// Splits the node into non-empty nodes that do not exceed any limit by much.
     pub(super) fn cut_to_size(self, limits: &ListLimits) -> Vec<ListNode> {
         let largest = SIZE_CLASSES[SIZE_CLASSES.len() - 1];
         match self {
@@ -210,8 +211,8 @@ pub(super) fn visit_pack<E>(
     }
 }
 
-/// Inserts an element before the one at `index`, or at the end: into the node there, else into the one
-/// before if the place is between the two, else into a new node, for which a full one is split.
+/// Inserts an element before the one at `index`, or at the end: into the node there, else into the previous one if the
+/// index is between the two, else into a new node, for which a full one is split.
 pub(super) fn insert_at(rope: &mut Rope<ListNode>, index: usize, element: &[u8], limits: &ListLimits) {
     let here = rope.locate(index).map(|(node, inner)| (limits.admits(node, element.len()), inner));
     let inner = here.map_or(0, |(_, inner)| inner);
@@ -222,7 +223,7 @@ pub(super) fn insert_at(rope: &mut Rope<ListNode>, index: usize, element: &[u8],
     if inner > 0 {
         let tail = rope.update(index, |node, inner| node.pack_mut().split_off(inner));
         rope.insert(index, ListNode::Packed(tail.expect("the index was located")));
-        // The place is now between the two halves, either of which may have room.
+        // The index is now between the two halves, either of which may have room.
         return insert_at(rope, index, element, limits);
     }
     let before = index.checked_sub(1).and_then(|last| rope.locate(last));
@@ -237,7 +238,7 @@ pub(super) fn insert_at(rope: &mut Rope<ListNode>, index: usize, element: &[u8],
 /// Replaces the element at `index`, in place where the node has room for it.
 pub(super) fn replace_at(rope: &mut Rope<ListNode>, index: usize, element: &[u8], limits: &ListLimits) {
     let replaced = rope.update(index, |node, inner| match node.open() {
-        // Its bytes are judged as if they were added.
+        // Count the new element's bytes as if they were added, without subtracting the old one's.
         ListNode::Packed(pack) if limits.holds(pack.as_bytes().len(), pack.len(), element.len()) => {
             pack.replace(inner, element);
             true
@@ -256,8 +257,8 @@ pub(super) fn replace_at(rope: &mut Rope<ListNode>, index: usize, element: &[u8]
     }
 }
 
-/// Removes up to `count` elements from `start` on. Nodes at either end of the range are edited; those between are
-/// cut out of the tree unseen and given back.
+/// Removes up to `count` elements from `start` on. Nodes at either end of the range are edited; those between are cut
+/// out of the tree without being read, and returned.
 pub(super) fn remove_range(rope: &mut Rope<ListNode>, start: usize, count: usize) -> Rope<ListNode> {
     let mut left = count.min(rope.weight().saturating_sub(start));
     left -= remove_within(rope, start, left);

@@ -120,7 +120,7 @@ fn apply(op: Op, list: &mut List, model: &mut Vec<Vec<u8>>, limits: &ListLimits)
         Op::Trim(one, other) => {
             let (one, other) = (one.index(model.len() + 1), other.index(model.len() + 1));
             let (start, end) = (one.min(other), one.max(other));
-            // Trimming in earnest would leave most runs with empty lists.
+            // Trim only a little: otherwise most runs would be left with empty lists.
             let (start, end) = (start / 4, model.len() - (model.len() - end) / 4);
             list.trim(start, end - start, limits);
             *model = model[start..end].to_vec();
@@ -204,7 +204,7 @@ fn filled(count: usize, len: usize, limits: &ListLimits) -> List {
 #[test]
 fn size_limits_convert_at_the_limit_and_back_at_half() {
     let limits = ListLimits::default();
-    // 98 bytes of string, two of head, one of backlen; 7 of the listpack.
+    // An element takes 98 bytes of string, two of head and one of backlen; the listpack itself takes 7.
     let (per_element, frame) = (101, 7);
     let mut list = filled(81, 98, &limits);
     assert_eq!((list.encoding_name(), frame + 81 * per_element), ("listpack", 8188));

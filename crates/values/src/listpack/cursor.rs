@@ -1,12 +1,12 @@
-//! A place between two elements of a listpack, which moves both ways.
+//! A cursor between two elements of a listpack, which moves both ways.
 //!
-//! Structures that put several elements together (the entries of a stream) find their way with it, and change single
-//! elements where they stand.
+//! Structures that combine several elements (the entries of a stream) navigate with it, and change single elements in
+//! place.
 
 use super::encoding::{Encoded, read, step_back, step_forward};
 use super::{COUNT_UNKNOWN, END, Entry, HEADER, ListPack, Needle, Position, TOTAL};
 
-/// A place between two elements.
+/// A position between two elements of a listpack.
 #[derive(Debug, Clone, Copy)]
 pub struct Cursor<'a> {
     bytes: &'a [u8],
@@ -14,7 +14,7 @@ pub struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    /// The element behind the place, which moves past it.
+    /// Reads the element after the cursor, and moves past it.
     #[inline]
     pub fn read(&mut self) -> Option<Entry<'a>> {
         if self.at_end() {
@@ -25,7 +25,7 @@ impl<'a> Cursor<'a> {
         Some(entry)
     }
 
-    /// The element before the place, which moves before it.
+    /// Reads the element before the cursor, and moves before it.
     pub fn read_back(&mut self) -> Option<Entry<'a>> {
         if self.at == HEADER {
             return None;
@@ -59,29 +59,29 @@ impl<'a> Cursor<'a> {
         self.bytes[self.at] == END
     }
 
-    /// Where the element behind the place is.
+    /// The position of the element after the cursor.
     pub fn position(&self) -> Position {
         Position(self.at)
     }
 }
 
 impl ListPack {
-    /// The place before the first element.
+    /// A cursor before the first element.
     pub fn cursor(&self) -> Cursor<'_> {
         Cursor { bytes: self.as_bytes(), at: HEADER }
     }
 
-    /// The place behind the last element.
+    /// A cursor after the last element.
     pub fn cursor_at_end(&self) -> Cursor<'_> {
         Cursor { bytes: self.as_bytes(), at: self.bytes.len() - 1 }
     }
 
-    /// The place before the element at `position`.
+    /// A cursor before the element at `position`.
     pub fn cursor_at(&self, position: Position) -> Cursor<'_> {
         Cursor { bytes: self.as_bytes(), at: position.0 }
     }
 
-    /// Puts an integer in the place of the element at `position`.
+    /// Replaces the element at `position` with an integer.
     #[inline]
     pub fn replace_int_at(&mut self, position: Position, value: i64) {
         let end = step_forward(&self.bytes, position.0);
@@ -117,7 +117,7 @@ impl ListPack {
             rest = string.write_before(rest);
         }
         last.write_to(rest);
-        // So many that they are not counted only get more.
+        // A count that is already too large to be stored stays unknown.
         let count = u16::from_le_bytes([self.bytes[TOTAL], self.bytes[TOTAL + 1]]);
         if count != COUNT_UNKNOWN {
             self.set_count(usize::from(count) + added);

@@ -1,4 +1,5 @@
-//! A listpack with room before and behind it, so that an element comes or goes at either end without moving the others.
+//! A listpack with spare room before and after it, so that an element is added or removed at either end without moving
+//! the others.
 //!
 //! ```text
 //! | room | header | entry … | 0xFF | room |
@@ -11,7 +12,7 @@ use super::encoding::{Encoded, read, step_back};
 use super::{END, Entry, HEADER, Iter, ListPack, Needle, TOTAL, Thin, count_field, total_field};
 use crate::memory::size_class;
 
-/// A listpack that is fast at both ends. It keeps the memory of the elements that leave.
+/// A listpack that is fast at both ends. It keeps the memory of removed elements.
 #[derive(Debug, Clone)]
 pub struct Deque {
     bytes: Box<[u8]>,
@@ -21,13 +22,13 @@ pub struct Deque {
 }
 
 impl Deque {
-    /// A copy of `pack`, without room so far.
+    /// A copy of `pack`, without spare room so far.
     #[cold]
     pub fn new(pack: &ListPack) -> Self {
         Deque { bytes: pack.as_bytes().into(), start: 0, end: pack.as_bytes().len(), count: pack.len() }
     }
 
-    /// A copy without the room.
+    /// A plain listpack copy, without the spare room.
     pub fn to_listpack(&self) -> ListPack {
         ListPack { bytes: Thin::new(self.as_bytes()) }
     }
@@ -49,7 +50,7 @@ impl Deque {
         self.count == 0
     }
 
-    /// Bytes of its allocations.
+    /// The size of the deque's allocations in bytes.
     pub fn memory_usage(&self) -> usize {
         size_class(size_of::<Self>()) + size_class(self.bytes.len())
     }
@@ -59,7 +60,7 @@ impl Deque {
         Iter { bytes: &self.bytes, front: self.start + HEADER, back: self.end - 1, left: self.count }
     }
 
-    /// Adds an element at the head. If there is no room, it takes `spare` bytes more than it needs.
+    /// Adds an element at the head. If there is no room, it allocates `spare` bytes more than it needs.
     #[inline(always)]
     pub fn push_front(&mut self, element: &[u8], spare: impl FnOnce() -> usize) {
         let entry = Encoded::of(&Needle::new(element));
@@ -87,7 +88,7 @@ impl Deque {
         self.set_count(self.count + 1);
     }
 
-    /// Shows `show` the first element, which must be there, and removes it.
+    /// Passes the first element, which must exist, to `show`, and removes it.
     #[inline(always)]
     pub fn pop_front<R>(&mut self, show: impl FnOnce(Entry<'_>) -> R) -> R {
         let (entry, next) = read(&self.bytes, self.start + HEADER);
@@ -107,7 +108,7 @@ impl Deque {
         result
     }
 
-    /// Writes the header where it belongs now.
+    /// Writes the header, with this count, at its current position.
     #[inline(always)]
     fn set_count(&mut self, count: usize) {
         self.count = count;

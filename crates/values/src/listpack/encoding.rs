@@ -23,7 +23,7 @@ const INT_64: u8 = 0xF4;
 
 /// An element ready to be written: a head (encoding, length or integer), a body, a backlen.
 pub(super) struct Encoded<'a> {
-    /// Its bytes from the lowest on. A number stays in registers.
+    /// The head's bytes, lowest first. As a number it stays in registers.
     head: u128,
     head_len: usize,
     body: &'a [u8],
@@ -90,7 +90,7 @@ impl<'a> Encoded<'a> {
         write_backlen(self.head_len + self.body.len(), backlen);
     }
 
-    /// Writes the entry at the start of `out`, and returns what is left of that.
+    /// Writes the entry at the start of `out`, and returns the rest of `out`.
     #[inline(always)]
     pub(super) fn write_before<'o>(&self, out: &'o mut [u8]) -> &'o mut [u8] {
         let (own, rest) = out.split_at_mut(self.len());
@@ -177,7 +177,7 @@ pub(super) fn decode(bytes: &[u8], at: usize) -> Entry<'_> {
     read(bytes, at).0
 }
 
-/// Reads the entry at `at`; gives it with the offset of what follows it.
+/// Reads the entry at `at`, and returns it with the offset of what follows it.
 #[inline(always)]
 pub(super) fn read(bytes: &[u8], at: usize) -> (Entry<'_>, usize) {
     let first = bytes[at];

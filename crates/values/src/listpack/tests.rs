@@ -97,7 +97,7 @@ fn apply(op: &Op, pack: &mut ListPack, model: &mut Vec<Vec<u8>>) {
     }
 }
 
-/// What LREM does to a vector; returns how many elements went.
+/// Applies LREM to a vector. Returns how many elements were removed.
 pub(crate) fn remove_from_model(
     model: &mut Vec<Vec<u8>>,
     element: &[u8],

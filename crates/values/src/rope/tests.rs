@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// A leaf of `weight` that can be told from others.
+/// A test leaf with a given `weight`, distinguishable from others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Piece {
     id: u32,

@@ -195,7 +195,8 @@ fn draws_are_uniform() {
         let member = set.random(&mut rng).expect("not empty").to_bytes().into_owned();
         *drawn.entry(member).or_insert(0usize) += 1;
     }
-    // 100 draws each are expected; ten standard deviations are 100 more, and a member never drawn is as unlikely.
+    // Each member is expected to be drawn 100 times. 100 more would be ten standard deviations, and never being drawn
+    // is as unlikely.
     assert_eq!(drawn.len(), 2000);
     assert!(drawn.values().all(|&times| times < 200));
 }

@@ -1,4 +1,4 @@
-//! Walks over ranges of ranks in either form.
+//! Iterators over ranges of ranks, for both encodings of a sorted set.
 
 use std::ops::Range;
 
@@ -12,7 +12,7 @@ pub struct Iter<'a>(Source<'a>);
 
 #[derive(Debug, Clone)]
 enum Source<'a> {
-    /// Members and scores in turn.
+    /// A listpack, in which members and scores alternate.
     Pack(listpack::Iter<'a>),
     Tree(ranked::Iter<'a>),
 }

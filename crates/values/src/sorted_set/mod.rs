@@ -1,8 +1,8 @@
 //! The sorted set: a listpack of members and scores in order while small, a persistent tree beyond.
 //!
 //! The thresholds are Redis's, as OBJECT ENCODING shows them; a sorted set never goes back to the listpack by losing
-//! members. Whatever asks for a range finds its ends first: [`SortedSet::count_before`] turns a place in the order into
-//! a rank, and [`SortedSet::range`] reads between two ranks.
+//! members. A range query finds its ends first: [`SortedSet::count_before`] turns a bound into a rank, and
+//! [`SortedSet::range`] reads between two ranks.
 
 mod bound;
 mod iter;
@@ -31,7 +31,7 @@ pub struct SortedSetLimits {
     pub max_listpack_entries: usize,
     /// `zset-max-listpack-value`: the longest member of a listpack, in bytes. Default 64.
     pub max_listpack_value: usize,
-    /// Secret of the process, so that nobody can choose members that collide.
+    /// A per-process secret, so that an attacker cannot choose members that collide.
     pub hash_seed: u64,
 }
 
@@ -60,9 +60,9 @@ pub struct SortedSet {
 }
 
 enum Repr<Pack, Large> {
-    /// Member, score, member, score, …
+    /// A listpack in which members and scores alternate.
     Packed(Pack),
-    /// Boxed, so that small sets do not pay for its size.
+    /// The tree of a large sorted set. It is boxed, so that small sets do not pay for its size.
     Tree(Large),
 }
 
@@ -95,7 +95,7 @@ impl SortedSet {
         SortedSet { repr: OneOf::second(ThinBox::new(Ranked::new(limits.hash_seed))) }
     }
 
-    /// An empty sorted set in the form that suits an expected number of members, the longest of them of so many bytes.
+    /// An empty sorted set in the encoding that suits `expected` members, the longest of which has `longest` bytes.
     pub fn for_members(expected: usize, longest: usize, limits: &SortedSetLimits) -> Self {
         let mut set = Self::new();
         if !limits.admit(expected, longest) {
@@ -104,7 +104,8 @@ impl SortedSet {
         set
     }
 
-    /// The sorted set of members that are already distinct and in order, in the form that their number and length ask for.
+    /// Builds a sorted set from members that are already distinct and in order, in the encoding that their number and
+    /// length require.
     pub fn from_sorted<M: AsRef<[u8]>>(members: &[(M, f64)], limits: &SortedSetLimits) -> Self {
         let longest = members.iter().map(|(member, _)| member.as_ref().len()).max().unwrap_or(0);
         let mut set = Self::for_members(members.len(), longest, limits);
@@ -119,8 +120,8 @@ impl SortedSet {
         set
     }
 
-    /// The sorted set of a loaded listpack, in the form that its size asks for. Refuses a member without a score or that
-    /// stands twice, and a score that is not a number.
+    /// Builds a sorted set from a loaded listpack, in the encoding that its size requires. Refuses a member without a
+    /// score, a duplicate member, and a score that is not a number.
     pub fn from_listpack(pack: ListPack, limits: &SortedSetLimits) -> Result<Self, Corrupt> {
         let pack = packed::check(pack)?;
         let longest = pack.iter().step_by(2).map(Entry::byte_len).max().unwrap_or(0);
@@ -152,12 +153,12 @@ impl SortedSet {
         }
     }
 
-    /// The listpack, if that is the form: its bytes go into an RDB file as they are.
+    /// The listpack, if the sorted set has that encoding. Its bytes go into an RDB file unchanged.
     pub fn as_listpack(&self) -> Option<&ListPack> {
         if let Repr::Packed(pack) = self.repr() { Some(pack) } else { None }
     }
 
-    /// Bytes that the sorted set holds; of a large one judged from `samples` leaves (0: all of them).
+    /// The sorted set's memory in bytes. That of a large one is estimated from `samples` leaves (0: all of them).
     pub fn memory_usage(&self, samples: usize) -> usize {
         match self.repr() {
             Repr::Packed(pack) => pack.memory_usage(),
@@ -165,7 +166,8 @@ impl SortedSet {
         }
     }
 
-    /// Before a command adds `adding` members: a listpack whose limit that number alone exceeds turns into a tree at once.
+    /// Called before a command adds `adding` members: converts a listpack to a tree at once if that number alone
+    /// exceeds its limit.
     pub fn prepare_growth(&mut self, adding: usize, limits: &SortedSetLimits) {
         if adding > limits.max_listpack_entries {
             self.become_tree(limits);
@@ -221,7 +223,7 @@ impl SortedSet {
         }
     }
 
-    /// Starts loading `members` and the places of `scores`, for lookups that will follow.
+    /// Prefetches `members` and the positions of `scores`, for lookups that will follow.
     pub fn prefetch(&self, members: &[&[u8]], scores: impl Iterator<Item = f64>) {
         if let Repr::Tree(tree) = self.repr() {
             tree.prefetch(members, scores);
@@ -234,7 +236,7 @@ impl SortedSet {
         Some((self.count_before(&Bound::before(score, member)), score))
     }
 
-    /// How many members lie before a place in the order: the rank of what follows it.
+    /// The number of members before a bound, which is the rank of the member after it.
     pub fn count_before(&self, bound: &Bound<'_>) -> usize {
         match self.repr() {
             Repr::Packed(pack) => packed::count_before(pack, bound),
@@ -242,13 +244,13 @@ impl SortedSet {
         }
     }
 
-    /// The ranks between two places in the order.
+    /// The ranks between two bounds.
     pub fn ranks_between(&self, from: &Bound<'_>, to: &Bound<'_>) -> Range<usize> {
         let start = self.count_before(from);
         start..self.count_before(to).max(start)
     }
 
-    /// The member of a rank.
+    /// The member at a rank, with its score.
     pub fn get(&self, rank: usize) -> Option<(Entry<'_>, f64)> {
         match self.repr() {
             Repr::Packed(pack) if rank < pack.len() / 2 => Iter::of_pack(pack, rank..pack.len() / 2).next(),
@@ -312,7 +314,7 @@ impl SortedSet {
         self.repr = OneOf::first(pack);
     }
 
-    /// The tree, made from the listpack.
+    /// Converts the listpack to a tree, and returns the tree.
     fn become_tree(&mut self, limits: &SortedSetLimits) -> &mut Ranked {
         if let Repr::Packed(_) = self.repr() {
             let mut tree = Ranked::new(limits.hash_seed);

@@ -20,7 +20,7 @@ pub(super) fn read_score(score: Entry<'_>) -> Option<f64> {
     }
 }
 
-/// The score of a listpack that has been checked.
+/// Reads a score from a listpack that has been validated.
 #[inline]
 pub(super) fn score_of(score: Entry<'_>) -> f64 {
     match score {
@@ -41,7 +41,7 @@ pub(super) fn find(pack: &ListPack, member: &[u8]) -> Option<(Position, f64)> {
     Some((position, score_of(pack.at(pack.after(position)))))
 }
 
-/// How many members lie before a place in the order.
+/// The number of members before a bound.
 pub(super) fn count_before(pack: &ListPack, bound: &Bound<'_>) -> usize {
     let is_before = |(member, score): &(Entry<'_>, Entry<'_>)| {
         let mut digits = itoa::Buffer::new();
@@ -54,12 +54,12 @@ pub(super) fn count_before(pack: &ListPack, bound: &Bound<'_>) -> usize {
     pairs(pack).take_while(is_before).count()
 }
 
-/// A score as it stands in a listpack, where zero has no sign.
+/// A score's text as stored in a listpack, where zero has no sign.
 fn score_text(score: f64) -> DoubleText {
     DoubleText::new(if score == 0.0 { 0.0 } else { score })
 }
 
-/// Adds a member that is not there at its place.
+/// Inserts a new member at its sorted position.
 pub(super) fn insert(pack: &mut ListPack, member: &[u8], score: f64) {
     let rank = count_before(pack, &Bound::before(score, member));
     if 2 * rank == pack.len() {
@@ -69,13 +69,13 @@ pub(super) fn insert(pack: &mut ListPack, member: &[u8], score: f64) {
     pack.insert(2 * rank + 1, score_text(score).as_str().as_bytes());
 }
 
-/// Adds a member behind all others.
+/// Adds a member after all others.
 pub(super) fn push(pack: &mut ListPack, member: &[u8], score: f64) {
     pack.push_back(member);
     pack.push_back(score_text(score).as_str().as_bytes());
 }
 
-/// Checks a listpack from outside. One that is only out of order is put in order.
+/// Validates a listpack from a file or a peer. One that is merely out of order is sorted.
 pub(super) fn check(pack: ListPack) -> Result<ListPack, Corrupt> {
     let corrupt = |what| Corrupt { structure: "listpack of a sorted set", at: 0, what };
     if !pack.len().is_multiple_of(2) {

@@ -1,7 +1,7 @@
-//! Consumer groups: who reads a stream together, up to where, and what was delivered but not acknowledged.
+//! Consumer groups: which consumers read a stream together, up to where, and what was delivered but not acknowledged.
 //!
-//! What is pending is filed twice: in the group, with all that is known of it, and by its ID in the consumer that has it.
-//! Only this file changes the two, so that they always agree.
+//! A pending entry is stored twice: in the group, with all its details, and by its ID in the consumer that has it. Only
+//! this file changes the two, so that they always agree.
 
 use smallvec::SmallVec;
 use triomphe::Arc;
@@ -9,7 +9,7 @@ use triomphe::Arc;
 use super::StreamId;
 use super::sorted::{Keyed, Sorted};
 
-/// A name, shared by a consumer and all that is pending with it.
+/// A name, shared by a consumer and all of its pending entries.
 pub type Name = Arc<Box<[u8]>>;
 
 /// A name as it is searched. Most names fit inline, so a search among thousands follows no pointer for each comparison.
@@ -20,11 +20,11 @@ type SearchName = SmallVec<[u8; 24]>;
 pub struct Pending {
     /// The entry's ID.
     pub id: StreamId,
-    /// When it was delivered last, in Unix ms.
+    /// When the entry was last delivered, in Unix ms.
     pub delivered_ms: i64,
-    /// How often it was delivered.
+    /// The number of times that the entry was delivered.
     pub deliveries: u64,
-    /// The consumer that has it.
+    /// The consumer that owns the entry.
     pub consumer: Name,
 }
 
@@ -36,15 +36,15 @@ impl Keyed for Pending {
     }
 }
 
-/// One who reads for a group.
+/// A consumer of a group.
 #[derive(Clone, Debug)]
 pub struct Consumer {
     name: SearchName,
     /// The name again, for the consumer's pending entries to share. The first of them allocates it.
     shared_name: Option<Name>,
-    /// When it last tried to read or to claim, in Unix ms.
+    /// When the consumer last tried to read or to claim, in Unix ms.
     pub seen_ms: i64,
-    /// When it last got something, in Unix ms.
+    /// When the consumer last received an entry, in Unix ms.
     pub active_ms: Option<i64>,
     pending: Sorted<StreamId>,
 }
@@ -58,12 +58,12 @@ impl Keyed for Consumer {
 }
 
 impl Consumer {
-    /// Its name.
+    /// The group's name.
     pub fn name(&self) -> &[u8] {
         &self.name
     }
 
-    /// The entries that it has not acknowledged.
+    /// The entries that the consumer has not acknowledged.
     pub fn pending(&self) -> &Sorted<StreamId> {
         &self.pending
     }
@@ -75,7 +75,7 @@ pub struct Group {
     name: SearchName,
     /// The last entry that was delivered.
     pub last_id: StreamId,
-    /// How many entries were ever added up to that one, if it is known.
+    /// How many entries were ever added up to `last_id`, if that is known.
     pub entries_read: Option<u64>,
     pending: Sorted<Pending>,
     consumers: Sorted<Consumer>,
@@ -96,7 +96,7 @@ impl Group {
         Group { name: SearchName::from_slice(name), last_id, entries_read, pending, consumers }
     }
 
-    /// Its name.
+    /// The group's name.
     pub fn name(&self) -> &[u8] {
         &self.name
     }
@@ -116,13 +116,13 @@ impl Group {
         self.consumers.get(name)
     }
 
-    /// Adds a consumer; returns whether there was none of this name.
+    /// Adds a consumer. Returns whether it is new.
     pub fn add_consumer(&mut self, name: &[u8], seen_ms: i64) -> bool {
         let (name, pending) = (SearchName::from_slice(name), Sorted::default());
         self.consumers.add(Consumer { name, shared_name: None, seen_ms, active_ms: None, pending })
     }
 
-    /// Removes a consumer with all that is pending with it; returns how many entries those were.
+    /// Removes a consumer and its pending entries. Returns how many entries it had.
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let consumer = self.consumers.remove(name)?;
         if consumer.pending.len() == self.pending.len() {
@@ -135,24 +135,24 @@ impl Group {
         Some(consumer.pending.len())
     }
 
-    /// Lets `change` work on a consumer, which must be there.
+    /// Applies `change` to a consumer, which must exist.
     fn with_consumer(&mut self, name: &[u8], change: impl FnOnce(&mut Consumer)) {
         if let Some(consumer) = self.consumers.get_mut(name) {
             change(consumer);
         }
     }
 
-    /// The consumer has tried something.
+    /// Records that the consumer has tried to read or to claim.
     pub fn seen(&mut self, consumer: &[u8], now_ms: i64) {
         self.with_consumer(consumer, |consumer| consumer.seen_ms = now_ms);
     }
 
-    /// The consumer has got something.
+    /// Records that the consumer has received an entry.
     pub fn active(&mut self, consumer: &[u8], now_ms: i64) {
         self.with_consumer(consumer, |consumer| consumer.active_ms = Some(now_ms));
     }
 
-    /// Makes an entry pending with a consumer that is there, whoever had it before. Returns whether the consumer is.
+    /// Makes an entry pending with an existing consumer, whichever had it before. Returns whether the consumer exists.
     pub fn assign(&mut self, id: StreamId, consumer: &[u8], delivered_ms: i64, deliveries: u64) -> bool {
         let Some(holder) = self.consumers.get_mut(consumer) else { return false };
         holder.pending.insert(id);
@@ -166,7 +166,7 @@ impl Group {
         true
     }
 
-    /// The entry was delivered again to the consumer that has it. Returns what is known of it now.
+    /// Records that an entry was delivered again to its consumer. Returns its updated pending record.
     pub fn delivered_again(&mut self, id: StreamId, now_ms: i64) -> Option<&Pending> {
         let pending = self.pending.get_mut(id)?;
         pending.delivered_ms = now_ms;
@@ -174,7 +174,7 @@ impl Group {
         Some(pending)
     }
 
-    /// The entry is pending no more; returns what was known of it.
+    /// Removes an entry from the pending list, and returns its record.
     pub fn acknowledge(&mut self, id: StreamId) -> Option<Pending> {
         let pending = self.pending.remove(id)?;
         self.with_consumer(&pending.consumer, |consumer| {

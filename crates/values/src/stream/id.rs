@@ -3,12 +3,12 @@
 use std::fmt;
 use std::ops::Deref;
 
-/// `<ms>-<seq>`. Every entry has a greater one than those before it.
+/// A stream ID, `<ms>-<seq>`. Every entry has a greater one than those before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId {
     /// Unix time in ms, unless the client chose another number.
     pub ms: u64,
-    /// Its number within that millisecond.
+    /// The sequence number within that millisecond.
     pub seq: u64,
 }
 
@@ -34,7 +34,7 @@ impl StreamId {
         }
     }
 
-    /// Reads `<ms>-<seq>` or `<ms>` alone, for which `missing_seq` stands in.
+    /// Parses `<ms>-<seq>`, or `<ms>` alone, in which case the sequence number is `missing_seq`.
     pub fn parse(text: &[u8], missing_seq: u64) -> Option<StreamId> {
         let mut parts = text.splitn(2, |byte| *byte == b'-');
         let ms = parse_number(parts.next()?)?;
@@ -64,7 +64,7 @@ impl StreamId {
     }
 }
 
-/// As Redis reads unsigned numbers: leading zeros and a plus are let through.
+/// Parses an unsigned number as Redis does: leading zeros and a plus sign are accepted.
 fn parse_number(text: &[u8]) -> Option<u64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
@@ -78,7 +78,7 @@ impl fmt::Display for StreamId {
 /// The text of an ID.
 #[derive(Clone, Copy, Debug)]
 pub struct IdText {
-    /// Two numbers of 20 digits and what joins them.
+    /// Room for two numbers of 20 digits and the dash between them.
     bytes: [u8; 41],
     len: usize,
 }

@@ -1,7 +1,7 @@
 //! The entries of a stream.
 //!
-//! They stand in listpacks ([`super::node`]), and these in a rope that counts live entries: an entry is found by its ID or by its
-//! number in logarithmic time, and a trim cuts the front off in one piece, however long it is.
+//! They are stored in listpacks ([`super::node`]), and these in a rope that counts live entries: an entry is found by
+//! its ID or by its number in logarithmic time, and a trim cuts the front off in one piece, however long it is.
 
 use std::cmp::Ordering;
 
@@ -32,7 +32,7 @@ impl Log {
         self.nodes.is_empty()
     }
 
-    /// Bytes that the nodes take, judged from `samples` of them (0: all).
+    /// The nodes' memory in bytes, estimated from `samples` of them (0: all).
     pub fn memory_usage(&self, samples: usize) -> usize {
         let (mut seen, mut bytes) = (0, 0);
         for node in self.nodes().take(if samples == 0 { usize::MAX } else { samples }) {
@@ -52,12 +52,12 @@ impl Log {
         self.nodes.leaf_count()
     }
 
-    /// Number of nodes of the tree that leads to the listpacks, those included. It has a root in any case.
+    /// The number of nodes in the tree, including the listpacks. There is always at least a root.
     pub fn tree_node_count(&self) -> usize {
         self.node_count() + self.nodes.branch_count().max(1)
     }
 
-    /// Adds a node of a file. It must come behind all others; one without live entries is left out.
+    /// Appends a node loaded from a file. It must come after all others; one without live entries is skipped.
     pub fn push_node(&mut self, node: Node) -> Result<(), Corrupt> {
         self.free_ids_from(node.id());
         if self.nodes.last().is_some_and(|last| last.last_id() >= node.id()) {
@@ -69,7 +69,7 @@ impl Log {
         Ok(())
     }
 
-    /// Sets the last ID, which may lie before deleted entries, but before no other.
+    /// Sets the last ID, which may be lower than the IDs of deleted entries, but not of live ones.
     pub fn set_last_id(&mut self, id: StreamId) {
         self.last_id = id;
         if let Some(next) = id.next() {
@@ -77,14 +77,15 @@ impl Log {
         }
     }
 
-    /// Drops deleted entries from `id` on. Searches count on the order of all entries, so a new one may not stand behind them.
+    /// Drops deleted entries from `id` on. Searches rely on the order of all entries, so a new one must not follow a
+    /// deleted one with a higher or equal ID.
     fn free_ids_from(&mut self, id: StreamId) {
         if self.nodes.last().is_some_and(|last| last.last_id() >= id) {
             self.nodes.update(self.len() - 1, |node, _| node.drop_deleted());
         }
     }
 
-    /// The ID that an entry gets which is added now.
+    /// The ID for an entry that is added now.
     pub fn next_id(&self, now_ms: i64) -> Option<StreamId> {
         let ms = now_ms.max(0) as u64;
         if ms > self.last_id.ms { Some(StreamId { ms, seq: 0 }) } else { self.last_id.next() }
@@ -152,7 +153,7 @@ impl Log {
         self.range_back(StreamId::MIN, StreamId::MAX).next().map(|entry| entry.id)
     }
 
-    /// Whether XDEL may have left a gap from `start` on: entries behind it cannot be counted then.
+    /// Whether XDEL may have left a gap from `start` on, in which case the entries after it cannot be counted.
     fn has_gap_from(&self, start: StreamId) -> bool {
         self.max_deleted_id != StreamId::MIN
             && self.max_deleted_id >= start
@@ -179,7 +180,7 @@ impl Log {
         }
     }
 
-    /// How many entries a group that has read `entries_read` up to `last_id` has still to read, if that is known.
+    /// How many entries a group still has to read, given its `entries_read` and `last_id`, if that is known.
     pub fn lag(&self, group: &Group) -> Option<i64> {
         let read = match group.entries_read {
             _ if self.entries_added == 0 => return Some(0),

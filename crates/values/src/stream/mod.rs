@@ -20,10 +20,10 @@ pub use self::sorted::Sorted;
 pub use self::trim::{Trim, TrimTo};
 use super::entry::Entry;
 
-/// Entries that are only ever added at the end, and those who read them.
+/// A stream: entries that are only ever added at the end, and the groups that read them.
 #[derive(Clone, Debug, Default)]
 pub struct Stream {
-    /// The entries.
+    /// The stream's entries.
     pub log: Log,
     groups: Sorted<Group>,
 }
@@ -44,12 +44,12 @@ impl Stream {
         self.log.is_empty()
     }
 
-    /// What OBJECT ENCODING tells.
+    /// The encoding's name, as OBJECT ENCODING reports it.
     pub fn encoding_name(&self) -> &'static str {
         "stream"
     }
 
-    /// Bytes that the stream takes beside its own size, judged from `samples` of its nodes (0: all of them).
+    /// The stream's memory in bytes besides its own size, estimated from `samples` of its nodes (0: all of them).
     pub fn memory_usage(&self, samples: usize) -> usize {
         self.log.memory_usage(samples) + self.groups().iter().map(Group::memory_usage).sum::<usize>()
     }
@@ -71,7 +71,7 @@ impl Stream {
         self.groups.get(name)
     }
 
-    /// Adds a group; returns whether there was none of its name.
+    /// Adds a group. Returns whether its name was new.
     pub fn add_group(&mut self, group: Group) -> bool {
         self.groups.add(group)
     }
@@ -81,14 +81,14 @@ impl Stream {
         self.groups.remove(name)
     }
 
-    /// The entries, to be read, beside the group of this name, to be changed.
+    /// The entries for reading, together with the group of this name for changing.
     pub fn with_group(&mut self, name: &[u8]) -> Option<(&Log, &mut Group)> {
         Some((&self.log, self.groups.get_mut(name)?))
     }
 }
 
 impl From<Log> for Stream {
-    /// A stream that nobody reads as a group.
+    /// A stream without consumer groups.
     fn from(log: Log) -> Self {
         Stream { log, groups: Sorted::default() }
     }

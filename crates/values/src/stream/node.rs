@@ -6,9 +6,9 @@
 //! entry with fields of its own: 0 | ms | seq | count m | (field, value) × m | 2m + 4
 //! ```
 //!
-//! `ms` and `seq` are distances from the node's own ID, which is that of its first entry. The last number of an entry counts
-//! the elements before it, so that a reader can come from behind. A deleted entry has 1 added to its first number and stays where
-//! it is until the node goes. These are the bytes of Redis, in memory as in an RDB file.
+//! `ms` and `seq` are distances from the node's own ID, which is that of its first entry. The last number of an entry
+//! counts the elements before it, so that a reader can walk backwards. A deleted entry has 1 added to its first number
+//! and stays where it is until the node is removed. These are the bytes of Redis, in memory as in an RDB file.
 
 use super::StreamId;
 use crate::listpack::{Cursor, Position};
@@ -17,9 +17,9 @@ use crate::{Corrupt, Entry, ListPack};
 
 /// The entry is deleted.
 const DELETED: i64 = 1;
-/// The entry has the node's fields.
+/// The entry has the same fields as the node.
 const SAME_FIELDS: i64 = 2;
-/// Elements before the node's fields.
+/// The number of listpack elements before the node's fields.
 const COUNTS: usize = 3;
 
 /// Some entries of a stream that follow each other.
@@ -37,7 +37,7 @@ impl Leaf for Node {
     }
 }
 
-/// When a node takes no further entry; 0 for no limit.
+/// The limits at which a node takes no further entry; 0 for no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeLimits {
     /// `stream-node-max-bytes`.
@@ -47,7 +47,7 @@ pub struct NodeLimits {
 }
 
 impl NodeLimits {
-    /// The most bytes of a node, and of one entry, whatever the directives say.
+    /// The maximum size in bytes of a node, and of one entry, whatever the directives say.
     pub const MAX_BYTES: usize = 1 << 30;
 }
 
@@ -62,7 +62,7 @@ impl Node {
         node
     }
 
-    /// Takes over a node of a file after checking its every element.
+    /// Builds a node from a file's data, after checking every element.
     pub fn from_parts(id: StreamId, pack: ListPack) -> Result<Node, Corrupt> {
         let corrupt = |what| Corrupt { structure: "stream node", at: 0, what };
         let (mut cursor, total) = (pack.cursor(), pack.len());
@@ -128,7 +128,7 @@ impl Node {
         self.write_counts();
     }
 
-    /// The ID by which the node is filed.
+    /// The ID under which the node is stored.
     pub fn id(&self) -> StreamId {
         self.id
     }
@@ -178,7 +178,7 @@ impl Node {
             })
     }
 
-    /// The place before the node's fields, and how many there are.
+    /// A cursor before the node's fields, and their number.
     fn fields(&self) -> (Cursor<'_>, usize) {
         let mut cursor = self.pack.cursor();
         cursor.skip(COUNTS - 1);
@@ -215,7 +215,7 @@ impl Node {
     pub fn delete_first(&mut self, count: usize, condition: impl Fn(StreamId) -> bool) -> usize {
         let entries = self.walk().take_while(|entry| condition(entry.id)).filter(|entry| !entry.deleted);
         let positions: Vec<Position> = entries.take(count).map(|entry| entry.position).collect();
-        // From behind, so that an element that changes its length moves none of the others.
+        // Go backwards, so that an element that changes its length moves none of the remaining ones.
         positions.iter().rev().for_each(|position| self.mark_deleted(*position));
         self.write_counts();
         positions.len()
@@ -262,7 +262,7 @@ pub struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    /// Reads the entry at `cursor`, which moves behind it.
+    /// Reads the entry at `cursor`, and moves the cursor past it.
     fn read(&self, cursor: &mut Cursor<'a>) -> Option<StreamEntry<'a>> {
         let position = cursor.position();
         let flags = cursor.read().and_then(integer)?;
@@ -300,16 +300,16 @@ impl<'a> DoubleEndedIterator for Walk<'a> {
     }
 }
 
-/// An entry of a stream where it is stored.
+/// A stream entry, borrowed from its node.
 #[derive(Clone, Copy, Debug)]
 pub struct StreamEntry<'a> {
-    /// Its ID.
+    /// The entry's ID.
     pub id: StreamId,
     pub(super) deleted: bool,
     position: Position,
-    /// The node's fields, if they are this entry's.
+    /// The node's fields, if this entry uses them.
     fields: Option<Cursor<'a>>,
-    /// The values, with the fields between them if those are its own.
+    /// The entry's values, interleaved with its fields if it has its own.
     values: Cursor<'a>,
     len: usize,
 }
@@ -325,7 +325,7 @@ impl<'a> StreamEntry<'a> {
         self.len == 0
     }
 
-    /// Fields and values in turn.
+    /// The entry's fields and values, alternating.
     pub fn elements(&self) -> impl Iterator<Item = Entry<'a>> {
         let (mut fields, mut values, mut field) = (self.fields, self.values, false);
         std::iter::from_fn(move || {

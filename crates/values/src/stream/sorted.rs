@@ -1,7 +1,7 @@
 //! A set in the order of its items' keys, of any size, whose copies share what they have in common.
 //!
-//! What a consumer group has delivered and nobody has acknowledged yet can be millions of entries, and groups and consumers can be
-//! many thousands. They are kept in chunks of a rope, so that a change moves one chunk at most, and a snapshot freezes them at no cost.
+//! A consumer group's unacknowledged entries can number millions, and groups and consumers many thousands. They are
+//! kept in chunks of a rope, so that a change moves one chunk at most, and a snapshot freezes them at no cost.
 
 use std::borrow::Borrow;
 
@@ -11,10 +11,10 @@ use crate::steps::steps;
 
 /// An item that is sorted and found by a key.
 pub trait Keyed: Clone {
-    /// An ID or a name.
+    /// The sort key: an ID or a name.
     type Key: Ord + ?Sized;
 
-    /// The key by which it is filed.
+    /// The key by which the item is sorted.
     fn key(&self) -> &Self::Key;
 }
 
@@ -47,7 +47,7 @@ struct Spot<'a, T> {
     item: Option<&'a T>,
 }
 
-/// Items by their keys.
+/// A collection of items, sorted by their keys.
 #[derive(Clone, Debug)]
 pub struct Sorted<T> {
     chunks: Rope<Chunk<T>>,
@@ -96,7 +96,7 @@ impl<T: Keyed> Sorted<T> {
         self.search(key.borrow())?.item
     }
 
-    /// The item with this key, to be changed but for the key.
+    /// The item with this key, to be changed. Its key must stay the same.
     pub fn get_mut(&mut self, key: impl Borrow<T::Key>) -> Option<&mut T> {
         let (chunk, inner) = self.chunks.locate_mut(self.rank_of(key.borrow())?)?;
         Some(&mut chunk.0[inner])
@@ -112,7 +112,7 @@ impl<T: Keyed> Sorted<T> {
         self.at(self.len().checked_sub(1)?)
     }
 
-    /// Puts an item in the place of the one with its key, which is returned, or between its neighbours.
+    /// Inserts an item at its sorted position. Returns the item with the same key that it replaces, if any.
     pub fn insert(&mut self, item: T) -> Option<T> {
         let (rank, item) = self.try_add(item).err()?;
         self.chunks.update(rank, |chunk, inner| std::mem::replace(&mut chunk.0[inner], item))
@@ -147,7 +147,7 @@ impl<T: Keyed> Sorted<T> {
         Ok(())
     }
 
-    /// Takes the item with this key out.
+    /// Removes and returns the item with this key.
     pub fn remove(&mut self, key: impl Borrow<T::Key>) -> Option<T> {
         let rank = self.rank_of(key.borrow())?;
         self.chunks.update(rank, |chunk, inner| {
@@ -172,14 +172,14 @@ impl<T: Keyed> Sorted<T> {
         self.chunks.leaves().flat_map(|chunk| &chunk.0)
     }
 
-    /// Bytes that the items take, judged from their number.
+    /// The items' memory in bytes, estimated from their number.
     pub fn memory_usage(&self) -> usize {
         self.len() * size_of::<T>() + self.len().div_ceil(Self::CHUNK) * Rope::<Chunk<T>>::LEAF_OVERHEAD
     }
 }
 
 impl<T: Keyed> FromIterator<T> for Sorted<T> {
-    /// Items in their order are the fastest to take.
+    /// Collects items. This is fastest if they are already in order.
     fn from_iter<I: IntoIterator<Item = T>>(items: I) -> Self {
         let mut sorted = Sorted::default();
         for item in items {

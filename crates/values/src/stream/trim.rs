@@ -1,30 +1,30 @@
-//! Trimming: the front of a stream goes, whole nodes at once.
+//! Trimming: removes the front of a stream, whole nodes at once.
 
 use super::{Log, StreamId};
 
-/// What a trim leaves.
+/// The entries that a trim keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TrimTo {
-    /// So many of the last entries.
+    /// Keep this many of the last entries.
     Len(u64),
-    /// The entries from this ID on.
+    /// Keep the entries from this ID on.
     Id(StreamId),
 }
 
-/// A trim.
+/// The parameters of a trim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trim {
-    /// What it leaves.
+    /// The entries to keep.
     pub to: TrimTo,
-    /// Only whole nodes go (`~`).
+    /// Remove only whole nodes (`~`).
     pub whole_nodes: bool,
-    /// The most entries that go, in whole nodes.
+    /// The maximum number of entries to remove, in whole nodes.
     pub limit: Option<u64>,
 }
 
 impl Log {
-    /// Removes entries from the front. Returns how many, and the nodes that went: dropping those may take longer than removing
-    /// them did.
+    /// Removes entries from the front. Returns how many, and the removed nodes: dropping those may take longer than
+    /// removing them did.
     pub fn trim(&mut self, trim: &Trim) -> (usize, Log) {
         let len = self.len();
         let excess = match trim.to {
@@ -32,7 +32,7 @@ impl Log {
             TrimTo::Id(id) => self.nodes.partition(|node| node.last_id() < id),
         };
         let limit = trim.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
-        // Back to where a node begins.
+        // Round down to the start of a node.
         let whole = match self.nodes.locate(excess.min(limit)) {
             Some((_, inner)) => excess.min(limit) - inner,
             None => len,

@@ -1,4 +1,4 @@
-//! Words against vectors and boxes.
+//! Tests of the one-word types against vectors and boxes.
 
 use std::rc::Rc;
 
@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Bytes that begin with their number.
+/// A test structure whose first four bytes give its length.
 struct Counted;
 
 impl Head for Counted {

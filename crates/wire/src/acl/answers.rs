@@ -1,4 +1,4 @@
-//! What the subcommands of ACL answer, the same in every program.
+//! The replies of ACL's subcommands, the same in every program.
 //!
 //! The words that follow the subcommand come in, and replies of Redis 7.2 go out. The handlers that
 //! call them are in [`crate::session::acl`].
@@ -55,7 +55,7 @@ pub const NO_PASSWORD_SET: &str = "ERR AUTH <password> called without any passwo
 /// The error of a wrong name or password.
 pub const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 
-/// Most bits that ACL GENPASS gives.
+/// The maximum number of bits of ACL GENPASS.
 const MAX_BITS: i64 = 4096;
 
 /// ACL LIST.
@@ -125,7 +125,7 @@ pub fn categories(catalog: &Catalog, category: Option<&[u8]>, reply: &mut Reply)
 /// ACL LOG [count|RESET], at Unix time `now_ms`.
 ///
 /// # Errors
-/// The count is no integer.
+/// The count is not an integer.
 pub fn log(log: &mut Log, argument: Option<&[u8]>, now_ms: i64, reply: &mut Reply) -> Result<(), String> {
     let count = match argument {
         None => 10,
@@ -170,7 +170,7 @@ pub fn log(log: &mut Log, argument: Option<&[u8]>, now_ms: i64, reply: &mut Repl
 /// How many hexadecimal digits ACL GENPASS [bits] answers with.
 ///
 /// # Errors
-/// The number of bits is none, or not one between 1 and 4096.
+/// The number of bits is not an integer between 1 and 4096.
 pub fn password_digits(bits: Option<&[u8]>) -> Result<usize, String> {
     let bits = bits.map_or(Ok(256), integer)?;
     if !(1..=MAX_BITS).contains(&bits) {
@@ -181,7 +181,7 @@ pub fn password_digits(bits: Option<&[u8]>) -> Result<usize, String> {
     Ok((bits as usize).div_ceil(4))
 }
 
-/// The password of so many hexadecimal digits that random bytes, at least half as many, make.
+/// A password of `digits` hexadecimal digits, made from at least half as many random bytes.
 pub fn password(random: &[u8], digits: usize) -> String {
     let mut text: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
     text.truncate(digits);

@@ -1,10 +1,9 @@
-//! What the rules have to know of a program's commands: their names and their categories.
+//! The part of a program's commands that ACL rules need: their names and their categories.
 //!
-//! A data node and a Sentinel have different commands and the same rules. Each gives the rules
-//! a catalog of its own, made from its command table; a command's place in it is the number by
-//! which both sides know the command. A program may also have a catalog know names of commands that it
-//! lacks, so that rules which mention them are taken from Redis and given back to it. Such a command is in no
-//! category, since nothing that a category allows or denies can be it.
+//! A data node and a Sentinel have different commands and the same rules. Each gives the rules a catalog of its own,
+//! made from its command table; a command's index in it is the number by which both sides know the command. A catalog
+//! may also list names of commands that the program lacks, so that rules which mention them are taken from Redis and
+//! given back to it. Such a command is in no category, since it can never be called.
 
 use std::collections::HashMap;
 
@@ -13,47 +12,47 @@ use crate::bits;
 bits! {
     /// ACL categories.
     pub struct Categories(u32) {
-        /// `@keyspace`.
+        /// `@keyspace`: commands on keys of any type.
         KEYSPACE = 0,
         /// `@read`: reads values of keys.
         READ = 1,
         /// `@write`: changes keys or their values.
         WRITE = 2,
-        /// `@set`.
+        /// `@set`: set commands.
         SET = 3,
-        /// `@sortedset`.
+        /// `@sortedset`: sorted set commands.
         SORTEDSET = 4,
-        /// `@list`.
+        /// `@list`: list commands.
         LIST = 5,
-        /// `@hash`.
+        /// `@hash`: hash commands.
         HASH = 6,
-        /// `@string`.
+        /// `@string`: string commands.
         STRING = 7,
-        /// `@bitmap`.
+        /// `@bitmap`: bitmap commands.
         BITMAP = 8,
-        /// `@hyperloglog`.
+        /// `@hyperloglog`: HyperLogLog commands.
         HYPERLOGLOG = 9,
-        /// `@geo`.
+        /// `@geo`: geospatial commands.
         GEO = 10,
-        /// `@stream`.
+        /// `@stream`: stream commands.
         STREAM = 11,
-        /// `@pubsub`.
+        /// `@pubsub`: publish and subscribe commands.
         PUBSUB = 12,
-        /// `@admin`.
+        /// `@admin`: administrative commands.
         ADMIN = 13,
-        /// `@fast`.
+        /// `@fast`: commands that take constant or logarithmic time.
         FAST = 14,
         /// `@slow`: every command that is not `@fast`.
         SLOW = 15,
-        /// `@blocking`.
+        /// `@blocking`: commands that may block their client.
         BLOCKING = 16,
-        /// `@dangerous`.
+        /// `@dangerous`: commands that can do harm if used carelessly.
         DANGEROUS = 17,
-        /// `@connection`.
+        /// `@connection`: commands about connections.
         CONNECTION = 18,
-        /// `@transaction`.
+        /// `@transaction`: MULTI, EXEC and their relatives.
         TRANSACTION = 19,
-        /// `@scripting`.
+        /// `@scripting`: scripts and functions.
         SCRIPTING = 20,
     }
 }
@@ -90,7 +89,7 @@ impl Categories {
     }
 }
 
-/// A command's place in its catalog.
+/// A command's index in its catalog.
 pub type CommandId = usize;
 
 /// All commands of a program.
@@ -110,12 +109,11 @@ struct Entry {
 }
 
 impl Catalog {
-    /// The catalog of commands with these full names (`get`, `config|get`) in lower case and
-    /// these categories, whose numbers follow their order; and of those of the names in `others` that are not
-    /// among them.
+    /// Builds a catalog from commands' lowercase full names (`get`, `config|get`) and categories, numbered in this
+    /// order. The names in `others` that are not among them are added without a category.
     ///
     /// # Panics
-    /// A subcommand has no container: the table is wrong, at the start of the program.
+    /// Panics if a subcommand has no container: the table is wrong, which shows at the start of the program.
     pub fn new<'a>(commands: impl IntoIterator<Item = (&'a str, Categories)>, others: &[&'a str]) -> Catalog {
         let entry = |(full_name, categories): (&str, Categories)| Entry {
             full_name: full_name.to_string(),
@@ -144,12 +142,12 @@ impl Catalog {
         Catalog { commands, by_name }
     }
 
-    /// How many commands there are, subcommands included.
+    /// The number of commands, subcommands included.
     pub fn len(&self) -> usize {
         self.commands.len()
     }
 
-    /// Whether there is no command.
+    /// Whether the catalog has no command.
     pub fn is_empty(&self) -> bool {
         self.commands.is_empty()
     }
@@ -164,7 +162,7 @@ impl Catalog {
         &self.commands[id].full_name
     }
 
-    /// Whether it is a subcommand.
+    /// Whether the command `id` is a subcommand.
     pub fn is_subcommand(&self, id: CommandId) -> bool {
         self.commands[id].parent.is_some()
     }
@@ -174,7 +172,7 @@ impl Catalog {
         &self.commands[id].subcommands
     }
 
-    /// All commands of a category, with the subcommands that it holds by themselves.
+    /// All commands of a category, including subcommands that belong to it on their own.
     pub fn in_category(&self, category: Categories) -> impl Iterator<Item = CommandId> + '_ {
         self.commands.iter().enumerate().filter(move |(_, c)| c.categories.has(category)).map(|(id, _)| id)
     }

@@ -1,4 +1,4 @@
-//! A call as the rules see it, and why they deny it.
+//! A call as ACL rules see it, and the reasons for denying it.
 
 use std::cell::OnceCell;
 use std::ops::Range;
@@ -13,21 +13,22 @@ use crate::commands::spec::ChannelArgs;
 /// A key that a call touches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyUse {
-    /// Its word of the call.
+    /// The key's argument index in the call.
     pub position: usize,
-    /// What is done with it. Neither reading nor writing (EXISTS) is allowed by either.
+    /// The access that the call needs to the key. A call that neither reads nor writes (EXISTS) is allowed by either
+    /// permission.
     pub access: Access,
 }
 
 /// The keys of a call.
 pub type KeyUses = SmallVec<[KeyUse; 4]>;
 
-/// The words of a call that are channels, or patterns of channels.
+/// The arguments of a call that are channels, or patterns of channels.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChannelUses {
-    /// Which words.
+    /// The range of those arguments' indexes.
     pub words: Range<usize>,
-    /// They are patterns, as for PSUBSCRIBE.
+    /// The arguments are patterns, as for PSUBSCRIBE.
     pub are_patterns: bool,
 }
 
@@ -47,25 +48,25 @@ impl ChannelUses {
 pub struct Call<'a> {
     /// The command or subcommand.
     pub command: CommandId,
-    /// It may be called before logging in, so no rule can deny it.
+    /// The command may be called before logging in, so no rule can deny it.
     pub before_login: bool,
-    /// All words, the command's name first.
+    /// All arguments of the call, the command's name first.
     pub words: &'a [&'a [u8]],
-    /// Finds the keys among them. Called at most once, and only if some rule limits keys.
+    /// Finds the keys among the arguments. Called at most once, and only if some rule limits keys.
     pub keys: &'a dyn Fn() -> KeyUses,
-    /// The channels among them.
+    /// The channels among the arguments.
     pub channels: ChannelUses,
 }
 
-/// What of a call no rule allows. Of several selectors' reasons the greatest is told: a channel
-/// before a key before the command, and of the same kind that which stands last.
+/// The part of a call that no rule allows. Of several selectors' reasons the greatest is reported: a channel before a
+/// key before the command, and within one kind the last argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Denied {
-    /// The command.
+    /// The command itself is denied.
     Command,
-    /// The key at this word.
+    /// The key at this argument index is denied.
     Key(usize),
-    /// The channel at this word.
+    /// The channel at this argument index is denied.
     Channel(usize),
 }
 
@@ -78,7 +79,7 @@ impl Denied {
         }
     }
 
-    /// The error without its code, as a client is told.
+    /// The error text for the client, without its code.
     pub fn text(self, user: &User, command: &str) -> String {
         match self {
             Denied::Command => {
@@ -89,7 +90,7 @@ impl Denied {
         }
     }
 
-    /// The same for ACL DRYRUN, which may name the key or channel.
+    /// The error text for ACL DRYRUN, which may name the key or channel.
     pub fn full_text(self, user: &User, command: &str, words: &[&[u8]]) -> String {
         let named = |at: usize, kind: &str| {
             let name = String::from_utf8_lossy(words[at]);
@@ -116,7 +117,7 @@ impl User {
     /// Checks whether one of the user's selectors allows the call.
     ///
     /// # Errors
-    /// What none of them allows.
+    /// The part of the call that no selector allows.
     pub fn check(&self, call: &Call<'_>) -> Result<(), Denied> {
         let keys = OnceCell::new();
         let mut worst = Denied::Command;
@@ -129,8 +130,8 @@ impl User {
         Err(worst)
     }
 
-    /// Whether one selector allows both the call and this access to every key: what a call needs
-    /// whose keys follow from data.
+    /// Whether one selector allows both the call and this access to every key, as a call needs whose keys depend on the
+    /// data.
     pub fn check_with_all_keys(&self, call: &Call<'_>, access: Access) -> bool {
         let keys = OnceCell::new();
         self.selectors().any(|selector| {

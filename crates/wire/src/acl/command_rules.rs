@@ -1,10 +1,10 @@
 //! Which commands a selector allows: the rules as they were given, and the set that follows from
 //! them.
 //!
-//! The set is what checks look at: a bit a command. The rules are what descriptions print. Kept are
-//! `+@all` or `-@all`, whichever came last, and after it every rule that a later one has not made
-//! pointless: the same command or category again, with either sign, or a container after its
-//! subcommands. Applied in order, what is kept gives the same set as all rules that were ever given.
+//! Checks use the set: one bit per command. Descriptions print the rules. The rules kept are `+@all` or `-@all`,
+//! whichever came last, and after it every rule that a later one has not made pointless: the same command or category
+//! again, with either sign, or a container after its subcommands. Applied in order, the kept rules give the same set as
+//! all rules that were ever given.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,7 +45,7 @@ impl CommandSet {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Kept {
     allow: bool,
-    /// `get`, `config|get`, `select|0`, `@read`.
+    /// The rule's subject: `get`, `config|get`, `select|0`, `@read`.
     what: Vec<u8>,
 }
 
@@ -61,7 +61,7 @@ pub(super) struct CommandRules {
 }
 
 impl CommandRules {
-    /// No command of the catalog.
+    /// Rules that allow no command of the catalog.
     pub(super) fn none(catalog: &Catalog) -> CommandRules {
         CommandRules {
             from_all: false,
@@ -77,7 +77,7 @@ impl CommandRules {
         *self = CommandRules { from_all: allow, allowed, ..CommandRules::none(catalog) };
     }
 
-    /// Takes over a rule about commands.
+    /// Applies a rule about commands.
     pub(super) fn apply(&mut self, catalog: &Catalog, rule: &SelectorRule) {
         match rule {
             SelectorRule::AllCommands(allow) => self.set_all(catalog, *allow),
@@ -102,7 +102,7 @@ impl CommandRules {
         }
     }
 
-    /// Allows or denies a command, with its subcommands and whatever its first argument.
+    /// Allows or denies a command, with its subcommands and for any first argument.
     fn set(&mut self, catalog: &Catalog, id: CommandId, allow: bool) {
         self.allowed.put(id, allow);
         self.first_args.remove(&id);
@@ -122,7 +122,7 @@ impl CommandRules {
         self.allowed.is_full()
     }
 
-    /// Whether a call of the command, of which these are the words, is allowed.
+    /// Whether a call of the command with the arguments `words` is allowed.
     pub(super) fn allow(&self, id: CommandId, words: &[&[u8]]) -> bool {
         let fits = |args: &BTreeSet<Vec<u8>>| {
             words.get(1).is_some_and(|word| args.iter().any(|arg| arg.eq_ignore_ascii_case(word)))
@@ -130,7 +130,7 @@ impl CommandRules {
         self.allowed.has(id) || self.first_args.get(&id).is_some_and(fits)
     }
 
-    /// The rules, one a word: `+@all` or `-@all` first.
+    /// The rules, one per word: `+@all` or `-@all` first.
     pub(super) fn words(&self) -> Vec<Vec<u8>> {
         let sign = |allow| if allow { b"+" } else { b"-" };
         let first = [sign(self.from_all), &b"@all"[..]].concat();

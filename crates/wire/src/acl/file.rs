@@ -15,11 +15,11 @@ use crate::{notice, warning};
 pub struct Origin<'a> {
     /// The `user` lines of its configuration.
     pub lines: &'a [Directive],
-    /// `aclfile`.
+    /// The path of `aclfile`, if any.
     pub file: Option<&'a Path>,
-    /// `requirepass`.
+    /// The password of `requirepass`, if any.
     pub requirepass: Option<&'a [u8]>,
-    /// `acl-pubsub-default allchannels`.
+    /// Whether `acl-pubsub-default` is `allchannels`.
     pub all_channels: bool,
 }
 
@@ -27,7 +27,7 @@ impl Origin<'_> {
     /// The users of the lines, or of the file; with neither, the default user alone.
     ///
     /// # Errors
-    /// The line or the file that can't be taken over, and why; or that there are both.
+    /// The line or the file that is invalid, and why; or that both `user` lines and a file are given.
     pub fn users(&self, catalog: &'static Catalog) -> Result<Users, String> {
         if self.file.is_some() && !self.lines.is_empty() {
             return Err("Configuring Redis with users defined in redis.conf and at the same setting an ACL file path is invalid. This setup is very likely to lead to configuration errors and security holes, please define either an ACL file or declare users directly in your redis.conf, but not both.".into());
@@ -44,8 +44,8 @@ impl Origin<'_> {
         Ok(users)
     }
 
-    /// The line of another file that defines the same user anew. So a file can say how a user of a file that it includes has
-    /// changed. Within one file a second definition is a mistake.
+    /// The later line of another file that redefines the same user. So a file can change a user of a file that it
+    /// includes. Within one file a second definition is a mistake.
     fn successor(&self, line: &Directive) -> Option<&Directive> {
         let later = self.lines.iter().skip_while(|other| !std::ptr::eq(*other, line)).skip(1);
         later
@@ -53,7 +53,7 @@ impl Origin<'_> {
             .find(|other| other.args.first() == line.args.first())
     }
 
-    /// Logs what may be a mistake about these users.
+    /// Logs warnings about likely mistakes in these users.
     pub fn warn(&self, users: &Users) {
         if self.file.is_some() {
             if self.requirepass.is_some() {
@@ -82,10 +82,10 @@ impl Origin<'_> {
     }
 }
 
-/// The text of an ACL file. What interrupted its last rewrite is finished first.
+/// Reads the text of an ACL file. An interrupted rewrite of it is finished first.
 ///
 /// # Errors
-/// Why it can't be read.
+/// The reason why the file can't be read.
 pub fn read(file: &Path) -> Result<Vec<u8>, String> {
     let told = |error: io::Error| format!("Error loading ACLs, opening file '{}': {error}", file.display());
     if let Some(Recovered { found_text }) = recover(file).map_err(told)? {
@@ -105,7 +105,7 @@ pub fn read(file: &Path) -> Result<Vec<u8>, String> {
     Ok(text)
 }
 
-/// The first line that is no UTF-8 text.
+/// The number of the first line that is not UTF-8 text.
 fn other_encoding(text: &[u8]) -> Option<usize> {
     let error = std::str::from_utf8(text).err()?;
     Some(1 + text[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count())

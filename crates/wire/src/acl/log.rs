@@ -4,16 +4,16 @@ use std::collections::VecDeque;
 
 use super::check::Denied;
 
-/// What was denied.
+/// The kind of thing that was denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// A command.
+    /// A command was denied.
     Command,
-    /// A key.
+    /// Access to a key was denied.
     Key,
-    /// A channel.
+    /// Access to a channel was denied.
     Channel,
-    /// Logging in.
+    /// A login failed.
     Auth,
 }
 
@@ -39,10 +39,10 @@ impl From<Denied> for Reason {
     }
 }
 
-/// Where it was denied.
+/// The context in which a call was denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Context {
-    /// A command by itself.
+    /// A command outside of transactions and scripts.
     TopLevel,
     /// Between MULTI and EXEC, or in EXEC.
     Multi,
@@ -64,51 +64,51 @@ impl Context {
 /// One denial.
 #[derive(Clone, Debug)]
 pub struct Event {
-    /// What was denied.
+    /// The kind of thing that was denied.
     pub reason: Reason,
-    /// Where.
+    /// The context of the denied call.
     pub context: Context,
     /// The full name of the command, the key, the channel, or the command with which somebody
     /// tried to log in.
     pub object: Vec<u8>,
-    /// The user that was denied it, or that somebody tried to be.
+    /// The user that was denied, or whose name was used in the failed login.
     pub user: Vec<u8>,
     /// The client, as CLIENT LIST describes it.
     pub client: String,
 }
 
-/// Denials of the same kind.
+/// An ACL log entry: a group of denials of the same kind.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// The latest of them.
+    /// The latest denial of this entry.
     pub event: Event,
-    /// How many.
+    /// The number of denials in this entry.
     pub count: u64,
     /// A number that grows with each entry as long as the process lives.
     pub id: u64,
-    /// Unix time of the first, in ms.
+    /// Unix time of the first denial, in ms.
     pub created_ms: i64,
-    /// Unix time of the last, in ms.
+    /// Unix time of the last denial, in ms.
     pub updated_ms: i64,
 }
 
-/// So far back an entry is looked for that a denial adds to.
+/// The number of recent entries that are searched for one that a denial adds to.
 const LOOK_BACK: usize = 10;
 /// Bytes kept of an object's or a user's name, which a client may make as long as a request.
 const NAME_BYTES: usize = 1024;
-/// So long after its last denial an entry takes one more, in ms.
+/// The time after its last denial within which an entry takes another, in ms.
 const TOGETHER_MS: i64 = 60_000;
 
 /// How often something was denied, for INFO. ACL LOG RESET and CONFIG RESETSTAT leave these figures alone.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Denials {
-    /// Logging in.
+    /// A login failed.
     pub auth: u64,
-    /// A command.
+    /// A command was denied.
     pub commands: u64,
-    /// A key.
+    /// Access to a key was denied.
     pub keys: u64,
-    /// A channel.
+    /// Access to a channel was denied.
     pub channels: u64,
 }
 
@@ -162,7 +162,7 @@ impl Log {
         &self.denials
     }
 
-    /// Forgets all entries; numbers go on.
+    /// Removes all entries; ids keep counting.
     pub fn reset(&mut self) {
         self.entries.clear();
     }

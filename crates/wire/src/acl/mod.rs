@@ -1,9 +1,9 @@
 //! Access control lists: who may log in, and with which commands on which keys and channels.
 //!
-//! Data nodes and Sentinels have the same rules for different commands, so the rules live here and are
-//! given the commands as a [`Catalog`]. [`Users`] holds the users, who are made by rules
-//! ([`rule`]) and described by rules that make them again; [`User::check`] holds a call against one of
-//! them. [`Log`] remembers what was denied, and [`answers`] is what the subcommands of ACL reply.
+//! Data nodes and Sentinels have the same rules for different commands, so the rules live here and are given the
+//! commands as a [`Catalog`]. [`Users`] holds the users, who are made by rules ([`rule`]) and described by rules that
+//! make them again; [`User::check`] checks a call against one of them. [`Log`] records denials, and [`answers`] has the
+//! replies of ACL's subcommands.
 //!
 //! ```text
 //! alice on #5e88… ~cache:* %R~shared:* &news:* -@all +@read +set (~tmp:* +@write)

@@ -14,7 +14,7 @@ impl PasswordHash {
         PasswordHash(Sha256::digest(password).into())
     }
 
-    /// A hash in 64 hexadecimal digits, of which the letters are small.
+    /// Parses a hash of 64 lowercase hexadecimal digits.
     pub fn from_hex(hex: &[u8]) -> Option<PasswordHash> {
         let (pairs, []) = hex.as_chunks::<2>() else { return None };
         let mut hash = [0; 32];
@@ -27,7 +27,7 @@ impl PasswordHash {
         Some(PasswordHash(hash))
     }
 
-    /// Whether both are the same, in a time that does not depend on where they differ.
+    /// Whether two hashes are equal, in a time that does not depend on where they differ.
     pub fn is(&self, other: &PasswordHash) -> bool {
         let differences = self.0.iter().zip(&other.0).fold(0, |seen, (a, b)| seen | (a ^ b));
         std::hint::black_box(differences) == 0
@@ -48,7 +48,7 @@ impl fmt::Display for PasswordHash {
     }
 }
 
-/// What is derived from a password stays out of logs, too.
+/// Even a password's hash stays out of logs.
 impl fmt::Debug for PasswordHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("PasswordHash(***)")

@@ -1,9 +1,8 @@
 //! Rules as ACL SETUSER, `user` lines and ACL files spell them: `on`, `+get`, `~cache:*`, …
 //!
-//! A word is parsed into a type before anything is changed. What a rule means for a user or a
-//! selector is said where those are; the two errors that depend on what a user already has
-//! (a pattern after `*`, a password that is not there) come from there too. Source: the ACL page
-//! of Redis's documentation and the behaviour of 7.2.
+//! A word is parsed into a type before anything is changed. The modules of users and selectors define what a rule means
+//! for them; the two errors that depend on what a user already has (a pattern after `*`, a password that is not there)
+//! come from there too. Source: the ACL page of Redis's documentation and the behaviour of 7.2.
 
 use std::borrow::Cow;
 
@@ -34,7 +33,7 @@ pub enum RuleError {
     /// A password is removed that the user does not have.
     #[error("The password you are trying to remove from the user does not exist")]
     NoSuchPassword,
-    /// What follows `#` or `!` is no hash.
+    /// The text after `#` or `!` is not a valid hash.
     #[error(
         "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
     )]
@@ -49,7 +48,7 @@ pub enum RuleError {
 pub enum Rule {
     /// An empty word, which changes nothing.
     Nothing,
-    /// `on` and `off`: whether one can log in.
+    /// `on` and `off`: whether clients can log in as the user.
     Enabled(bool),
     /// `sanitize-payload` and `skip-sanitize-payload`.
     SkipSanitizePayload(bool),
@@ -90,21 +89,21 @@ pub enum SelectorRule {
     AllCommands(bool),
     /// `+command`, `-command`, and the same with `container|subcommand`.
     Command {
-        /// Plus rather than minus.
+        /// The rule allows (`+`) rather than denies (`-`).
         allow: bool,
-        /// Which.
+        /// The command or subcommand.
         id: CommandId,
     },
     /// `+command|argument`: the command, but with this first argument alone.
     FirstArg {
-        /// Which command.
+        /// The command that is allowed.
         id: CommandId,
         /// The argument in lower case.
         arg: Vec<u8>,
     },
     /// `+@category`, `-@category`.
     Category {
-        /// Plus rather than minus.
+        /// The rule allows (`+`) rather than denies (`-`).
         allow: bool,
         /// The category's name.
         name: &'static str,
@@ -114,10 +113,10 @@ pub enum SelectorRule {
 }
 
 impl Rule {
-    /// Reads one word.
+    /// Parses one word as a rule about a selector.
     ///
     /// # Errors
-    /// What makes it no rule, of itself or for this catalog.
+    /// The reason why the word is not a valid rule, in itself or for this catalog.
     pub fn parse(word: &[u8], catalog: &Catalog) -> Result<Rule, RuleError> {
         let rule = match word.to_ascii_lowercase().as_slice() {
             b"" => Rule::Nothing,
@@ -151,10 +150,10 @@ fn hash_of(hex: &[u8]) -> Result<PasswordHash, RuleError> {
 }
 
 impl SelectorRule {
-    /// Reads one word.
+    /// Parses one word as a rule about a selector.
     ///
     /// # Errors
-    /// What makes it no rule, of itself or for this catalog.
+    /// The reason why the word is not a valid rule, in itself or for this catalog.
     pub fn parse(word: &[u8], catalog: &Catalog) -> Result<SelectorRule, RuleError> {
         let rule = match word.to_ascii_lowercase().as_slice() {
             b"allkeys" | b"~*" => SelectorRule::AllKeys,
@@ -183,7 +182,7 @@ impl SelectorRule {
     }
 }
 
-/// What follows the `%` of a key pattern that allows some access: `R~pattern`, `W~…`, `RW~…`, `WR~…`.
+/// Parses the text after the `%` of a key pattern with limited access: `R~pattern`, `W~…`, `RW~…`, `WR~…`.
 fn limited_keys(word: &[u8]) -> Result<SelectorRule, RuleError> {
     let mut access = Access::NONE;
     for (at, byte) in word.iter().enumerate() {
@@ -207,7 +206,7 @@ fn key_pattern(pattern: &[u8], access: Access) -> Result<KeyPattern, RuleError> 
     Ok(KeyPattern { pattern: without_blanks(pattern)?.to_vec(), access })
 }
 
-/// Names and patterns stand in lines that are split at blanks, so they may hold none.
+/// Refuses a name or pattern with blanks, since it must fit in lines that are split at blanks.
 fn without_blanks(text: &[u8]) -> Result<&[u8], RuleError> {
     if has_blanks(text) { Err(RuleError::Syntax) } else { Ok(text) }
 }
@@ -217,8 +216,8 @@ pub(super) fn has_blanks(text: &[u8]) -> bool {
     text.iter().any(|byte| matches!(byte, b' ' | b'\t'..=b'\r' | 0))
 }
 
-/// What follows the `+` of a command: its name, a container's and a subcommand's, or a name and the
-/// one first argument that is allowed.
+/// Parses the text after the `+` of a command rule: a command's name, a container's and a subcommand's, or a name and
+/// the one first argument that is allowed.
 fn allowed_command(name: &[u8], catalog: &Catalog) -> Result<SelectorRule, RuleError> {
     let command = |name: &[u8]| catalog.find(name).ok_or(RuleError::Unknown);
     let Some(bar) = name.iter().rposition(|byte| *byte == b'|') else {

@@ -12,11 +12,11 @@ use crate::glob::glob_match;
 use crate::quoting::quote_always;
 
 bits! {
-    /// What is done with a key.
+    /// The kinds of access to a key.
     pub struct Access(u8) {
-        /// Its value is read.
+        /// The key's value is read.
         READ = 0,
-        /// Its value is changed.
+        /// The key's value is changed.
         WRITE = 1,
     }
 }
@@ -36,7 +36,7 @@ pub struct KeyPattern {
 }
 
 impl KeyPattern {
-    /// The pattern as a rule.
+    /// The pattern, spelled as a rule.
     fn word(&self) -> Vec<u8> {
         let prefix = match (self.access.has(Access::READ), self.access.has(Access::WRITE)) {
             (true, false) => &b"%R~"[..],
@@ -47,7 +47,7 @@ impl KeyPattern {
     }
 }
 
-/// All of a kind, or what some patterns match.
+/// The allowed keys or channels: all of them, or those that some patterns match.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Allowed<P> {
     All,
@@ -78,13 +78,13 @@ pub struct Selector {
 }
 
 impl Selector {
-    /// Allows nothing, but with `all_channels` every channel.
+    /// A selector that allows nothing, except every channel if `all_channels`.
     pub(super) fn new(catalog: &Catalog, all_channels: bool) -> Selector {
         let channels = if all_channels { Allowed::All } else { Allowed::NONE };
         Selector { commands: CommandRules::none(catalog), keys: Allowed::NONE, channels }
     }
 
-    /// Takes over a rule.
+    /// Applies a rule to the selector.
     ///
     /// # Errors
     /// A pattern that adds nothing, since everything is allowed already.
@@ -108,9 +108,8 @@ impl Selector {
         Ok(())
     }
 
-    /// One pattern more, or more access by one that is there. Both kinds of access to `*` are all
-    /// keys, however they were given: as a pattern beside others they would be described by words that
-    /// could not be read back.
+    /// Adds a key pattern, or more access to an existing one. Both kinds of access to `*` become "all keys", however
+    /// they were given: as a pattern beside others, their description could not be read back.
     fn add_keys(&mut self, new: &KeyPattern) -> Result<(), RuleError> {
         let Allowed::Matching(patterns) = &mut self.keys else { return Err(RuleError::KeysAfterAll) };
         match patterns.iter_mut().find(|old| old.pattern == new.pattern) {
@@ -201,7 +200,7 @@ impl Selector {
         }
     }
 
-    /// The rules that make this selector out of a new one.
+    /// The rules that turn a new selector into this one.
     pub(super) fn words(&self) -> Vec<Vec<u8>> {
         let mut words = self.key_words();
         if !self.channels.is_all() {
@@ -212,7 +211,7 @@ impl Selector {
         words
     }
 
-    /// The same in parentheses. A word that quotes or parentheses would keep from being read back is
+    /// The selector's rules in parentheses. A word that quotes or parentheses would keep from being read back is
     /// quoted, which no ordinary pattern is.
     pub(super) fn in_parentheses(&self) -> Vec<u8> {
         let readable = |word: Vec<u8>| match word.iter().any(|b| b"\"'".contains(b)) || word.ends_with(b")") {
@@ -224,8 +223,7 @@ impl Selector {
     }
 }
 
-/// Whether patterns of channels allow a channel, which they match, or a pattern, which one of them
-/// has to be.
+/// Whether channel patterns allow `name`: a channel must match one of them, and a pattern must equal one.
 pub(super) fn channel_fits<P: AsRef<[u8]>>(patterns: &[P], name: &[u8], is_pattern: bool) -> bool {
     patterns.iter().map(AsRef::as_ref).any(|pattern| match is_pattern {
         true => pattern == name,

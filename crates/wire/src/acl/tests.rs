@@ -57,7 +57,7 @@ fn refused(rules: &str) -> String {
     users().set(b"u", &words(rules)).unwrap_err()
 }
 
-/// Holds a call against the user. Keys are the words with a `r:`, `w:`, `rw:` or `-:` in front.
+/// Checks a call against the user. Keys are the arguments with a `r:`, `w:`, `rw:` or `-:` in front.
 fn check(user: &User, call: &str) -> Result<(), Denied> {
     let words = words(call);
     let sub = words.get(1).map(|sub| [words[0], sub].join(&b'|')).and_then(|full| CATALOG.find(&full));
@@ -530,8 +530,8 @@ fn grown(all_channels: bool, rules: &[Vec<u8>]) -> Users {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(1024))]
 
-    /// What describes a user makes the same user, by every way that a description takes: as
-    /// arguments of ACL SETUSER, in an ACL file, in a line of a configuration.
+    /// A user's description recreates the same user in every form: as arguments of ACL SETUSER, in an ACL file, in a
+    /// line of a configuration.
     #[test]
     fn descriptions_read_back(all_channels: bool, default_now: bool, rules in prop::collection::vec(rule_words(), 0..12)) {
         let users = grown(all_channels, &rules);
@@ -566,7 +566,7 @@ proptest! {
         prop_assert_eq!(check(&nobody, "auth p"), Ok(()));
     }
 
-    /// A rule that takes away does take away: after `-command` no call of it passes, whatever came before.
+    /// After `-command` no call of that command passes, whatever rules came before.
     #[test]
     fn what_is_taken_away_is_gone(rules in prop::collection::vec(rule_words(), 0..12), call in prop::sample::select(&["get r:a", "set w:b", "config set", "select 0", "debug a)"][..])) {
         let mut users = grown(false, &rules);

@@ -1,4 +1,4 @@
-//! A user: whether and how one can log in as it, and what it may do.
+//! A user: whether and how clients can log in as it, and what it may do.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -9,13 +9,13 @@ use super::rule::{Rule, RuleError};
 use super::selector::{Selector, channel_fits};
 use crate::quoting::quote;
 
-/// A user. It does not change: new rules make a new one that takes its place.
+/// An ACL user. It is immutable: new rules make a new one that replaces it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
     name: Arc<[u8]>,
     enabled: bool,
     no_password: bool,
-    /// Only told: every payload is checked, whoever sends it.
+    /// This flag is only reported: every payload is checked, whoever sends it.
     skip_sanitize_payload: bool,
     passwords: Vec<PasswordHash>,
     root: Selector,
@@ -23,8 +23,7 @@ pub struct User {
 }
 
 impl User {
-    /// A new user, who cannot log in and may do nothing; with `all_channels`, nothing but
-    /// with any channel.
+    /// A new user, who cannot log in and may do nothing; with `all_channels`, every channel is allowed.
     pub(super) fn new(name: &[u8], catalog: &Catalog, all_channels: bool) -> User {
         User {
             name: Arc::from(name),
@@ -37,17 +36,17 @@ impl User {
         }
     }
 
-    /// What follows `user` on the user's line in a configuration.
+    /// The text after `user` on the user's line in a configuration.
     pub fn line(&self) -> Vec<u8> {
         let description = self.description();
         let words = std::iter::once(&*self.name).chain(description.split(|byte| *byte == b' '));
         words.map(quote).collect::<Vec<_>>().join(" ").into_bytes()
     }
 
-    /// Takes over a rule; `all_channels` is what a new selector begins with.
+    /// Applies a rule to the user; `all_channels` says whether a new selector begins with all channels.
     ///
     /// # Errors
-    /// What the rule says is pointless for this user.
+    /// The rule is pointless for this user.
     pub(super) fn apply(
         &mut self,
         rule: &Rule,
@@ -84,17 +83,17 @@ impl User {
         Ok(())
     }
 
-    /// Its name.
+    /// The user's name.
     pub fn name(&self) -> &Arc<[u8]> {
         &self.name
     }
 
-    /// Its name as text, in which invalid UTF-8 becomes the replacement character.
+    /// The user's name as text, in which invalid UTF-8 becomes the replacement character.
     pub fn shown_name(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(&self.name)
     }
 
-    /// Whether one can log in as this user.
+    /// Whether clients can log in as this user.
     pub fn is_enabled(&self) -> bool {
         self.enabled
     }
@@ -104,22 +103,22 @@ impl User {
         self.no_password
     }
 
-    /// Whether a client that gives no name and no password is this user: so the default user.
+    /// Whether a client is this user without giving a name or password; asked of the default user.
     pub fn is_open(&self) -> bool {
         self.enabled && self.no_password
     }
 
-    /// Whether one logs in as this user with `password`.
+    /// Whether `password` logs a client in as this user.
     pub fn takes_password(&self, password: &[u8]) -> bool {
         if !self.enabled || self.no_password {
             return self.enabled;
         }
         let given = PasswordHash::of(password);
-        // All of them are compared, so that the time tells nothing about which one fits.
+        // Compare all passwords, so that the timing does not reveal which one matches.
         self.passwords.iter().fold(false, |fits, known| fits | known.is(&given))
     }
 
-    /// Whether it may do everything, so that nothing needs to be checked.
+    /// Whether the user may do everything, so that nothing needs to be checked.
     pub fn is_unrestricted(&self) -> bool {
         self.selectors().any(Selector::allows_everything)
     }
@@ -139,12 +138,12 @@ impl User {
         &self.others
     }
 
-    /// The hashes of its passwords.
+    /// The hashes of the user's passwords.
     pub fn passwords(&self) -> &[PasswordHash] {
         &self.passwords
     }
 
-    /// The names of its flags, as ACL GETUSER lists them.
+    /// The names of the user's flags, as ACL GETUSER lists them.
     pub fn flags(&self) -> Vec<&'static str> {
         let mut flags = vec![if self.enabled { "on" } else { "off" }];
         if self.no_password {
@@ -154,7 +153,7 @@ impl User {
         flags
     }
 
-    /// The rules that make this user out of a new one, as ACL LIST prints them.
+    /// The rules that turn a new user into this one, as ACL LIST prints them.
     pub fn description(&self) -> Vec<u8> {
         let mut words: Vec<Vec<u8>> = self.flags().into_iter().map(|flag| flag.as_bytes().to_vec()).collect();
         words.extend(self.passwords.iter().map(|hash| format!("#{hash}").into_bytes()));
@@ -163,14 +162,14 @@ impl User {
         words.join(&b' ')
     }
 
-    /// Whether its channels are at least those that `before` had, pattern by pattern: then no
-    /// subscription needs to be looked at.
+    /// Whether the user has at least the channels that `before` had, pattern by pattern: then no subscription needs to
+    /// be checked.
     pub fn keeps_channels_of(&self, before: &User) -> bool {
         let Some(now) = self.channel_patterns() else { return true };
         before.channel_patterns().is_some_and(|before| before.iter().all(|pattern| now.contains(pattern)))
     }
 
-    /// Whether it may listen to a channel, or to a pattern of channels.
+    /// Whether the user may subscribe to a channel, or to a pattern of channels.
     pub fn may_listen(&self, name: &[u8], is_pattern: bool) -> bool {
         self.channel_patterns().is_none_or(|patterns| channel_fits(&patterns, name, is_pattern))
     }

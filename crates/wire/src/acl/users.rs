@@ -1,7 +1,7 @@
-//! All users of a program, by name: the one door through which they are made, changed and removed.
+//! All users of a program, by name: the only way to create, change and remove them.
 //!
-//! A change is made to a copy and takes effect as a whole or not at all. What becomes of the clients
-//! that are logged in is for the program: [`Change`] says who was and who is.
+//! A change is made to a copy and takes effect as a whole or not at all. The program decides what happens to clients
+//! that are logged in: [`Change`] gives it the user before and after.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,12 +15,12 @@ use crate::directives::odd_character;
 /// The name of the user that clients are before they log in.
 pub const DEFAULT_USER: &[u8] = b"default";
 
-/// What became of a user.
+/// A user before and after a change.
 #[derive(Clone, Debug)]
 pub struct Change {
-    /// The user as it was; none if it is new.
+    /// The user before the change; none if it is new.
     pub before: Option<Arc<User>>,
-    /// The user as it is.
+    /// The user after the change.
     pub now: Arc<User>,
 }
 
@@ -39,26 +39,26 @@ pub struct Users {
     by_name: BTreeMap<Arc<[u8]>, Arc<User>>,
 }
 
-/// Rules of a user that can't be taken over.
+/// A user's rule that was refused, with the error.
 struct Refused<'w> {
     word: Cow<'w, [u8]>,
     error: RuleError,
 }
 
 impl Users {
-    /// The default user alone, who may do everything without a password. With `all_channels`
-    /// (`acl-pubsub-default`), what is made later begins with all channels.
+    /// Only the default user, who may do everything without a password. With `all_channels` (`acl-pubsub-default`),
+    /// users and selectors created later begin with all channels.
     pub fn new(catalog: &'static Catalog, all_channels: bool) -> Users {
         let mut users = Users { catalog, all_channels, by_name: BTreeMap::new() };
         users.put(users.open_default_user());
         users
     }
 
-    /// The default user as it is where nothing says otherwise.
+    /// The default user as it is without any configuration.
     fn open_default_user(&self) -> User {
         let mut user = self.fresh(DEFAULT_USER);
         let rules = [&b"+@all"[..], b"~*", b"&*", b"on", b"nopass"];
-        // These rules need nothing of the catalog and exclude nothing of one another.
+        // These rules cannot fail: they do not depend on the catalog, and do not conflict.
         let taken = self.apply(&mut user, rules.into_iter().map(Into::into));
         debug_assert!(taken.is_ok());
         user
@@ -87,12 +87,12 @@ impl Users {
         Ok(())
     }
 
-    /// The commands that rules speak of.
+    /// The catalog of the commands that rules refer to.
     pub fn catalog(&self) -> &'static Catalog {
         self.catalog
     }
 
-    /// What new users and selectors begin with from now on (`acl-pubsub-default`).
+    /// Sets whether new users and selectors begin with all channels (`acl-pubsub-default`).
     pub fn set_all_channels(&mut self, all_channels: bool) {
         self.all_channels = all_channels;
     }
@@ -104,7 +104,7 @@ impl Users {
 
     /// The user that clients are before they log in.
     pub fn default_user(&self) -> &Arc<User> {
-        // It is there from the start and cannot be deleted.
+        // The default user exists from the start and cannot be deleted.
         &self.by_name[DEFAULT_USER]
     }
 
@@ -113,15 +113,15 @@ impl Users {
         self.by_name.values()
     }
 
-    /// The user that one is with this name and password.
+    /// The user that this name and password log in as, if they are valid.
     pub fn log_in(&self, name: &[u8], password: &[u8]) -> Option<Arc<User>> {
         self.get(name).filter(|user| user.takes_password(password)).cloned()
     }
 
-    /// ACL SETUSER: makes a user, or gives one that is there more rules; all of them or none.
+    /// ACL SETUSER: creates a user, or gives an existing one more rules; all of them or none.
     ///
     /// # Errors
-    /// The text of the first that can't be taken over, without its code.
+    /// The error text of the first invalid rule, without its code.
     pub fn set<W: AsRef<[u8]>>(&mut self, name: &[u8], rules: &[W]) -> Result<Change, String> {
         if has_blanks(name) {
             return Err("Usernames can't contain spaces or null characters".into());
@@ -148,7 +148,7 @@ impl Users {
         Change { before: Some(before), now: self.put(user) }
     }
 
-    /// ACL DELUSER for one name; the user that is gone. The default user always stays.
+    /// ACL DELUSER for one name; returns the deleted user. The default user always stays.
     pub fn delete(&mut self, name: &[u8]) -> Option<Arc<User>> {
         if name == DEFAULT_USER { None } else { self.by_name.remove(name) }
     }
@@ -157,7 +157,7 @@ impl Users {
     /// the default user with the password of `requirepass`.
     ///
     /// # Errors
-    /// Which line can't be taken over, and why.
+    /// The line that is invalid, and why.
     pub fn from_lines<'l>(
         catalog: &'static Catalog,
         all_channels: bool,
@@ -203,8 +203,8 @@ impl Users {
         Ok(())
     }
 
-    /// What follows `user` on the line of each user in a rewritten configuration, with the user's
-    /// name. The default user has no line while it is what `requirepass` alone makes of it.
+    /// The text after `user` on the line of each user in a rewritten configuration, with the user's name. The default
+    /// user has no line while `requirepass` alone defines it.
     pub fn lines(&self, requirepass: Option<&[u8]>) -> Vec<(Arc<[u8]>, Vec<u8>)> {
         let mut plain = Users::new(self.catalog, self.all_channels);
         plain.set_default_password(requirepass);
@@ -219,11 +219,11 @@ impl Users {
             .collect()
     }
 
-    /// ACL LOAD: takes over the users of the text of an ACL file, which stands at `file`, and no
-    /// others; a default user that it does not name may do everything.
+    /// ACL LOAD: replaces all users by those in the text of the ACL file named `file`; if it does not name the default
+    /// user, that user may do everything.
     ///
     /// # Errors
-    /// One text with all that is wrong; then nothing has changed.
+    /// One text with all errors found; nothing has changed then.
     pub fn load(&mut self, text: &[u8], file: &str) -> Result<(), String> {
         let mut loaded = Users { by_name: BTreeMap::new(), ..*self };
         let mut errors = String::new();
@@ -247,7 +247,7 @@ impl Users {
         Ok(())
     }
 
-    /// Takes over one line of an ACL file, or appends what is wrong with it to `errors`.
+    /// Applies one line of an ACL file, or appends its errors to `errors`.
     fn load_line(&mut self, line: &[u8], file: &str, number: usize, errors: &mut String) {
         let words: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
         let [b"user", name, rules @ ..] = words.as_slice() else {
@@ -273,16 +273,16 @@ impl Users {
             let word = trim(&rule, b"\t\r\n").to_vec();
             match self.apply(&mut user, [word.into()]) {
                 Ok(()) => {}
-                // An unknown command gives nothing secret away, and another may follow.
+                // Report every unknown command by name: it gives no secret away, and another may follow.
                 Err(Refused { word, error: error @ RuleError::Unknown }) => {
                     let word = String::from_utf8_lossy(&word);
                     *errors += &format!("{file}:{number}: Error in applying operation '{word}': {error}. ");
                 }
-                // Of the others the first is told, since those behind it may follow from it.
+                // Of the other errors report only the first, since later ones may follow from it.
                 Err(Refused { error, .. }) if !told => {
                     *errors += &format!("{file}:{number}: {error}. ");
                     if matches!(error, RuleError::Syntax) {
-                        // The word itself may be half of a password.
+                        // Report the word's position only: the word itself may be half of a password.
                         let place = index + 1;
                         *errors += &format!(
                             "Word {place} behind the name is no rule; a blank ends a name or password. "

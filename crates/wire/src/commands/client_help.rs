@@ -1,10 +1,10 @@
-//! CLIENT HELP, of nodes and of Sentinels: each tells of the subcommands that it has.
+//! CLIENT HELP, of nodes and of Sentinels: each lists the subcommands that it has.
 
 use super::help;
 use super::spec::CommandSpec;
 use crate::resp::reply::Reply;
 
-/// The lines of each subcommand but HELP.
+/// The help lines of each subcommand except HELP.
 const LINES: &[(&str, &[&str])] = &[
     ("caching", &["CACHING (YES|NO)", "    Say whether the keys of the next command are tracked."]),
     ("getname", &["GETNAME", "    Tell the name of this connection."]),

@@ -83,7 +83,7 @@ impl<'a> Catalogue<'a> {
         Catalogue { specs }
     }
 
-    /// The command that a call with these words means: of a container, the subcommand.
+    /// The command that a call with these arguments names: for a container, the subcommand.
     pub fn resolve(&self, words: &[&[u8]]) -> Option<&'static CommandSpec> {
         let (name, rest) = words.split_first()?;
         let spec = self.specs.iter().copied().find(|s| s.name.as_bytes().eq_ignore_ascii_case(name))?;
@@ -134,7 +134,7 @@ impl<'a> Catalogue<'a> {
         docs_by_name(specs, reply);
     }
 
-    /// COMMAND LIST; `options` is what follows it.
+    /// COMMAND LIST; `options` are the arguments after it.
     pub fn list(&self, options: &[&[u8]], reply: &mut Reply) {
         let Some(filter) = Filter::parse(options) else { return reply.error("ERR syntax error") };
         let subcommands =
@@ -176,12 +176,12 @@ impl<'a> Catalogue<'a> {
     }
 }
 
-/// What COMMAND LIST lets through.
+/// The filter of COMMAND LIST.
 enum Filter<'a> {
     All,
-    /// Of a module: there are none.
+    /// The commands of a module: there are none.
     Module,
-    /// Of an ACL category, if there is such a one.
+    /// The commands of an ACL category, if that exists.
     Category(Option<Categories>),
     Pattern(&'a [u8]),
 }
@@ -226,7 +226,7 @@ fn info(spec: &CommandSpec, reply: &mut Reply) {
     reply.array(10);
     reply.bulk(spec.full_name().as_bytes());
     reply.integer(spec.arity.into());
-    // `movablekeys` follows from the key specs and has its place before the last name.
+    // `movablekeys` follows from the key specs, and is listed before the last flag name.
     let (before, after) = FLAG_NAMES.split_at(FLAG_NAMES.len() - 1);
     let shown = |(name, flag): &(&'static str, Flags)| spec.flags.has(*flag).then_some(*name);
     let movable = spec.has_movable_keys().then_some("movablekeys");
@@ -307,7 +307,7 @@ fn docs_by_name(specs: &[&CommandSpec], reply: &mut Reply) {
     }
 }
 
-/// What COMMAND DOCS gives for a command.
+/// Writes the reply of COMMAND DOCS for one command.
 fn docs(spec: &CommandSpec, reply: &mut Reply) {
     let d = &spec.docs;
     let optional = [!d.flags.is_empty(), !d.arguments.is_empty(), !spec.subcommands.is_empty()];

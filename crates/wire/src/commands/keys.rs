@@ -1,8 +1,7 @@
-//! Where the keys of a call stand: what cluster routing, ACL checks and COMMAND GETKEYS ask.
+//! The positions of the keys in a call, for cluster routing, ACL checks and COMMAND GETKEYS.
 //!
-//! A key spec says where keys begin (at a fixed word or behind a keyword) and how to go on from there
-//! (a range, or a count that the call itself gives). What no spec can describe is found by a function
-//! that reads the call.
+//! A key spec says where keys begin (at a fixed argument or after a keyword) and how to find the rest (a range, or a
+//! count that the call itself gives). Keys that no spec can describe are found by a function that reads the call.
 
 use smallvec::SmallVec;
 
@@ -37,40 +36,40 @@ bits! {
     }
 }
 
-/// Where to start looking.
+/// Where the keys begin.
 #[derive(Clone, Copy, Debug)]
 pub enum BeginSearch {
-    /// Only the command itself can tell.
+    /// Only the command itself can tell which arguments are keys.
     Unknown,
-    /// At this word of the call, the command's name being 0.
+    /// The keys begin at this argument, the command's name being 0.
     Index(u16),
-    /// Behind a keyword, in any case, looked for from word `from` on; a negative `from` counts
-    /// from the end (-1 is the last word) and looks backwards.
+    /// The keys begin after a keyword, in any case, searched from argument `from` on; a negative `from` counts from the
+    /// end (-1 is the last argument) and searches backwards.
     Keyword {
-        /// The word that comes before the first key.
+        /// The keyword that comes before the first key.
         word: &'static str,
-        /// Where to start looking for it.
+        /// The argument index at which the search for the keyword starts.
         from: i16,
     },
 }
 
-/// How to go on from where the search began.
+/// The part of a key spec that finds the keys from where they begin.
 #[derive(Clone, Copy, Debug)]
 pub enum FindKeys {
-    /// Only the command itself can tell.
+    /// Only the command itself can tell which arguments are keys.
     Unknown,
-    /// A range of words.
+    /// The keys are a range of arguments.
     Range {
-        /// The last key, relative to the first; negative counts from the end of the call (-1 is the last word).
+        /// The last key, relative to the first; negative counts from the end of the call (-1 is the last argument).
         last: i16,
         /// Distance from one key to the next.
         step: u16,
-        /// Where it is not 0 and `last` is -1, only the first 1/limit of the remaining words are keys.
+        /// If this is not 0 and `last` is -1, only the first 1/limit of the remaining arguments are keys.
         limit: u16,
     },
-    /// As many keys as a word of the call says.
+    /// An argument of the call gives the number of keys.
     Count {
-        /// The word with the number, relative to the beginning.
+        /// The index of the argument with the count, relative to the beginning.
         at: u16,
         /// The first key, relative to the beginning.
         first: u16,
@@ -79,28 +78,29 @@ pub enum FindKeys {
     },
 }
 
-/// Where keys of a command stand, and what it does with them.
+/// The positions of a command's keys, and what it does with them.
 #[derive(Clone, Copy, Debug)]
 pub struct KeySpec {
     /// What the command does with the keys.
     pub flags: KeyFlags,
-    /// Where to start looking.
+    /// Where the keys begin.
     pub begin: BeginSearch,
-    /// How to go on.
+    /// How the keys are found from there.
     pub find: FindKeys,
 }
 
-/// One key at word `index`.
+/// The spec of one key at argument `index`.
 pub const fn key_at(index: u16, flags: KeyFlags) -> KeySpec {
     keys_from(index, 0, 1, flags)
 }
 
-/// Keys from word `index` to `last` (relative to `index`, or negative from the end), every `step` words.
+/// The spec of keys from argument `index` to `last` (relative to `index`, or negative from the end), every `step`
+/// arguments.
 pub const fn keys_from(index: u16, last: i16, step: u16, flags: KeyFlags) -> KeySpec {
     KeySpec { flags, begin: BeginSearch::Index(index), find: FindKeys::Range { last, step, limit: 0 } }
 }
 
-/// All keys from behind `word`, which is looked for from `from` on, to the end of the call.
+/// The spec of all keys after the keyword `word`, which is searched from `from` on, to the end of the call.
 pub const fn keys_behind(word: &'static str, from: i16, flags: KeyFlags) -> KeySpec {
     let find = FindKeys::Range { last: -1, step: 1, limit: 0 };
     KeySpec { flags, begin: BeginSearch::Keyword { word, from }, find }
@@ -114,16 +114,16 @@ pub const fn keys_unknown(flags: KeyFlags) -> KeySpec {
 /// A key of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyRef {
-    /// Its word, the command's name being 0.
+    /// The key's argument index, the command's name being 0.
     pub position: usize,
-    /// What the command does with it.
+    /// What the command does with the key.
     pub flags: KeyFlags,
 }
 
 /// The keys of a call, in the order of the key specs.
 pub type Keys = SmallVec<[KeyRef; 4]>;
 
-/// Finds the keys of a call, whose words it gets with the command's name.
+/// Finds the keys of a call, given its arguments including the command's name.
 pub type KeyFinder = fn(&[&[u8]]) -> Keys;
 
 impl CommandSpec {
@@ -132,7 +132,7 @@ impl CommandSpec {
         self.key_finder.is_some() || self.key_specs.iter().any(|spec| !spec.flags.has(KeyFlags::NOT_KEY))
     }
 
-    /// The keys of a call. `None` where the call is not of the command's form, so that its keys cannot be told.
+    /// The keys of a call. `None` if the call is malformed, so that its keys cannot be determined.
     pub fn keys_of(&self, words: &[&[u8]]) -> Option<Keys> {
         let varies = self.key_specs.iter().any(|spec| spec.flags.has(KeyFlags::VARIABLE_FLAGS));
         let by_specs = if varies { None } else { self.keys_by_specs(words) };
@@ -170,7 +170,7 @@ impl CommandSpec {
             if range.1 != 0 && range.1 != first - 1 {
                 continue;
             }
-            // As unsigned numbers, so that a last key counted from the end is the greatest.
+            // Compare as unsigned numbers, so that a last key counted from the end is the greatest.
             let last = (last as u64).max(range.1 as u64) as i64;
             range = (if range.0 == 0 { first } else { range.0.min(first) }, last, 1);
         }
@@ -193,7 +193,7 @@ impl CommandSpec {
 }
 
 impl KeySpec {
-    /// First key, last key and step, where the spec is a range from a fixed word.
+    /// First key, last key and step, if the spec is a range from a fixed argument.
     fn plain_range(&self) -> Option<(i64, i64, i64)> {
         let (BeginSearch::Index(first), FindKeys::Range { last, step, .. }) = (self.begin, self.find) else {
             return None;
@@ -202,14 +202,15 @@ impl KeySpec {
         Some((first, if last >= 0 { first + last } else { last }, i64::from(step)))
     }
 
-    /// First and last key, where the spec is a range from a fixed word without gaps.
+    /// First and last key, if the spec is a range from a fixed argument without gaps.
     fn single_step_range(&self) -> Option<(i64, i64)> {
         self.plain_range().filter(|(_, _, step)| *step == 1).map(|(first, last, _)| (first, last))
     }
 }
 
 impl BeginSearch {
-    /// The word to begin at. The outer `None` is for what cannot be told, the inner for a keyword that is not there.
+    /// The argument at which the keys begin. The outer `None` means that it cannot be determined, the inner that the
+    /// keyword is absent.
     fn locate(self, words: &[&[u8]]) -> Option<Option<usize>> {
         match self {
             BeginSearch::Unknown => None,
@@ -220,7 +221,7 @@ impl BeginSearch {
                 };
                 let distance = usize::from(from.unsigned_abs());
                 let found = if from > 0 {
-                    // Behind the last word no key follows.
+                    // Skip the last argument: no key could follow it.
                     (distance..words.len().saturating_sub(1)).find(is_keyword)
                 } else {
                     // The name and the first argument cannot be the keyword.
@@ -253,7 +254,7 @@ impl FindKeys {
                 let count = words.get(begin + usize::from(at))?;
                 let count: usize = std::str::from_utf8(count).ok()?.parse().ok()?;
                 let (first, step) = (begin + usize::from(first), usize::from(step));
-                // The caller checks that the call has so many words before it takes any.
+                // The caller checks that the call has this many arguments before it takes any.
                 let last = first.checked_add(count.checked_sub(1)?)?;
                 Some((first, last, step))
             }

@@ -1,5 +1,5 @@
-//! What is known of commands without running them: names, arities, flags, keys, documentation, and the
-//! replies of COMMAND that follow. What a command does is for the program that has it.
+//! Descriptions of commands: names, arities, flags, keys, documentation, and the replies of COMMAND that follow from
+//! them. The program that has a command implements it.
 
 pub mod client_help;
 pub mod introspection;

@@ -1,4 +1,4 @@
-//! What is known of a command without running it: one [`CommandSpec`] a command and subcommand.
+//! The static description of a command: one [`CommandSpec`] for each command and subcommand.
 //!
 //! From a spec come the checks before a command runs (arity, flags, ACL categories, keys) and
 //! everything that COMMAND reports. The specs are constants, written in tables with the `const`
@@ -20,7 +20,7 @@ bits! {
         READONLY = 1,
         /// May need memory: refused at `maxmemory` where nothing can be evicted.
         DENYOOM = 2,
-        /// For administrators.
+        /// An administrative command.
         ADMIN = 3,
         /// Part of publish and subscribe.
         PUBSUB = 4,
@@ -62,51 +62,51 @@ bits! {
 }
 
 bits! {
-    /// What kind of command a command is, beside its group.
+    /// The documentation flags of a command.
     pub struct DocFlags(u8) {
-        /// Something else does its work today.
+        /// The command is deprecated: another one does its work.
         DEPRECATED = 0,
         /// For use between nodes, not by users.
         SYSCMD = 1,
     }
 }
 
-/// The chapter of the documentation that a command stands in.
+/// The chapter of the documentation that a command belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Group {
-    /// Keys of any type.
+    /// Commands on keys of any type.
     Generic,
-    /// Strings.
+    /// String commands.
     String,
-    /// Lists.
+    /// List commands.
     List,
-    /// Sets.
+    /// Set commands.
     Set,
-    /// Sorted sets.
+    /// Sorted set commands.
     SortedSet,
-    /// Hashes.
+    /// Hash commands.
     Hash,
-    /// Positions on the earth, in sorted sets.
+    /// Geospatial commands.
     Geo,
-    /// Strings as arrays of bits.
+    /// Bitmap commands.
     Bitmap,
-    /// Sketches that count distinct elements.
+    /// HyperLogLog commands.
     HyperLogLog,
-    /// Streams of entries.
+    /// Stream commands.
     Stream,
     /// Lua scripts and functions.
     Scripting,
-    /// Nodes that share the keys.
+    /// Cluster commands.
     Cluster,
     /// Publish and subscribe.
     Pubsub,
     /// MULTI and EXEC.
     Transactions,
-    /// The connection itself.
+    /// Commands about the connection itself.
     Connection,
-    /// The server.
+    /// Commands about the server.
     Server,
-    /// What a Sentinel watches.
+    /// Sentinel's commands.
     Sentinel,
 }
 
@@ -138,24 +138,24 @@ impl Group {
 /// Why a command should no longer be used.
 #[derive(Clone, Copy, Debug)]
 pub struct Deprecation {
-    /// The version since which something else does its work.
+    /// The version since which the command is deprecated.
     pub since: &'static str,
-    /// What does it.
+    /// The replacement for the command.
     pub replaced_by: &'static str,
 }
 
-/// What COMMAND DOCS says of a command.
+/// A command's documentation, as COMMAND DOCS reports it.
 #[derive(Clone, Copy, Debug)]
 pub struct Docs {
-    /// What it does, in one sentence.
+    /// What the command does, in one sentence.
     pub summary: &'static str,
-    /// The version of Redis that brought it.
+    /// The version of Redis that introduced the command.
     pub since: &'static str,
-    /// Its chapter.
+    /// The command's chapter of the documentation.
     pub group: Group,
-    /// How its time grows.
+    /// The command's time complexity.
     pub complexity: &'static str,
-    /// Deprecated, or for use between nodes.
+    /// Whether the command is deprecated, or for use between nodes.
     pub flags: DocFlags,
     /// For deprecated commands: since when, and what to use.
     pub deprecation: Option<Deprecation>,
@@ -163,42 +163,42 @@ pub struct Docs {
     pub arguments: &'static [Argument],
 }
 
-/// Which arguments are channels, or patterns of channels, to be held against the rules of a user. To
-/// unsubscribe needs no permission.
+/// Which arguments are channels, or patterns of channels, to be checked against a user's ACL rules. Unsubscribing needs
+/// no permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChannelArgs {
-    /// None.
+    /// No argument is a channel.
     None,
-    /// The first.
+    /// The first argument is a channel.
     First,
-    /// All.
+    /// All arguments are channels.
     All,
-    /// All, and they are patterns.
+    /// All arguments are channel patterns.
     AllPatterns,
 }
 
-/// What is known of a command without running it.
+/// The static description of a command.
 #[derive(Debug)]
 pub struct CommandSpec {
-    /// The name in lower case; of a subcommand, its own.
+    /// The name in lower case; for a subcommand, without its container's.
     pub name: &'static str,
-    /// Of a subcommand, the command that it belongs to.
+    /// For a subcommand, the command that it belongs to.
     pub parent: Option<&'static str>,
-    /// Words of a call, names included; negative for at least so many.
+    /// The number of arguments of a call, names included; negative for a minimum.
     pub arity: i16,
-    /// What it may do, and when it may run.
+    /// What the command may do, and when it may run.
     pub flags: Flags,
-    /// The categories it is put in beside those that follow from its flags; see [`Self::categories`].
+    /// The command's ACL categories besides those that follow from its flags; see [`Self::categories`].
     pub own_categories: Categories,
-    /// Where its keys stand.
+    /// Sets the specs that locate the command's keys.
     pub key_specs: &'static [KeySpec],
     /// Finds the keys of a call that the key specs cannot describe.
     pub key_finder: Option<KeyFinder>,
-    /// Which of its arguments are channels that it publishes or subscribes to.
+    /// Which arguments are channels that the command publishes or subscribes to.
     pub channels: ChannelArgs,
-    /// Hints for proxies and clients.
+    /// Sets the hints for proxies and clients.
     pub tips: &'static [&'static str],
-    /// Its documentation.
+    /// The command's documentation.
     pub docs: Docs,
     /// The subcommands of a container.
     pub subcommands: &'static [&'static CommandSpec],
@@ -213,7 +213,7 @@ impl CommandSpec {
         }
     }
 
-    /// Whether a call of `words` words, names included, has neither too many nor too few.
+    /// Whether `words` arguments, names included, satisfy the command's arity.
     #[inline]
     pub const fn accepts(&self, words: usize) -> bool {
         let arity = self.arity.unsigned_abs() as usize;
@@ -247,7 +247,7 @@ impl CommandSpec {
     }
 }
 
-/// A command: its name in lower case, arity, chapter, first version, complexity and summary.
+/// A command's spec from its lowercase name, arity, chapter, first version, complexity and summary.
 pub const fn command(
     name: &'static str,
     arity: i16,
@@ -273,59 +273,59 @@ pub const fn command(
     }
 }
 
-/// The statements that complete a command.
+/// Builder methods that complete a command's spec.
 impl CommandSpec {
-    /// Makes it a subcommand.
+    /// Makes the command a subcommand of `parent`.
     pub const fn of(self, parent: &'static str) -> Self {
         CommandSpec { parent: Some(parent), ..self }
     }
 
-    /// Its flags.
+    /// Sets the command's flags.
     pub const fn flags(self, flags: Flags) -> Self {
         CommandSpec { flags, ..self }
     }
 
-    /// Its own ACL categories.
+    /// Sets the command's own ACL categories.
     pub const fn acl(self, own_categories: Categories) -> Self {
         CommandSpec { own_categories, ..self }
     }
 
-    /// Where its keys stand.
+    /// Sets the specs that locate the command's keys.
     pub const fn keys(self, key_specs: &'static [KeySpec]) -> Self {
         CommandSpec { key_specs, ..self }
     }
 
-    /// The function that finds what its key specs cannot describe.
+    /// Sets the function that finds keys that the key specs cannot describe.
     pub const fn key_finder(self, finder: KeyFinder) -> Self {
         CommandSpec { key_finder: Some(finder), ..self }
     }
 
-    /// Which of its arguments are channels.
+    /// Sets which arguments are channels.
     pub const fn channels(self, channels: ChannelArgs) -> Self {
         CommandSpec { channels, ..self }
     }
 
-    /// Hints for proxies and clients.
+    /// Sets the hints for proxies and clients.
     pub const fn tips(self, tips: &'static [&'static str]) -> Self {
         CommandSpec { tips, ..self }
     }
 
-    /// Its arguments.
+    /// Sets the documentation of the command's arguments.
     pub const fn args(self, arguments: &'static [Argument]) -> Self {
         CommandSpec { docs: Docs { arguments, ..self.docs }, ..self }
     }
 
-    /// Its subcommands.
+    /// Sets the command's subcommands.
     pub const fn subcommands(self, subcommands: &'static [&'static CommandSpec]) -> Self {
         CommandSpec { subcommands, ..self }
     }
 
-    /// Marks it as for use between nodes.
+    /// Marks the command as for use between nodes.
     pub const fn syscmd(self) -> Self {
         CommandSpec { docs: Docs { flags: self.docs.flags.with(DocFlags::SYSCMD), ..self.docs }, ..self }
     }
 
-    /// Marks it as done by something else since a version.
+    /// Marks the command as deprecated since a version, and names its replacement.
     pub const fn deprecated(self, since: &'static str, replaced_by: &'static str) -> Self {
         let flags = self.docs.flags.with(DocFlags::DEPRECATED);
         let deprecation = Some(Deprecation { since, replaced_by });
@@ -334,23 +334,23 @@ impl CommandSpec {
 }
 
 bits! {
-    /// How often an argument may stand in a call.
+    /// How often an argument may appear in a call.
     pub struct ArgumentFlags(u8) {
-        /// May be left out.
+        /// Marks the argument as optional.
         OPTIONAL = 0,
-        /// May be repeated.
+        /// Marks the argument as repeatable.
         MULTIPLE = 1,
-        /// Where it is repeated, so is its token.
+        /// When the argument is repeated, so is its token.
         MULTIPLE_TOKEN = 2,
     }
 }
 
-/// What an argument is.
+/// The type of an argument.
 #[derive(Clone, Copy, Debug)]
 pub enum ArgumentType {
     /// Any string.
     String,
-    /// An integer.
+    /// An integer argument.
     Integer,
     /// A floating point number.
     Double,
@@ -360,7 +360,7 @@ pub enum ArgumentType {
     Pattern,
     /// Seconds or milliseconds since 1970.
     UnixTime,
-    /// The token alone.
+    /// A token without a value.
     PureToken,
     /// One of these arguments.
     OneOf(&'static [Argument]),
@@ -371,21 +371,21 @@ pub enum ArgumentType {
 /// An argument of a command's syntax.
 #[derive(Clone, Copy, Debug)]
 pub struct Argument {
-    /// The name it goes by.
+    /// The argument's name.
     pub name: &'static str,
-    /// The name to show in a synopsis, where it is another.
+    /// The name to show in a synopsis, if it differs.
     pub display: Option<&'static str>,
-    /// What it is.
+    /// The argument's type.
     pub kind: ArgumentType,
-    /// The key spec that finds it, where it is a key or leads to keys.
+    /// The index of the key spec that finds the argument, if it is a key or refers to keys.
     pub key_spec: Option<u8>,
-    /// The word that comes before it.
+    /// Sets the keyword that comes before the argument.
     pub token: Option<&'static str>,
-    /// The version that brought it, where that is later than the command.
+    /// The version that introduced the argument, if that is later than the command.
     pub since: Option<&'static str>,
-    /// The version since which it should no longer be used.
+    /// Sets the version since which the argument is deprecated.
     pub deprecated_since: Option<&'static str>,
-    /// How often it may stand.
+    /// Whether the argument is optional or may be repeated.
     pub flags: ArgumentFlags,
 }
 
@@ -403,22 +403,22 @@ pub const fn arg(name: &'static str, kind: ArgumentType) -> Argument {
     }
 }
 
-/// A string.
+/// A string argument.
 pub const fn string(name: &'static str) -> Argument {
     arg(name, ArgumentType::String)
 }
 
-/// An integer.
+/// An integer argument.
 pub const fn integer(name: &'static str) -> Argument {
     arg(name, ArgumentType::Integer)
 }
 
-/// A key of the key spec with index `spec`.
+/// A key argument, found by the key spec with index `spec`.
 pub const fn key(name: &'static str, spec: u8) -> Argument {
     arg(name, ArgumentType::Key).key_spec(spec)
 }
 
-/// A token that stands alone.
+/// An argument that is a token without a value.
 pub const fn flag(name: &'static str, token: &'static str) -> Argument {
     arg(name, ArgumentType::PureToken).token(token)
 }
@@ -433,44 +433,44 @@ pub const fn block(name: &'static str, arguments: &'static [Argument]) -> Argume
     arg(name, ArgumentType::Block(arguments))
 }
 
-/// The statements that complete an argument.
+/// Builder methods that complete an argument.
 impl Argument {
-    /// The key spec that finds it.
+    /// Sets the key spec that finds the argument.
     pub const fn key_spec(self, index: u8) -> Self {
         Argument { key_spec: Some(index), ..self }
     }
 
-    /// The word that comes before it.
+    /// Sets the keyword that comes before the argument.
     pub const fn token(self, token: &'static str) -> Self {
         Argument { token: Some(token), ..self }
     }
 
-    /// The name to show in a synopsis.
+    /// Sets the name to show in a synopsis.
     pub const fn shown_as(self, display: &'static str) -> Self {
         Argument { display: Some(display), ..self }
     }
 
-    /// The version that brought it.
+    /// Sets the version that introduced the argument.
     pub const fn since(self, since: &'static str) -> Self {
         Argument { since: Some(since), ..self }
     }
 
-    /// The version since which it should no longer be used.
+    /// Sets the version since which the argument is deprecated.
     pub const fn deprecated_since(self, since: &'static str) -> Self {
         Argument { deprecated_since: Some(since), ..self }
     }
 
-    /// May be left out.
+    /// Marks the argument as optional.
     pub const fn optional(self) -> Self {
         Argument { flags: self.flags.with(ArgumentFlags::OPTIONAL), ..self }
     }
 
-    /// May be repeated.
+    /// Marks the argument as repeatable.
     pub const fn multiple(self) -> Self {
         Argument { flags: self.flags.with(ArgumentFlags::MULTIPLE), ..self }
     }
 
-    /// May be repeated together with its token.
+    /// Marks the argument as repeatable together with its token.
     pub const fn multiple_token(self) -> Self {
         Argument {
             flags: self.flags.with(ArgumentFlags::MULTIPLE).with(ArgumentFlags::MULTIPLE_TOKEN),

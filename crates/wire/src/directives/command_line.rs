@@ -15,7 +15,7 @@ use super::include::resolve_includes;
 use super::{ConfigError, Directive, load, parse_text};
 use crate::quoting::{quote_always, split};
 
-/// A command line, taken apart.
+/// A parsed command line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommandLine {
     /// The configuration file: a first argument that does not start with a dash.
@@ -27,7 +27,7 @@ pub struct CommandLine {
 }
 
 impl CommandLine {
-    /// Takes `args`, the arguments without the program's name, apart.
+    /// Parses `args`, the arguments without the program's name.
     pub fn parse(args: impl IntoIterator<Item = OsString>) -> Self {
         let args: Vec<Vec<u8>> = args.into_iter().map(OsString::into_vec).collect();
         let mut line = CommandLine::default();
@@ -53,7 +53,7 @@ impl CommandLine {
         line
     }
 
-    /// Starts the line of an option; whether it needs no argument of its own any more.
+    /// Starts the line of an option; returns whether it needs no further argument.
     fn push_name(&mut self, arg: &[u8], next: Option<&Vec<u8>>) -> bool {
         if !self.option_lines.is_empty() {
             self.option_lines.push(b'\n');
@@ -80,10 +80,10 @@ impl CommandLine {
         parse_text(&self.option_lines, Path::new("<command line>"))
     }
 
-    /// All directives in the order in which they count: file, standard input, options.
+    /// All directives in the order in which they apply: file, standard input, options.
     ///
     /// # Errors
-    /// What cannot be read, or the first line that cannot be understood.
+    /// The input that cannot be read, or the first line that cannot be parsed.
     pub fn load(&self, stdin: &mut impl Read) -> Result<Vec<Directive>, ConfigError> {
         let mut directives = match &self.config_file {
             Some(file) => load(file)?,

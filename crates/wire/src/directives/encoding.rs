@@ -1,4 +1,4 @@
-//! Text files as programs and people save them, as the text that the parsers read.
+//! Converts text files, as programs and people save them, into the text that the parsers read.
 //!
 //! PowerShell and Windows editors write a byte-order mark or UTF-16, and very old editors end lines with a carriage return
 //! alone. A file says which it is, so none of this is a guess. Other encodings stay as they are: a password in Latin-1
@@ -6,14 +6,14 @@
 
 use std::borrow::Cow;
 
-/// The text of a file: without a byte-order mark, UTF-16 as UTF-8, and with line feeds between its lines. What is no
-/// UTF-16 where it should be becomes U+FFFD.
+/// The text of a file: without a byte-order mark, UTF-16 as UTF-8, and with line feeds between its lines. Invalid
+/// UTF-16 becomes U+FFFD.
 pub fn decoded(bytes: &[u8]) -> Cow<'_, [u8]> {
     let text = match bytes {
         [0xef, 0xbb, 0xbf, text @ ..] => Cow::Borrowed(text),
         [0xff, 0xfe, text @ ..] => utf16(text, u16::from_le_bytes),
         [0xfe, 0xff, text @ ..] => utf16(text, u16::from_be_bytes),
-        // No text begins with a zero byte or has one behind its first character, but for UTF-16 without a mark.
+        // Only UTF-16 without a mark has a zero as its first or second byte.
         [first, 0, ..] if *first != 0 => utf16(bytes, u16::from_le_bytes),
         [0, second, ..] if *second != 0 => utf16(bytes, u16::from_be_bytes),
         _ => Cow::Borrowed(bytes),

@@ -9,30 +9,30 @@ use crate::REDIS_VERSION;
 /// The version that all programs share.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Why a configuration cannot be used. What it displays is meant for standard error as it is.
+/// Why a configuration cannot be used. Its display form is meant for standard error as it is.
 #[derive(Debug)]
 pub enum ConfigError {
     /// The configuration file itself cannot be read.
     Unreadable {
         /// The file as it was named.
         file: PathBuf,
-        /// Why.
+        /// The operating system's error.
         reason: io::Error,
     },
     /// A line cannot be understood or its value cannot be used.
     Line {
-        /// Where it stands.
+        /// The file and line number.
         origin: Origin,
         /// The line, without the blanks around it.
         line_text: String,
-        /// What is wrong with it.
+        /// What is wrong with the line.
         message: String,
     },
     /// Several lines, each with its own error.
     Several(Vec<ConfigError>),
     /// The directives contradict each other, so that no single line is to blame.
     Whole {
-        /// What is wrong.
+        /// The description of the contradiction.
         message: String,
     },
 }
@@ -40,10 +40,10 @@ pub enum ConfigError {
 impl std::error::Error for ConfigError {}
 
 impl ConfigError {
-    /// One error for all that is wrong.
+    /// Combines all errors into one.
     ///
     /// # Errors
-    /// There are some.
+    /// `errors` is not empty.
     pub fn of_all(mut errors: Vec<ConfigError>) -> Result<(), ConfigError> {
         match errors.len() {
             0 => Ok(()),
@@ -52,7 +52,7 @@ impl ConfigError {
         }
     }
 
-    /// The error in one line, for the log of a program that goes on.
+    /// The error in one line, for the log of a program that keeps running.
     pub fn brief(&self) -> String {
         match self {
             ConfigError::Line { origin: Origin { file, line }, message, .. } => {
@@ -64,7 +64,7 @@ impl ConfigError {
         }
     }
 
-    /// The text below the header.
+    /// Writes the error's text below its header.
     fn write_body(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ConfigError::Unreadable { file, reason } => f.write_str(&unreadable(file, reason)),
@@ -88,14 +88,14 @@ impl ConfigError {
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !matches!(self, ConfigError::Unreadable { .. }) {
-            // Tools look for the words before the bracket.
+            // Tools match on the words before the parenthesis.
             writeln!(f, "*** FATAL CONFIG FILE ERROR (Redoubt {VERSION}, speaks Redis {REDIS_VERSION}) ***")?;
         }
         self.write_body(f)
     }
 }
 
-/// The text for a file that cannot be opened.
+/// The error text for a file that cannot be opened.
 pub(super) fn unreadable(file: &Path, reason: &io::Error) -> String {
     format!("Fatal error, can't open config file '{}': {}", file.display(), os_text(reason))
 }

@@ -12,18 +12,18 @@ use std::{fs, io};
 use super::error::{os_text, unreadable};
 use super::{ConfigError, Directive, parse_text, yaml};
 
-/// Files within files: beyond this, one includes itself or nobody can follow.
+/// The maximum nesting of includes: beyond this, a file includes itself or nobody can follow.
 const MAX_DEPTH: usize = 16;
 
-/// Where the process was when it first read a configuration. It may go elsewhere (`dir`), and reads relative names from
-/// here all the same, as it will when it starts again.
+/// The working directory when the process first read a configuration. It may change (`dir`), but relative names are
+/// still resolved from here, as they will be at a restart.
 static STARTED_IN: OnceLock<PathBuf> = OnceLock::new();
 
 /// Reads the directives of `path`, and of what it includes, in order. [YAML](is_yaml) is known by its name, any other
 /// file has `redis.conf` syntax.
 ///
 /// # Errors
-/// A file that cannot be read, or all lines of a file that cannot be understood.
+/// A file that cannot be read, or all lines of a file that cannot be parsed.
 pub fn load(path: &Path) -> Result<Vec<Directive>, ConfigError> {
     let directives =
         read(path, path).map_err(|reason| ConfigError::Unreadable { file: path.to_path_buf(), reason })?;
@@ -36,7 +36,7 @@ pub fn is_yaml(path: &Path) -> bool {
         .is_some_and(|ending| ["yaml", "yml", "json"].iter().any(|e| ending.eq_ignore_ascii_case(e)))
 }
 
-/// Replaces every `include` by what it names.
+/// Replaces every `include` by the directives of the files that it names.
 pub(super) fn resolve_includes(directives: Vec<Directive>) -> Result<Vec<Directive>, ConfigError> {
     if let Ok(directory) = std::env::current_dir() {
         STARTED_IN.get_or_init(|| directory);
@@ -46,19 +46,19 @@ pub(super) fn resolve_includes(directives: Vec<Directive>) -> Result<Vec<Directi
     Ok(resolver.resolved)
 }
 
-/// What a configuration file says while the process runs.
+/// The contents of a configuration file, read again while the process runs.
 #[derive(Debug)]
 pub struct Reread {
-    /// Its directives, with those of included files in their places.
+    /// The file's directives, with those of included files inserted in order.
     pub directives: Vec<Directive>,
-    /// What is wrong with `include` directives; they are passed over.
+    /// The errors of `include` directives, which are skipped.
     pub errors: Vec<ConfigError>,
 }
 
 /// Reads the directives of `text`, the text of the file at `path`, as a restart would find them.
 ///
 /// # Errors
-/// A text that cannot be understood.
+/// The text cannot be parsed.
 pub fn reread(path: &Path, text: &[u8]) -> Result<Reread, ConfigError> {
     let working_directory = STARTED_IN.get().cloned().unwrap_or_default();
     let mut resolver = Resolver { working_directory, resolved: Vec::new() };
@@ -83,7 +83,7 @@ fn parse(path: &Path, text: &[u8]) -> Result<Vec<Directive>, ConfigError> {
 }
 
 struct Resolver {
-    /// What `dir` has said so far; empty while it is the process's own directory.
+    /// The directory set by `dir` so far; empty while it is the process's own directory.
     working_directory: PathBuf,
     resolved: Vec<Directive>,
 }

@@ -1,11 +1,11 @@
-//! What is probably meant by a line that cannot be used, or that is used otherwise than it looks.
+//! Guesses the intent of a configuration line that cannot be used, or that means something other than it appears to.
 //!
 //! People copy directives out of web pages, word processors and files of other programs. What they get looks right, so
 //! the error alone does not help: it needs the cause.
 
 use super::{Directive, is_yaml, memory};
 
-/// The cause of an error about this directive, with its mend, if the line shows one.
+/// The cause of an error about this directive, with its fix, if the line shows one.
 pub(super) fn cause(directive: &Directive) -> Option<String> {
     let of_syntax = || match is_yaml(&directive.origin.file) {
         true => no_value(directive),
@@ -14,7 +14,7 @@ pub(super) fn cause(directive: &Directive) -> Option<String> {
     odd_character(&directive.raw).or_else(of_syntax).or_else(|| unit(directive))
 }
 
-/// What looks like something else than it is, in a directive that can be used.
+/// A warning about a misleading character in a directive that is otherwise valid.
 pub fn suspicion(directive: &Directive) -> Option<String> {
     // In quotes a character is there on purpose.
     if directive.raw.contains(['"', '\'']) {
@@ -25,7 +25,8 @@ pub fn suspicion(directive: &Directive) -> Option<String> {
     Some(format!("The value of {} at {place} may not be what it looks like. {cause}", directive.name))
 }
 
-/// Blanks that do not separate words, and quotes that do not enclose them.
+/// Describes a look-alike character in the line: a blank that does not separate words, or a quote that does not enclose
+/// them.
 pub fn odd_character(line: &str) -> Option<String> {
     let odd = line.chars().find(|c| match c {
         '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' | '\u{ad}' => true,
@@ -51,13 +52,13 @@ pub fn odd_character(line: &str) -> Option<String> {
     })
 }
 
-/// `port:` in YAML.
+/// Detects a key without a value, such as `port:` in YAML.
 fn no_value(directive: &Directive) -> Option<String> {
     let is_missing = directive.args.is_empty() && directive.raw.trim_end().ends_with(':');
     is_missing.then(|| "The value is missing: write it behind the colon, or take the line away".into())
 }
 
-/// `port: 6379` and `port=6379`.
+/// Detects a separator after the name: `port: 6379` and `port=6379`.
 fn separator(directive: &Directive) -> Option<String> {
     let (before, rest) = directive.raw.split_once([':', '='])?;
     let name = before.trim_end();
@@ -74,15 +75,15 @@ fn separator(directive: &Directive) -> Option<String> {
     })
 }
 
-/// `port 6379 # the port`.
+/// Detects a comment at the end of a line: `port 6379 # the port`.
 fn comment(directive: &Directive) -> Option<String> {
-    // The rules of a user may have the hash of a password.
+    // In a user's rules, `#` may begin the hash of a password.
     let begins = |arg: &Vec<u8>| arg == b"#" || arg.starts_with(b"#") && directive.name != "user";
     directive.args.iter().skip(1).find(|arg| begins(arg))?;
     Some("A comment needs a line of its own: behind a value, # belongs to it".into())
 }
 
-/// `maxmemory 2GiB`.
+/// Detects an unsupported unit: `maxmemory 2GiB`.
 fn unit(directive: &Directive) -> Option<String> {
     let [amount] = directive.args.as_slice() else { return None };
     let amount = String::from_utf8_lossy(amount).to_ascii_lowercase();
@@ -94,7 +95,7 @@ fn unit(directive: &Directive) -> Option<String> {
 
 /// The one of `known` that a mistyped name most probably means.
 pub fn meant<'k>(name: &str, known: impl IntoIterator<Item = &'k str>) -> Option<&'k str> {
-    // A short name is soon like any other.
+    // Allow fewer edits for a short name, which would soon resemble any other.
     let most = (name.chars().count() / 3).min(3);
     let near = known.into_iter().map(|known| (distance(name, known), known));
     near.filter(|(distance, _)| *distance <= most)
@@ -102,7 +103,7 @@ pub fn meant<'k>(name: &str, known: impl IntoIterator<Item = &'k str>) -> Option
         .map(|(_, known)| known)
 }
 
-/// How many letters to add, take away, replace, or swap with their neighbours.
+/// The edit distance: how many letters to add, remove, replace, or swap with their neighbours.
 fn distance(a: &str, b: &str) -> usize {
     let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
     let mut rows = vec![(0..=b.len()).collect::<Vec<usize>>()];

@@ -28,12 +28,12 @@ pub use mistakes::{meant, odd_character, suspicion};
 
 use crate::quoting::{quote, split};
 
-/// Where a directive stands.
+/// The file and line of a directive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
     /// The file as it was named, or `<stdin>` or `<command line>`.
     pub file: Arc<Path>,
-    /// The line in it, from 1.
+    /// The line number, from 1.
     pub line: usize,
 }
 
@@ -44,14 +44,14 @@ pub struct Directive {
     pub name: String,
     /// The other words, unquoted.
     pub args: Vec<Vec<u8>>,
-    /// Where it stands.
+    /// The file and line of the directive.
     pub origin: Origin,
-    /// The line as it stands there, without the blanks around it.
+    /// The line as it is written, without the blanks around it.
     pub raw: String,
 }
 
 impl Directive {
-    /// The error that this directive is, with `message` saying why, and the cause if the line shows it.
+    /// An error about this directive, with `message` saying why, and the cause if the line shows it.
     pub fn error(&self, message: impl Into<String>) -> ConfigError {
         let mut message = message.into();
         if let Some(cause) = mistakes::cause(self) {
@@ -88,7 +88,7 @@ pub fn parse_text(text: &[u8], file: &Path) -> Result<Vec<Directive>, ConfigErro
 /// The directive of one line, which is the `number`th of its file; a comment or a blank line has none.
 ///
 /// # Errors
-/// Its quotes are unbalanced.
+/// The line's quotes are unbalanced.
 fn parse_line(line: &[u8], file: &Arc<Path>, number: usize) -> Result<Option<Directive>, ConfigError> {
     let line = line.trim_ascii();
     if line.is_empty() || line.starts_with(b"#") {

@@ -12,9 +12,8 @@
 //! | `rename-command: {CONFIG: ""}` | `rename-command CONFIG ""` |
 //! | `sentinel: {monitor: ["m 127.0.0.1 6379 2"], down-after-milliseconds: {m: 5000}}` | `sentinel monitor m 127.0.0.1 6379 2` and `sentinel down-after-milliseconds m 5000` |
 //!
-//! - A *scalar* is what stands after the name in `redis.conf`, split into words by the same
-//!   rules; numbers keep their text, a boolean is `yes` or `no`, and an empty string is one
-//!   empty argument.
+//! - A *scalar* is the text after the name in `redis.conf`, split into words by the same rules; numbers keep their
+//!   text, a boolean is `yes` or `no`, and an empty string is one empty argument.
 //! - A scalar of a [directive whose value is one text](TEXTS) is that text, be it `true`, `0123` or `two words`; if it is
 //!   one word in quotes, those are taken away.
 //! - A *list* is the arguments of one directive, each as it is, without splitting; for
@@ -56,7 +55,8 @@ pub const TEXTS: [&str; 10] = [
     "unixsocket",
 ];
 
-/// The same among what follows `sentinel`, and how many words stand before the text: those of one master name it first.
+/// The options of `sentinel` that take one free text, each with the number of words before that text: options of one
+/// master name it first.
 const SENTINEL_TEXTS: [(&str, usize); 6] = [
     ("auth-pass", 2),
     ("auth-user", 2),
@@ -99,7 +99,7 @@ pub fn parse_yaml(text: &[u8], file: &Path) -> Result<Vec<Directive>, ConfigErro
     }
 }
 
-/// The file, for naming places in it.
+/// The YAML file, for naming positions in it.
 struct Source<'a> {
     file: Arc<Path>,
     lines: Vec<&'a str>,
@@ -124,7 +124,7 @@ impl Source<'_> {
         let text = self.lines.get(line.saturating_sub(1)).copied().unwrap_or_default();
         let value = text.split_once([':', '-']).map_or("", |(_, value)| value.trim());
         let mut message = error.to_string();
-        // These begin something else in YAML than a text.
+        // In YAML these characters begin something other than plain text.
         let is_marked = value.starts_with(['*', '&', '!', '%', '@', '`', '|', '>']);
         if text.starts_with('\t') {
             message += "\nYAML is indented with blanks, not with tabs.";
@@ -132,7 +132,8 @@ impl Source<'_> {
             message += "\nThis line belongs to the page that the text was copied from: take it away.";
         } else if is_marked || message.contains("as u128") {
             message += &format!("\nPut the value in quotes: \"{value}\".");
-        // The line that a special space makes part of the text before it is told one too late.
+        // Check the previous line too: when a special space joins a line to the text before it, the error is reported
+        // one line late.
         } else if let Some(cause) =
             self.lines.iter().take(line).rev().take(2).find_map(|text| odd_character(text))
         {
@@ -150,10 +151,10 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Reads `value`, which stands after the words `args` on the line of its key.
+    /// Reads `value`, which follows the words `args` on the line of its key.
     fn read(&mut self, args: Vec<Vec<u8>>, line: usize, value: Node) -> Result<(), ConfigError> {
         match value.content {
-            // No save points at all, where no directive would mean the default ones.
+            // An empty `save` list means no save points; omitting the directive would mean the default ones.
             Content::List(items) if items.is_empty() && self.name == "save" => {
                 self.directive(vec![Vec::new()], line, Node { line, content: Content::Null })
             }
@@ -188,7 +189,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Adds the one directive that a scalar or a list of arguments is.
+    /// Adds the one directive that a scalar or a list of arguments stands for.
     fn directive(&mut self, mut args: Vec<Vec<u8>>, line: usize, value: Node) -> Result<(), ConfigError> {
         match value.content {
             Content::Null => {}
@@ -250,11 +251,11 @@ impl Node {
     }
 }
 
-/// Reads the node that the first reading found to be of these types.
+/// Reads a node in the second pass, guided by the types that the first pass found.
 #[derive(Clone, Copy)]
 struct Guide<'a> {
     types: &'a Value,
-    /// The line of the node before, for nodes whose own line the library does not tell.
+    /// The line of the previous node, for nodes whose own line the library does not report.
     line: usize,
 }
 
@@ -297,7 +298,7 @@ impl<'de> Visitor<'de> for Guide<'_> {
             let line = items.last().map_or(self.line, |item| item.line);
             items.extend(seq.next_element_seed(Guide { types, line })?);
         }
-        // Reading until there is no more is what moves the library past the list.
+        // Reading past the last element moves the library past the list.
         seq.next_element::<IgnoredAny>()?;
         let line = items.first().map_or(self.line, |item| item.line);
         Ok(Node { line, content: Content::List(items) })
@@ -317,8 +318,8 @@ impl<'de> Visitor<'de> for Guide<'_> {
     }
 }
 
-/// Takes a scalar's text and then refuses it, because the library tells the place of a scalar
-/// only with an error about it.
+/// Takes a scalar's text and then refuses it, because the library reports the position of a scalar only in an error
+/// about it.
 struct ScalarText<'a>(&'a mut String);
 
 impl Visitor<'_> for ScalarText<'_> {

@@ -42,13 +42,13 @@ macro_rules! verbose {
     ($($message:tt)+) => { $crate::log::__tracing::debug!($($message)+) };
 }
 
-/// Logs at notice level: what one wants to know in production.
+/// Logs at notice level: messages wanted in production.
 #[macro_export]
 macro_rules! notice {
     ($($message:tt)+) => { $crate::log::__tracing::info!($($message)+) };
 }
 
-/// Logs at warning level: what somebody must know of.
+/// Logs at warning level: problems that an operator must know of.
 #[macro_export]
 macro_rules! warning {
     ($($message:tt)+) => { $crate::log::__tracing::warn!($($message)+) };
@@ -58,20 +58,20 @@ macro_rules! warning {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Level {
-    /// Everything.
+    /// All messages.
     Debug,
-    /// Much that is rarely useful.
+    /// Much detail that is rarely useful.
     Verbose,
-    /// What one wants in production.
+    /// Messages wanted in production.
     Notice,
-    /// Only what is important.
+    /// Only important messages.
     Warning,
     /// No message at all.
     Nothing,
 }
 
 impl Level {
-    /// All levels, in the order of their weight.
+    /// All levels, in order of severity.
     pub const ALL: [Level; 5] = [Level::Debug, Level::Verbose, Level::Notice, Level::Warning, Level::Nothing];
 
     /// The name in the `loglevel` directive.
@@ -120,7 +120,7 @@ impl Level {
     }
 }
 
-/// What the process is, as the character after its id in each line says.
+/// The role of the process, shown by the character after its id in each line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Role {
@@ -136,10 +136,10 @@ pub enum Role {
     Agent = b'V',
 }
 
-/// The form of a line.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
-    /// As Redis writes it.
+    /// Redis's own line format.
     #[default]
     Redis,
     /// One JSON object a line, with `time`, `pid`, `role`, `level`, `message` and the event's fields.
@@ -149,11 +149,11 @@ pub enum Format {
 /// Where and how to log.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// What to write at first; [`set_level`] changes it.
+    /// The initial log level; [`set_level`] changes it.
     pub level: Level,
-    /// What the process is at first; [`set_role`] changes it.
+    /// The initial role of the process; [`set_role`] changes it.
     pub role: Role,
-    /// The form of a line.
+    /// The format of log lines.
     pub format: Format,
     /// The file to append to; standard output where there is none.
     pub file: Option<PathBuf>,
@@ -193,8 +193,8 @@ pub fn init(config: Config) -> Result<(), InitError> {
     tracing::subscriber::set_global_default(subscriber).map_err(|_| InitError::Twice)
 }
 
-/// Whether warnings of the log arrive where standard error does: on the same terminal, say. Who prints one there as well
-/// says it twice.
+/// Whether the log's warnings go to the same destination as standard error: one terminal, say. A warning printed there
+/// as well would appear twice.
 pub fn reaches_stderr() -> bool {
     let (stdout, stderr) = (io::stdout(), io::stderr());
     let is_written = TO_STDOUT.load(Ordering::Relaxed) && level() <= Level::Warning;
@@ -210,14 +210,14 @@ fn are_same(one: BorrowedFd<'_>, other: BorrowedFd<'_>) -> bool {
     place(one).is_some_and(|it| place(other) == Some(it))
 }
 
-/// Changes what is written from now on.
+/// Changes the log level from now on.
 pub fn set_level(level: Level) {
     LEVEL.store(level as u8, Ordering::Relaxed);
-    // Each place that logs remembers whether it is on.
+    // Each call site caches whether it is enabled.
     tracing::callsite::rebuild_interest_cache();
 }
 
-/// What is written at present.
+/// The current log level.
 pub fn level() -> Level {
     Level::ALL[usize::from(LEVEL.load(Ordering::Relaxed))]
 }
@@ -225,7 +225,7 @@ pub fn level() -> Level {
 /// A line that a state machine wants in the log. Its driver writes it, since the machine does no I/O.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogLine {
-    /// How much the line matters.
+    /// The line's log level.
     pub level: Level,
     /// The text, by which tools recognise the line.
     pub text: String,
@@ -248,7 +248,7 @@ pub fn write(level: Level, text: &str) {
     }
 }
 
-/// Changes what the lines say that the process is.
+/// Changes the role that log lines show.
 pub fn set_role(role: Role) {
     ROLE.store(role as u8, Ordering::Relaxed);
 }
@@ -288,7 +288,7 @@ impl<S: Subscriber> Layer<S> for Output {
             Format::Redis => content.redis_line(level),
             Format::Json => content.json_line(level),
         };
-        // A log that cannot be written must not stop what it tells of.
+        // A log that cannot be written must not stop the program.
         drop(self.append(&line));
     }
 }
@@ -311,7 +311,7 @@ fn open(file: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).create(true).open(file)
 }
 
-/// What an event says: its message and its other fields.
+/// The content of an event: its message and its other fields.
 #[derive(Default)]
 struct Content {
     message: String,
@@ -341,7 +341,7 @@ impl Content {
     fn json_line(&self, level: Level) -> String {
         let role = char::from(ROLE.load(Ordering::Relaxed));
         let mut object = serde_json::Map::new();
-        // The event's own fields first: none of them can then take the place of a standard one.
+        // Insert the event's own fields first, so that none of them can replace a standard one.
         object.extend(self.fields.iter().map(|(name, value)| (name.to_string(), value.as_str().into())));
         object.insert("time".into(), Local::now().to_rfc3339_opts(SecondsFormat::Millis, false).into());
         object.insert("pid".into(), std::process::id().into());
@@ -427,7 +427,7 @@ mod tests {
         assert_eq!(object["pid"], std::process::id());
     }
 
-    /// `pid:role 22 Nov 2026 04:46:36.123 message`
+    /// Asserts the form `pid:role 22 Nov 2026 04:46:36.123 message`.
     fn assert_is_line(line: &str, role: &str, message: &str) {
         let (header, rest) = line.split_at(line.match_indices(' ').nth(4).unwrap().0);
         assert_eq!(&rest[1..], message);

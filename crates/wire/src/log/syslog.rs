@@ -9,7 +9,7 @@ use chrono::Local;
 
 use super::Level;
 
-/// Which part of the system a message is of: `user`, or `local0` to `local7`.
+/// A syslog facility: `user`, or `local0` to `local7`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Facility(u8);
 
@@ -31,13 +31,14 @@ impl Facility {
 /// How to log to the system's logger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// What the messages are marked with.
+    /// The identifier that the messages are tagged with.
     pub ident: String,
-    /// Of which part of the system they are.
+    /// The syslog facility of the messages.
     pub facility: Facility,
 }
 
-/// The way to the logger. It may start after us or be restarted, so that each loss is tried again.
+/// The connection to the system's logger. The logger may start after us or be restarted, so a lost connection is always
+/// retried.
 #[derive(Debug)]
 pub(super) struct Syslog {
     config: Config,
@@ -78,7 +79,7 @@ impl Syslog {
 
     fn connect(&self) -> std::io::Result<UnixDatagram> {
         let socket = UnixDatagram::unbound()?;
-        // A logger that is stuck loses messages; it must not stop who logs.
+        // A logger that is stuck loses messages; it must not block the caller.
         socket.set_nonblocking(true)?;
         socket.connect(&self.path)?;
         Ok(socket)

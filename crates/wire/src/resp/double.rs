@@ -34,7 +34,7 @@ impl DoubleText {
         text
     }
 
-    /// The text.
+    /// The formatted double as a string.
     pub fn as_str(&self) -> &str {
         // Only ASCII is ever pushed.
         std::str::from_utf8(&self.bytes[..self.len]).unwrap_or_default()
@@ -49,7 +49,7 @@ impl DoubleText {
         self.push(&b"0000000000"[..count]);
     }
 
-    /// A number that is finite and not zero.
+    /// Appends a number that is finite and not zero.
     fn push_number(&mut self, value: f64) {
         if value < 0.0 {
             self.push(b"-");

@@ -1,18 +1,18 @@
-//! What can be wrong with bytes that a peer sent as RESP.
+//! The protocol errors in bytes that a peer sent as RESP.
 //!
 //! The texts of the request errors are those that Redis 7.2 sends before it closes the
 //! connection; clients and test suites match on them.
 
 use thiserror::Error;
 
-/// A violation of the protocol. Nothing that follows it on the connection can be understood,
-/// so the connection is closed once the error has been told to the peer.
+/// A violation of the protocol. Nothing that follows it on the connection can be understood, so the connection is
+/// closed once the error has been sent to the peer.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ProtocolError {
-    /// The count after `*` is no number, or beyond [`Limits::max_multibulk`](super::request::Limits).
+    /// The count after `*` is not a number, or beyond [`Limits::max_multibulk`](super::request::Limits).
     #[error("Protocol error: invalid multibulk length")]
     InvalidMultibulkLength,
-    /// The length after `$` is no number, negative, or beyond `proto-max-bulk-len`.
+    /// The length after `$` is not a number, negative, or beyond `proto-max-bulk-len`.
     #[error("Protocol error: invalid bulk length")]
     InvalidBulkLength,
     /// A client that has yet to authenticate announced more than ten arguments.
@@ -39,14 +39,14 @@ pub enum ProtocolError {
     /// A reply that is not RESP: what was found, at which byte of the reply.
     #[error("Protocol error: {what} at byte {offset} of the reply")]
     InvalidReply {
-        /// What was wrong there.
+        /// The kind of fault in the reply.
         what: ReplyFault,
         /// Distance from the reply's first byte.
         offset: usize,
     },
 }
 
-/// What was wrong with a reply.
+/// The kinds of fault in a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ReplyFault {
     /// A first byte that names no type.
@@ -70,13 +70,13 @@ pub enum ReplyFault {
 }
 
 impl ProtocolError {
-    /// The error reply that tells the peer, with its code.
+    /// The error reply for the peer, with its code.
     pub fn reply_text(&self) -> String {
         format!("ERR {self}")
     }
 }
 
-/// The byte as it may stand in an error text.
+/// The byte in a form that is safe for an error text.
 fn printable(byte: u8) -> String {
     if byte.is_ascii() { char::from(byte).to_string() } else { format!("\\x{byte:02x}") }
 }

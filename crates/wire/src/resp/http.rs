@@ -17,7 +17,7 @@
 //! }
 //! ```
 
-/// The least time between two lines in the log, in ms: a page can send requests without end.
+/// The minimum time between two log lines, in ms: a page can send requests without end.
 const PAUSE_MS: u64 = 60_000;
 
 /// Whether a request that begins with the argument `name` is one of HTTP: `POST`, or the header `Host:`.
@@ -26,7 +26,7 @@ pub fn is_http(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
 }
 
-/// Decides which of the connections that were ended for this are told of in the log.
+/// Decides which of the connections that were closed for speaking HTTP are logged.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Warnings {
     last_ms: Option<u64>,

@@ -1,8 +1,8 @@
 //! Requests parsed ahead of their execution.
 //!
-//! A client that pipelines sends many requests at once. Whoever executes them wants to know the next few before the
-//! first runs, so that the memory which they look up can be loaded while others are still waiting for theirs. A
-//! [`Pipeline`] parses each request once, and keeps where its arguments stand until it is executed.
+//! A client that pipelines sends many requests at once. The executor wants to know the next few before the first runs,
+//! so that the memory which they look up can be loaded while others are still waiting for theirs. A [`Pipeline`] parses
+//! each request once, and keeps the positions of its arguments until it is executed.
 //!
 //! The buffer may move between calls, as long as the first request that waits stays at its start.
 
@@ -12,23 +12,23 @@ use super::error::ProtocolError;
 use super::request::{KEPT_CAPACITY, Limits, Parsed, RequestParser, parse_whole};
 use crate::quoting::Span;
 
-/// The arguments of one request; few have more than these many.
+/// The arguments of one request; few requests have more than fit inline.
 pub type Args<'a> = SmallVec<[&'a [u8]; 8]>;
 
 /// Where a request ends, and the next begins.
 #[derive(Clone, Copy, Debug, Default)]
 struct Border {
-    /// In the bytes that were parsed.
+    /// The offset in the bytes that were parsed.
     byte: usize,
-    /// In `spans`.
+    /// The index in `spans`.
     span: usize,
 }
 
-/// Requests that are parsed and not executed yet, oldest first, and the parser behind them.
+/// Requests that are parsed and not executed yet, oldest first, and the parser for further ones.
 #[derive(Debug, Default)]
 pub struct Pipeline {
     parser: RequestParser,
-    /// The arguments of all requests, as places in the bytes that were parsed.
+    /// The arguments of all requests, as positions in the bytes that were parsed.
     spans: Vec<Span>,
     ends: Vec<Border>,
     /// How many requests are executed, and where the next one begins.
@@ -36,7 +36,7 @@ pub struct Pipeline {
     next: Border,
 }
 
-/// A request that waits.
+/// A parsed request that waits to be executed.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
     spans: &'a [Span],
@@ -46,13 +46,13 @@ pub struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// Its arguments, the command's name first; none if it is an empty request.
+    /// The request's arguments, the command's name first; none if it is an empty request.
     #[inline(always)]
     pub fn args(self) -> impl ExactSizeIterator<Item = &'a [u8]> {
         self.spans.iter().map(move |span| self.bytes_of(span))
     }
 
-    /// One of them.
+    /// The argument at `index`.
     #[inline(always)]
     pub fn arg(self, index: usize) -> Option<&'a [u8]> {
         self.spans.get(index).map(|span| self.bytes_of(span))
@@ -65,17 +65,17 @@ impl<'a> Request<'a> {
 }
 
 impl Pipeline {
-    /// An empty one, at the start of a request.
+    /// An empty pipeline, at the start of a request.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Bytes of memory that it keeps for the places of arguments.
+    /// The memory that the pipeline keeps for the positions of arguments, in bytes.
     pub fn memory_usage(&self) -> usize {
         self.parser.memory_usage() + self.spans.capacity() * size_of::<Span>()
     }
 
-    /// How many requests wait.
+    /// The number of requests that wait to be executed.
     #[inline]
     pub fn len(&self) -> usize {
         self.ends.len() - self.done
@@ -87,11 +87,12 @@ impl Pipeline {
         self.done == self.ends.len()
     }
 
-    /// Parses up to `most` requests out of `buf`, once all earlier ones are executed. `buf` starts behind the last of those.
-    /// Returns how many bytes are missing at least to the next request, as [`Parsed::Incomplete`] has it, if none is whole.
+    /// Parses up to `most` requests out of `buf`, once all earlier ones are executed. `buf` starts after the last of
+    /// those. If none is whole, returns the minimum number of missing bytes, as in [`Parsed::Incomplete`].
     ///
     /// # Errors
-    /// The violation at the first request. One that stands behind whole requests is found again when it has become the first.
+    /// The protocol violation in the first request. One that follows whole requests is found again when it has become
+    /// the first.
     #[inline]
     pub fn fill(&mut self, buf: &[u8], limits: &Limits, most: usize) -> Result<usize, ProtocolError> {
         debug_assert!(self.is_empty(), "what waits comes first");
@@ -107,7 +108,7 @@ impl Pipeline {
             return Ok(1);
         }
         let mut start = if self.parser.is_midway() { 0 } else { self.take_whole(buf, limits, most) };
-        // The arguments of an inline request live in the parser, so it waits alone.
+        // The arguments of an inline request live in the parser, so it must be the only waiting request.
         while self.ends.len() < most && !(self.parser.is_inline() && start > 0) {
             let len = match self.parser.parse(&buf[start..], limits) {
                 Ok(Parsed::Incomplete { wanted }) => return Ok(wanted),
@@ -130,7 +131,7 @@ impl Pipeline {
         Ok(0)
     }
 
-    /// Takes the short way for as many requests as it serves. Returns their bytes.
+    /// Parses as many requests as the fast parser can handle. Returns their total length.
     fn take_whole(&mut self, buf: &[u8], limits: &Limits, most: usize) -> usize {
         self.parser.reset();
         // The compiler keeps the length of a local vector in a register.
@@ -158,7 +159,7 @@ impl Pipeline {
         })
     }
 
-    /// The arguments of the first of them.
+    /// The arguments of the first waiting request.
     #[inline(always)]
     pub fn args<'a>(&'a self, buf: &'a [u8]) -> Args<'a> {
         let Some(request) = self.requests(buf).next() else { return Args::new() };
@@ -170,10 +171,10 @@ impl Pipeline {
         Args::from_buf_and_len(args, count)
     }
 
-    /// The first `count` requests that wait are executed: returns the bytes that they take.
+    /// Removes the first `count` waiting requests after their execution, and returns their total length.
     ///
     /// # Panics
-    /// If fewer wait, or `count` is 0.
+    /// Panics if fewer requests wait, or `count` is 0.
     #[inline]
     pub fn pop(&mut self, count: usize) -> usize {
         let end = self.ends[self.done..][count - 1];
@@ -248,7 +249,7 @@ mod tests {
     }
 
     proptest! {
-        /// Bytes that come one by one never take the short way.
+        /// Bytes that arrive one by one never take the fast parser, so they serve as the reference.
         #[test]
         fn the_short_way_agrees_with_the_parser(at in 0usize..49, byte in any::<u8>()) {
             let mut stream = *b"*2\r\n$3\r\nGET\r\n$10\r\nabcdefghij\r\n*2\r\n$0\r\n\r\n$3\r\nkey\r\n";

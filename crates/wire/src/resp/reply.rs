@@ -1,9 +1,8 @@
 //! Encodes replies straight into a growing buffer, in the protocol version that the
 //! connection speaks.
 //!
-//! The caller says what a value *is* (a map, a double, a null); this file knows how
-//! each version spells it, so that no command handler looks at the version itself.
-//! Source of the forms: the RESP3 specification and Redis 7.2's replies.
+//! The caller says what a value *is* (a map, a double, a null); this file knows how each version spells it, so that no
+//! command handler checks the version itself. Source of the forms: the RESP3 specification and Redis 7.2's replies.
 
 use super::double::DoubleText;
 
@@ -16,7 +15,7 @@ pub enum Protocol {
     Resp3,
 }
 
-/// The most bytes around the payload of a bulk string: a marker, the digits of its length, two line ends.
+/// The maximum framing around the payload of a bulk string: a marker, the digits of its length, two line ends.
 const BULK_FRAME: usize = 1 + 20 + 2 + 2;
 
 /// A reply under construction: encoded bytes and the version they are encoded in.
@@ -24,11 +23,11 @@ const BULK_FRAME: usize = 1 + 20 + 2 + 2;
 pub struct Reply {
     /// The encoded bytes, ready for the socket.
     pub buf: Vec<u8>,
-    /// The version in which what follows is encoded.
+    /// The protocol version in which further output is encoded.
     pub protocol: Protocol,
 }
 
-/// A place in a reply where a length will be written once it is known.
+/// A position in a reply where a length will be written once it is known.
 #[derive(Debug)]
 #[must_use = "a deferred length leaves the reply unreadable until it is set"]
 pub struct DeferredLen(usize);
@@ -56,7 +55,7 @@ impl Reply {
         put_header(&mut self.buf, marker, n);
     }
 
-    /// `+OK`.
+    /// Writes `+OK`.
     #[inline]
     pub fn ok(&mut self) {
         self.buf.extend_from_slice(b"+OK\r\n");
@@ -76,13 +75,13 @@ impl Reply {
         self.buf.extend_from_slice(b"\r\n");
     }
 
-    /// An integer.
+    /// Writes an integer.
     #[inline]
     pub fn integer(&mut self, n: i64) {
         self.header(b':', n);
     }
 
-    /// A bulk string.
+    /// Writes a bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
         self.buf.reserve(bytes.len() + BULK_FRAME);
@@ -199,7 +198,7 @@ impl Reply {
         DeferredLen(self.buf.len())
     }
 
-    /// Writes the header of an array of `n` at `at`; what follows it moves up once.
+    /// Inserts the header of an array of `n` at `at`; the bytes after it are moved once.
     pub fn set_array_len(&mut self, at: DeferredLen, n: usize) {
         self.insert_header(at, |r| r.array(n));
     }
@@ -239,7 +238,7 @@ fn put_long_header(into: &mut Vec<u8>, marker: u8, n: i64) {
         into.extend_from_slice(itoa::Buffer::new().format(n).as_bytes());
         return into.extend_from_slice(b"\r\n");
     };
-    // Writes of known lengths cost no call.
+    // Writes of a fixed length compile to no function call.
     let digits = eight_digits(short);
     let zeros = digits.trailing_zeros() / 8;
     let end = into.len() + 9 - zeros as usize;
@@ -249,8 +248,8 @@ fn put_long_header(into: &mut Vec<u8>, marker: u8, n: i64) {
     into.extend_from_slice(b"\r\n");
 }
 
-/// The decimal digits of `n`, below 10^8, one in each byte, the first in the lowest. Each step halves all groups of digits at once,
-/// with a multiplication in the place of the division.
+/// The decimal digits of `n`, below 10^8, one in each byte, the first in the lowest. Each step halves all groups of
+/// digits at once, with a multiplication instead of the division.
 #[inline]
 fn eight_digits(n: u64) -> u64 {
     let fours = (n / 10_000) | (n % 10_000) << 32;
@@ -264,7 +263,7 @@ fn eight_digits(n: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// What `write` writes in RESP2 and in RESP3.
+    /// The output of `write` in RESP2 and in RESP3.
     fn both(write: impl Fn(&mut Reply)) -> (String, String) {
         let text = |protocol| {
             let mut reply = Reply::new(protocol);
@@ -299,7 +298,7 @@ mod tests {
 
     #[test]
     fn numbers_of_any_length_are_written_as_the_standard_library_does() {
-        // The halves of eight digits do not depend on each other, so this has every case.
+        // The two halves of eight digits do not depend on each other, so this covers every case.
         let halves = (0..10_000).flat_map(|half| [half, half * 10_001]);
         let powers = (0..19).flat_map(|power| [10i64.pow(power) - 1, 10i64.pow(power), -10i64.pow(power)]);
         for n in halves.chain(powers) {

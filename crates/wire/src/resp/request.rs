@@ -1,10 +1,9 @@
 //! Parses requests out of a connection's read buffer, incrementally and without copying.
 //!
-//! The parser holds where the arguments stand relative to the request's first byte, and how
-//! far it has understood; the bytes stay in the connection's buffer, which may move between
-//! calls as long as the request's bytes stay together. In steady state it allocates nothing.
-//! Inline requests are the exception: quotes and escapes make an argument differ from its
-//! bytes on the wire, so their arguments live in the parser.
+//! The parser holds the positions of the arguments relative to the request's first byte, and how far it has parsed; the
+//! bytes stay in the connection's buffer, which may move between calls as long as the request's bytes stay together. In
+//! steady state it allocates nothing. Inline requests are the exception: quotes and escapes make an argument differ
+//! from its bytes on the wire, so their arguments live in the parser.
 //!
 //! Limits, error texts, and what is *not* checked (the byte after a CR, the two bytes after an
 //! argument) are those of Redis 7.2, with one difference: a line longer than the limit is
@@ -21,17 +20,17 @@ use crate::quoting::{Span, split_into};
 const UNAUTHENTICATED_MAX_MULTIBULK: u64 = 10;
 /// The bytes a client may announce for one argument before it has authenticated.
 const UNAUTHENTICATED_MAX_BULK_LEN: i64 = 16 * 1024;
-/// The most that [`Parsed::Incomplete`] ever asks for: memory for more is taken as data arrives.
+/// The maximum that [`Parsed::Incomplete`] ever asks for: memory for more is allocated as data arrives.
 const MAX_WANTED: usize = 1024 * 1024;
 /// Spans (and bytes of inline arguments) kept from one request to the next.
 pub(super) const KEPT_CAPACITY: usize = 4096;
 
-/// What a connection accepts.
+/// The limits on the requests that a connection accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Longest argument in bytes (`proto-max-bulk-len`). A replica does not limit its master.
     pub max_bulk_len: usize,
-    /// Most arguments of one request.
+    /// The maximum number of arguments of one request.
     pub max_multibulk: usize,
     /// Longest line, in bytes: an inline request, a count, or a length.
     pub max_inline: usize,
@@ -51,12 +50,12 @@ impl Default for Limits {
     }
 }
 
-/// What the parser made of the bytes so far. All lengths count from the request's first byte.
+/// The result of parsing the bytes so far. All lengths count from the request's first byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Parsed {
-    /// The request goes on: call again with the same bytes and more after them.
+    /// The request is incomplete: call again with the same bytes and more after them.
     Incomplete {
-        /// At least so many bytes are still missing, at most 1 MiB: a hint for the read buffer.
+        /// The minimum number of bytes still missing, capped at 1 MiB: a hint for the read buffer.
         wanted: usize,
     },
     /// Nothing to execute: a blank line, or a multibulk of no arguments.
@@ -66,20 +65,19 @@ pub enum Parsed {
     },
     /// A request, whose arguments [`RequestParser::args`] gives.
     Complete {
-        /// Bytes that it takes.
+        /// The request's length in bytes.
         len: usize,
     },
 }
 
-/// The state between two looks at a request that is still arriving, and the arguments of the
-/// one that is complete.
+/// The parser's state for a request that is still arriving, and the arguments of the one that is complete.
 #[derive(Debug, Default)]
 pub struct RequestParser {
-    /// Arguments understood so far; places in the buffer, or in `inline_bytes` for inline requests.
+    /// The arguments parsed so far, as positions in the buffer, or in `inline_bytes` for inline requests.
     spans: Vec<Span>,
     /// Unquoted arguments of an inline request.
     inline_bytes: Vec<u8>,
-    /// Bytes understood.
+    /// The number of bytes parsed so far.
     pos: usize,
     /// Bytes after `pos` in which no line end was found.
     searched: usize,
@@ -99,10 +97,9 @@ impl RequestParser {
         Self::default()
     }
 
-    /// Looks at `buf`, which starts at the first byte of the current request and may hold more
-    /// than it. Bytes understood by an earlier call are not looked at again. After
-    /// [`Parsed::Empty`] or [`Parsed::Complete`] the caller passes `buf` from `len` on; after
-    /// an error the connection is done with.
+    /// Parses `buf`, which starts at the first byte of the current request and may hold more than it. Bytes parsed by
+    /// an earlier call are not read again. After [`Parsed::Empty`] or [`Parsed::Complete`] the caller passes `buf` from
+    /// `len` on; after an error the connection must be closed.
     ///
     /// # Errors
     /// The violation that Redis would report at the same byte.
@@ -133,13 +130,13 @@ impl RequestParser {
         self.spans.iter().map(|span| span.of(bytes)).collect()
     }
 
-    /// Where the arguments of the request that the last call completed stand in [`RequestParser::bytes`].
+    /// The positions in [`RequestParser::bytes`] of the arguments of the request that the last call completed.
     #[inline]
     pub(super) fn spans(&self) -> &[Span] {
         &self.spans
     }
 
-    /// The bytes that the spans are places in: the request's own, or those of an inline request without its quotes.
+    /// The bytes that the spans point into: the request's own, or those of an inline request without its quotes.
     #[inline]
     pub(super) fn bytes<'a>(&'a self, buf: &'a [u8]) -> &'a [u8] {
         if self.inline { &self.inline_bytes } else { buf }
@@ -165,7 +162,7 @@ impl RequestParser {
         self.spans.capacity() * size_of::<Span>() + self.inline_bytes.capacity()
     }
 
-    /// Forgets the request it is in, if any: the next call starts afresh.
+    /// Discards the partly parsed request, if any: the next call starts afresh.
     #[inline]
     pub fn reset(&mut self) {
         self.spans.clear();
@@ -251,7 +248,7 @@ impl RequestParser {
             None => match self.read_line(buf, limits, ProtocolError::TooBigBulkCount)? {
                 None => return Ok(None),
                 Some([b'$', digits @ ..]) => parse_integer(digits).ok_or(ProtocolError::InvalidBulkLength)?,
-                // The line's first byte, or the CR that ends an empty one.
+                // Report the line's first byte, or the CR that ends an empty line.
                 Some(line) => return Err(ProtocolError::ExpectedBulk(*line.first().unwrap_or(&b'\r'))),
             },
         };
@@ -264,7 +261,7 @@ impl RequestParser {
         Ok(Some(len as usize))
     }
 
-    /// The line at `pos` without its end, if it is complete; `pos` is then behind it.
+    /// The line at `pos` without its end, if it is complete; `pos` then moves past it.
     #[cold]
     fn read_line<'a>(
         &mut self,
@@ -285,8 +282,8 @@ impl RequestParser {
         }
     }
 
-    /// Where `end` stands in `rest`. A zero byte hides what follows it, as it does in Redis: no
-    /// request has one outside an argument, and a peer that sends one is soon refused as too long.
+    /// The position of `end` in `rest`. A zero byte hides what follows it, as it does in Redis: no request has one
+    /// outside an argument, and a peer that sends one is soon refused as too long.
     fn find_line_end(&mut self, rest: &[u8], end: u8) -> Option<usize> {
         match memchr2(end, 0, &rest[self.searched..]) {
             Some(at) => {
@@ -328,11 +325,12 @@ impl RequestParser {
     }
 }
 
-/// The short way for nearly every request: one that begins at `at`, has arrived whole and breaks no rule. Appends its arguments to
-/// `spans` and returns its end. Any other is left to [`RequestParser`]; the caller takes back what was appended.
+/// The fast parser for nearly every request: one that begins at `at`, has arrived whole and breaks no rule. Appends its
+/// arguments to `spans` and returns its end. Any other is left to [`RequestParser`]; the caller then removes what was
+/// appended.
 #[inline(always)]
 pub(super) fn parse_whole(buf: &[u8], at: usize, limits: &Limits, spans: &mut Vec<Span>) -> Option<usize> {
-    // No argument that ends within these is too long.
+    // Cut the buffer at the length limit, so that no argument that ends within it is too long.
     let buf = &buf[..buf.len().min(limits.max_bulk_len)];
     let (count, mut at) = marked_number(buf, at, b'*')?;
     if count > limits.max_multibulk || !limits.authenticated {
@@ -363,8 +361,8 @@ fn marked_number(buf: &[u8], at: usize, marker: u8) -> Option<(usize, usize)> {
     }
 }
 
-/// The number after a marker byte, and the length of its line with marker and line end, when
-/// it is complete, canonical and of at most nine digits: what nearly every line is.
+/// The number after a marker byte, and the length of its line with marker and line end, if it is complete, canonical
+/// and of at most nine digits, as nearly every line is.
 #[inline]
 fn short_number(line: &[u8]) -> Option<(i64, usize)> {
     let mut value = 0i64;

@@ -1,24 +1,23 @@
-//! The client's side of RESP: values out of a peer's bytes, and commands into bytes.
+//! The client's side of RESP: decodes values from a peer's bytes, and encodes commands.
 //!
-//! A value is looked at twice. The first look finds where it ends and whether it is well
-//! formed; it remembers how far it came, so that a large reply that arrives in pieces is not
-//! read again and again. Only when all of it is there does the second look build the value, so
-//! memory is taken for bytes that are held, never for lengths that are claimed. Streamed
-//! aggregates and strings of RESP3, which no server sends, are refused.
+//! A value is read in two passes. The first finds where it ends and whether it is well formed; it remembers how far it
+//! came, so that a large reply that arrives in pieces is not read again and again. Only when all of it is there does
+//! the second pass build the value, so memory is taken for bytes that are held, never for lengths that are claimed.
+//! Streamed aggregates and strings of RESP3, which no server sends, are refused.
 
 use super::error::{ProtocolError, ReplyFault};
 use super::number::parse_integer;
 
-/// What a client accepts of a server.
+/// The limits on the replies that a client accepts from a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ValueLimits {
     /// Longest string, in bytes.
     pub max_blob_len: usize,
     /// Longest line, in bytes: a number, a simple string or an error.
     pub max_line_len: usize,
-    /// Most values of one aggregate; a pair of a map is two.
+    /// The maximum number of values in one aggregate; a pair of a map counts as two.
     pub max_elements: usize,
-    /// Most aggregates within each other.
+    /// The maximum nesting depth of aggregates.
     pub max_depth: usize,
 }
 
@@ -41,38 +40,38 @@ pub enum Value {
     Simple(Vec<u8>),
     /// `-` or `!`: an error, which starts with its code.
     Error(Vec<u8>),
-    /// `:`
+    /// `:`: an integer.
     Integer(i64),
-    /// `$`
+    /// `$`: a bulk string.
     Bulk(Vec<u8>),
-    /// `_`, or RESP2's `$-1`.
+    /// The null value: `_`, or RESP2's `$-1`.
     Null,
-    /// RESP2's `*-1`.
+    /// The null array of RESP2: `*-1`.
     NullArray,
-    /// `,`
+    /// `,`: a double.
     Double(f64),
-    /// `#`
+    /// `#`: a boolean.
     Boolean(bool),
     /// `(`: an integer of any size, in decimal.
     BigNumber(String),
-    /// `=`: text of a format.
+    /// `=`: a verbatim string, with its format.
     Verbatim {
-        /// Three letters: `txt` or `mkd`.
+        /// The format in three letters: `txt` or `mkd`.
         format: [u8; 3],
         /// The text itself.
         text: Vec<u8>,
     },
-    /// `*`
+    /// `*`: an array.
     Array(Vec<Value>),
-    /// `~`
+    /// `~`: a set.
     Set(Vec<Value>),
-    /// `>`: not a reply, but a message that the server sends of itself.
+    /// `>`: not a reply, but a message that the server sends unasked.
     Push(Vec<Value>),
-    /// `%`
+    /// `%`: a map.
     Map(Vec<(Value, Value)>),
     /// `|`: attributes, and the value that they describe.
     Attributed {
-        /// What the server says about the value.
+        /// The server's metadata about the value.
         attributes: Vec<(Value, Value)>,
         /// The value itself.
         value: Box<Value>,
@@ -94,7 +93,7 @@ impl Value {
         if let Value::Error(text) = self { Some(text) } else { None }
     }
 
-    /// The integer, also where it came as a string.
+    /// The value as an integer, even if it came as a string.
     pub fn as_integer(&self) -> Option<i64> {
         match self {
             Value::Integer(n) => Some(*n),
@@ -113,7 +112,7 @@ impl Value {
 
 /// Decodes the value at the start of `buf`, if all of it is there; also gives its length in bytes.
 ///
-/// For values that arrive in pieces, [`Decoder`] saves looking at the first ones again.
+/// For values that arrive in pieces, [`Decoder`] avoids reading the first ones again.
 ///
 /// # Errors
 /// Bytes that are not RESP, or beyond the default [`ValueLimits`].
@@ -145,7 +144,7 @@ fn encode_blob(out: &mut Vec<u8>, marker: u8, bytes: &[u8]) {
 #[derive(Debug)]
 pub struct Decoder {
     limits: ValueLimits,
-    /// Bytes of the current value that are understood.
+    /// The number of bytes of the current value that have been scanned.
     pos: usize,
     /// Bytes after `pos` in which no line end was found.
     searched: usize,
@@ -222,7 +221,7 @@ impl Decoder {
         self.searched = 0;
     }
 
-    /// Counts a value with so many children: it is open until they are read.
+    /// Counts a value with this many children: it stays open until they are read.
     fn open(&mut self, children: usize) -> Result<(), ReplyFault> {
         if children > self.limits.max_elements {
             return Err(ReplyFault::TooLong);
@@ -260,7 +259,7 @@ enum ListKind {
     Push,
 }
 
-/// What the first line of a value says.
+/// The parsed first line of a value.
 enum Head<'a> {
     Simple(&'a [u8]),
     Error(&'a [u8]),
@@ -309,7 +308,7 @@ impl<'a> Head<'a> {
         })
     }
 
-    /// How many values follow that belong to this one.
+    /// The number of following values that belong to this one.
     fn children(&self) -> usize {
         match self {
             Head::List(_, count) => *count,
@@ -322,7 +321,7 @@ impl<'a> Head<'a> {
 
 fn len(text: &[u8]) -> Result<usize, ReplyFault> {
     let number = parse_integer(text).ok_or(ReplyFault::MalformedNumber)?;
-    // The bound keeps sums of a length and what stands around it from overflowing.
+    // Bound the length, so that adding its framing cannot overflow.
     let number = u32::try_from(number)
         .map_err(|_| if number < 0 { ReplyFault::MalformedNumber } else { ReplyFault::TooLong })?;
     Ok(number as usize)

@@ -1,4 +1,4 @@
-//! Going to the background, and the file that tells others which process it is.
+//! Running in the background as a daemon, and the pid file.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 use crate::directives::os_text;
 use crate::log::{notice, warning};
 
-/// Where Redis's daemons leave their process id if nothing else is said.
+/// The default pid file of Redis's daemons.
 const DEFAULT: &str = "/var/run/redis.pid";
 
-/// Goes on as a process of its own, in a session of its own and with nothing at its standard descriptors. To be called
-/// before any thread exists, since it is a fork, and after all that an operator should still be told of.
+/// Continues as a process of its own, in a session of its own and with nothing at its standard descriptors. To be
+/// called before any thread exists, since it is a fork, and after all messages that an operator should still see.
 ///
 /// # Errors
 /// The text says what the system refused.
 pub fn daemonize() -> Result<(), String> {
-    // Relative paths go on to mean what they meant.
+    // Keep the working directory, so that relative paths keep their meaning.
     nix::unistd::daemon(true, false).map_err(|e| format!("Can't run in the background: {}", e.desc()))
 }
 
@@ -28,7 +28,7 @@ impl PidFile {
     /// cannot be written serves all the same, and says so in its log.
     pub fn write(wanted: Option<&Path>, is_daemon: bool) -> Option<PidFile> {
         let path = wanted.or(is_daemon.then_some(Path::new(DEFAULT)))?;
-        // The working directory may change before it is removed.
+        // Make the path absolute: the working directory may change before the file is removed.
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
         match fs::write(&path, format!("{}\n", std::process::id())) {
             Ok(()) => Some(PidFile(path)),
@@ -39,10 +39,10 @@ impl PidFile {
         }
     }
 
-    /// Removes it, at the end.
+    /// Removes the pid file, at exit.
     pub fn remove(&self) {
         notice!("Removing the pid file.");
-        // A name such as /dev/null stays for others. Somebody else may have removed the file.
+        // Remove only a regular file: a name such as /dev/null must stay. Somebody else may have removed the file.
         if fs::metadata(&self.0).is_ok_and(|found| found.is_file()) {
             let _ = fs::remove_file(&self.0);
         }

@@ -1,11 +1,10 @@
-//! A program as a service of the machine: who supervises it and what that supervisor hears
-//! ([`Service`]), and how it goes on in the background (`background`).
+//! A program as a service of the machine: its supervisor and the notifications to it ([`Service`]), and how it runs in
+//! the background (`background`).
 //!
-//! The directives `supervised`, `daemonize` and `pidfile` mean what they mean to Redis, for
-//! every program of the suite. What goes beyond Redis is told to systemd alone: a status that
-//! follows the program, a sign of life from its main loop, and that a start or an end takes
-//! longer than the unit allows. Each program says these things where they happen; this module only knows
-//! how.
+//! The directives `supervised`, `daemonize` and `pidfile` mean what they mean to Redis, for every program of the suite.
+//! Notifications beyond Redis's go to systemd alone: a status that follows the program, a watchdog signal from its main
+//! loop, and that a start or a stop takes longer than the unit allows. Each program sends these where they happen; this
+//! module only knows how.
 
 mod background;
 mod notify;
@@ -22,16 +21,16 @@ use notify::{Delivery, Manager};
 
 use crate::log::{notice, verbose, warning};
 
-/// The directive `supervised`: who watches the process.
+/// The directive `supervised`: the supervisor that watches the process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Supervision {
     /// Upstart: the process stops itself with SIGSTOP, and is woken when that was seen.
     Upstart,
     /// systemd: datagrams to the socket that `NOTIFY_SOCKET` names.
     Systemd,
-    /// Whichever of the two the environment shows.
+    /// Upstart or systemd, whichever the environment shows.
     Auto,
-    /// Nobody.
+    /// No supervisor.
     #[default]
     No,
 }
@@ -45,7 +44,7 @@ impl Supervision {
         ("no", Supervision::No),
     ];
 
-    /// The word's meaning, in any case of letters.
+    /// The supervision that a word of the directive names, in any case.
     pub fn from_name(name: &str) -> Option<Supervision> {
         Supervision::WORDS
             .iter()
@@ -54,16 +53,15 @@ impl Supervision {
     }
 }
 
-/// A sign of life comes at least this often, be there a watchdog or not: the status is brought up to date with it.
+/// The longest interval between watchdog signals, even without a watchdog: the status is updated with each.
 const LONGEST_PULSE: Duration = Duration::from_secs(1);
 /// The status of a Redis that starts, of a data node and of a Sentinel alike.
 pub const LOADING: &str = "Redis is loading...";
-/// Bytes of a status; what goes beyond is cut off. systemd takes 4096 for a whole message; a line of `systemctl status`
-/// is shorter.
+/// The maximum length of a status, in bytes; the rest is cut off. systemd takes 4096 for a whole message; a line of
+/// `systemctl status` is shorter.
 pub const STATUS_MAX: usize = 512;
 
-/// The process as its supervisor sees it. Whoever is not supervised may tell it everything all the same:
-/// nobody hears it.
+/// The process as its supervisor sees it. An unsupervised process may still call everything here: nothing is sent.
 #[derive(Debug)]
 pub struct Service {
     supervisor: Supervision,
@@ -73,8 +71,8 @@ pub struct Service {
 }
 
 impl Service {
-    /// Finds out who supervises the process and tells, with this status, that it is starting. To be called when the log
-    /// is open and before the process would go to the background.
+    /// Detects the supervisor and reports, with this status, that the process is starting. To be called when the log is
+    /// open and before the process would go to the background.
     pub fn start(wanted: Supervision, status: &str) -> Service {
         let nobody =
             Service { supervisor: Supervision::No, manager: None, watchdog: None, status: Mutex::default() };
@@ -98,7 +96,7 @@ impl Service {
         }
     }
 
-    /// Whether anybody supervises the process, which then must not go to the background.
+    /// Whether the process has a supervisor; it must then stay in the foreground.
     pub fn is_supervised(&self) -> bool {
         self.supervisor != Supervision::No
     }
@@ -115,7 +113,7 @@ impl Service {
         Some(self.watchdog.map_or(LONGEST_PULSE, |limit| (limit / 4).min(LONGEST_PULSE)))
     }
 
-    /// The process serves.
+    /// Reports that the process is ready to serve.
     pub fn ready(&self, status: &str) {
         let status = printable(status);
         if self.tell(&format!("READY=1\nSTATUS={status}"), Delivery::Wait) {
@@ -123,7 +121,7 @@ impl Service {
         }
     }
 
-    /// What an operator should read in `systemctl status`. Said again only if it has changed.
+    /// Sets the status that an operator reads in `systemctl status`. It is sent again only if it has changed.
     pub fn status(&self, status: &str) {
         let status = printable(status);
         let mut told = self.told();
@@ -132,26 +130,26 @@ impl Service {
         }
     }
 
-    /// The main loop has come round once more.
+    /// Sends the watchdog signal: the main loop has completed another round.
     pub fn alive(&self) {
         if self.watchdog.is_some() {
             self.tell("WATCHDOG=1", Delivery::BestEffort);
         }
     }
 
-    /// A start or an end that is under way takes at least so long from now. To be repeated as long as it goes on:
+    /// Reports that a start or a stop in progress needs at least `time` more. To be repeated as long as it lasts:
     /// systemd then gives up on a process that hangs, and not on one that has much to do.
     pub fn takes_longer(&self, time: Duration) {
         self.tell(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros()), Delivery::BestEffort);
     }
 
-    /// The configuration is being read again; [`ready`](Self::ready) says that this is done.
+    /// Reports that the configuration is being read again; [`ready`](Self::ready) says that this is done.
     pub fn reloading(&self) {
         let now = clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(Duration::ZERO, Duration::from);
         self.tell(&format!("RELOADING=1\nMONOTONIC_USEC={}", now.as_micros()), Delivery::Wait);
     }
 
-    /// The process ends now, and nothing can call that off: systemd ends it by force where it does not.
+    /// Reports that the process is exiting, which cannot be called off: systemd kills it if it does not.
     pub fn stopping(&self) {
         self.tell("STOPPING=1", Delivery::Wait);
     }
@@ -160,13 +158,14 @@ impl Service {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether it arrived. A manager that does not listen is no error: the service runs all the same.
+    /// Sends a message, and returns whether it arrived. A manager that does not listen is no error: the service runs
+    /// all the same.
     fn tell(&self, message: &str, delivery: Delivery) -> bool {
         self.manager.as_ref().is_some_and(|manager| manager.tell(message, delivery).is_ok())
     }
 }
 
-/// Who `auto` is.
+/// Resolves `auto` to the supervisor that the environment shows.
 fn detected(wanted: Supervision) -> Supervision {
     match wanted {
         Supervision::Auto if env::var_os("UPSTART_JOB").is_some() => {
@@ -215,7 +214,7 @@ fn started_by_upstart() -> bool {
     raise(Signal::SIGSTOP).is_ok()
 }
 
-/// One line, of bounded length: names of hosts and masters are in it.
+/// The status as one line of bounded length, since it contains names of hosts and masters.
 fn printable(status: &str) -> Cow<'_, str> {
     if status.len() <= STATUS_MAX && !status.chars().any(char::is_control) {
         return Cow::Borrowed(status);

@@ -13,21 +13,21 @@ use std::time::Duration;
 
 use nix::sys::socket::{MsgFlags, UnixAddr, sendto};
 
-/// The variable that names the socket.
+/// The environment variable that names systemd's socket.
 pub(super) const SOCKET: &str = "NOTIFY_SOCKET";
-/// How long a message waits that may not get lost.
+/// The send timeout for a message that must not get lost.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether a message waits while systemd does not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Delivery {
-    /// Another one like it comes soon.
+    /// Do not wait: another message like this one comes soon.
     BestEffort,
-    /// Up to a second: it comes once.
+    /// Wait up to a second: the message is sent only once.
     Wait,
 }
 
-/// systemd, as the process that it started reaches it.
+/// The connection to systemd from a process that it started.
 #[derive(Debug)]
 pub(super) struct Manager {
     socket: UnixDatagram,
@@ -56,7 +56,7 @@ impl Manager {
     }
 }
 
-/// After how long without a sign of life this process counts as hung, by the values of `WATCHDOG_USEC` and
+/// The watchdog timeout, after which a silent process counts as hung, by the values of `WATCHDOG_USEC` and
 /// `WATCHDOG_PID` (sd_watchdog_enabled(3)).
 pub(super) fn watchdog(usec: Option<&str>, pid: Option<&str>) -> Option<Duration> {
     let ours = pid.is_none_or(|pid| pid.parse() == Ok(std::process::id()));

@@ -1,10 +1,10 @@
-//! Which connections CLIENT KILL and CLIENT LIST mean.
+//! The filters by which CLIENT KILL and CLIENT LIST select connections.
 
 use super::SYNTAX;
 use crate::resp::number::parse_integer;
 use crate::resp::reply::Reply;
 
-/// What a connection is, as TYPE knows it.
+/// The kind of a connection, as the TYPE filter names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientType {
     /// An ordinary client.
@@ -18,7 +18,7 @@ pub enum ClientType {
 }
 
 impl ClientType {
-    /// Reads the word behind TYPE.
+    /// Parses the argument after TYPE.
     ///
     /// # Errors
     /// The text of the error reply.
@@ -36,19 +36,19 @@ impl ClientType {
 /// A connection as filters see it.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate<'a> {
-    /// Its number.
+    /// The client's id.
     pub id: u64,
-    /// What it is.
+    /// The client's type.
     pub kind: ClientType,
     /// The peer's address.
     pub addr: &'a str,
     /// The address that the peer has connected to.
     pub laddr: &'a str,
-    /// The user that it is logged in as; the link to a master has none.
+    /// The user that the client is logged in as; the link to a master has none.
     pub user: Option<&'a [u8]>,
 }
 
-/// Whom CLIENT KILL means: all that every filter fits.
+/// The filters of CLIENT KILL; a client is closed if it matches all of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KillFilter<'a> {
     id: Option<u64>,
@@ -57,7 +57,7 @@ pub struct KillFilter<'a> {
     laddr: Option<&'a [u8]>,
     user: Option<&'a [u8]>,
     skip_me: bool,
-    /// The call names an address and nothing else, and is answered in its own way.
+    /// The call has the old form, with only an address, which gets a different reply.
     old_form: bool,
 }
 
@@ -91,12 +91,12 @@ impl<'a> KillFilter<'a> {
         Ok(filter)
     }
 
-    /// The only client that can be meant, if the filter names one.
+    /// The only client that can match, if the filter names an id.
     pub fn id(&self) -> Option<u64> {
         self.id
     }
 
-    /// Whether `client` is meant by the client `own`, whose call this is.
+    /// Whether `client` matches the filter; `own` is the id of the calling client.
     pub fn fits(&self, client: &Candidate<'_>, own: u64) -> bool {
         self.id.is_none_or(|id| client.id == id)
             && self.kind.is_none_or(|kind| client.kind == kind)
@@ -106,7 +106,7 @@ impl<'a> KillFilter<'a> {
             && !(self.skip_me && client.id == own)
     }
 
-    /// Answers that so many connections were closed.
+    /// Writes the reply for `killed` closed connections.
     pub fn answer(&self, killed: usize, reply: &mut Reply) {
         match (self.old_form, killed) {
             (true, 0) => reply.error("ERR No such client"),

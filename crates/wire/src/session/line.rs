@@ -1,10 +1,10 @@
-//! A connection's line in CLIENT LIST, which tools take apart and log lines quote.
+//! A connection's line in CLIENT LIST, which tools parse and log lines quote.
 
 use std::fmt;
 
 use crate::resp::reply::Protocol;
 
-/// What the line tells, in its order. Times are in seconds, sizes in bytes.
+/// The fields of a CLIENT LIST line, in order. Times are in seconds, sizes in bytes.
 #[derive(Clone, Debug)]
 #[expect(missing_docs, reason = "the fields are those of the line")]
 pub struct ClientLine<'a> {
@@ -16,7 +16,7 @@ pub struct ClientLine<'a> {
     pub name: &'a [u8],
     pub age_s: u64,
     pub idle_s: u64,
-    /// Letters for what the connection is and does, with whether each holds.
+    /// The flag letters, each with whether it is set.
     pub flags: &'a [(bool, char)],
     pub db: usize,
     pub channels: usize,
@@ -27,15 +27,15 @@ pub struct ClientLine<'a> {
     pub queued_bytes: usize,
     pub input: usize,
     pub input_free: usize,
-    /// Replies that are not sent.
+    /// The size of the replies that are not sent yet.
     pub replies: usize,
-    /// Output that is kept apart from replies.
+    /// The size of the pending pushes, which are kept apart from replies.
     pub pushes: usize,
-    /// All that the connection takes.
+    /// The connection's total memory.
     pub total: usize,
     pub command: Option<&'a str>,
     pub user: &'a str,
-    /// The client that is told of keys instead, as CLIENT GETREDIR answers.
+    /// The client that invalidation messages are redirected to, as CLIENT GETREDIR answers.
     pub redirection: i64,
     pub protocol: Protocol,
     pub lib_name: &'a [u8],

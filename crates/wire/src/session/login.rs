@@ -88,10 +88,10 @@ fn greet(host: &impl LoginHost, reply: &mut Reply) {
 /// The error of HELLO where a login is needed and none was given.
 const NO_AUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time";
 
-/// What a call of HELLO asks for.
+/// The parsed arguments of HELLO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Hello<'a> {
-    /// The version to speak from now on.
+    /// The protocol version to speak from now on.
     protocol: Option<Protocol>,
     /// User and password.
     login: Option<(&'a [u8], &'a [u8])>,

@@ -23,12 +23,12 @@ pub fn on_or_off(word: &[u8]) -> Result<bool, String> {
     }
 }
 
-/// What CLIENT SETINFO tells of a client's library.
+/// The attribute of a client's library that CLIENT SETINFO sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LibraryField {
-    /// LIB-NAME.
+    /// The library's name (LIB-NAME).
     Name,
-    /// LIB-VER.
+    /// The library's version (LIB-VER).
     Version,
 }
 
@@ -51,12 +51,12 @@ impl LibraryField {
     }
 }
 
-/// What CLIENT PAUSE asks for.
+/// The parsed arguments of CLIENT PAUSE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PauseRequest {
-    /// When it ends, on the clock of `now_ms`.
+    /// The end of the pause, on the clock of `now_ms`.
     pub until_ms: i64,
-    /// ALL commands rather than those that WRITE.
+    /// The pause holds back ALL commands, not only those that WRITE.
     pub all: bool,
 }
 
@@ -82,12 +82,12 @@ impl PauseRequest {
     }
 }
 
-/// What CLIENT UNBLOCK asks for.
+/// The parsed arguments of CLIENT UNBLOCK.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnblockRequest {
-    /// The number of the client, which may be none.
+    /// The id of the client to unblock, which need not exist.
     pub id: i64,
-    /// It gets an error, rather than the answer of a wait whose time is over.
+    /// The client gets an error instead of the reply of a timeout.
     pub error: bool,
 }
 
@@ -109,7 +109,7 @@ impl UnblockRequest {
     }
 }
 
-/// The error of a subcommand with words that it does not take.
+/// The error of a subcommand with arguments that it does not take.
 fn wrong_form(sub: &str) -> String {
     format!("ERR unknown subcommand or wrong number of arguments for '{sub}'. Try CLIENT HELP.")
 }

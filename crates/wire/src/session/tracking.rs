@@ -1,4 +1,4 @@
-//! CLIENT TRACKING: what a client has asked to be told of keys.
+//! CLIENT TRACKING: a client's settings for invalidation messages.
 //!
 //! Only the settings are here, with their errors and how CLIENT TRACKINGINFO shows them. A node keeps a table of who has cached
 //! what. A Sentinel has no keys, so nothing is ever invalidated; but libraries that turn tracking on for every connection get the
@@ -13,7 +13,7 @@ use super::SYNTAX;
 use crate::resp::number::parse_integer;
 use crate::resp::reply::Reply;
 
-/// What one client has asked for.
+/// One client's tracking settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tracking {
     on: bool,
@@ -23,15 +23,15 @@ pub struct Tracking {
     noloop: bool,
     caching: bool,
     broken: bool,
-    /// The client that hears of it instead; 0: itself.
+    /// The client that invalidation messages are redirected to; 0 for the client itself.
     redirect: u64,
-    /// With `bcast` only. None begins with another, unless that is the empty one.
+    /// The tracked prefixes, with `bcast` only. None begins with another, unless that is the empty one.
     prefixes: BTreeSet<Vec<u8>>,
-    /// Their lengths together.
+    /// The total length of the prefixes.
     prefix_bytes: usize,
 }
 
-/// What a call has done to a client's prefixes.
+/// The changes that a call has made to a client's prefixes.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct PrefixChange {
     /// The prefixes that the call has added.
@@ -43,10 +43,11 @@ pub struct PrefixChange {
 const ONCE: &str = "ERR A client can only redirect to a single other client";
 
 impl Tracking {
-    /// CLIENT TRACKING ON|OFF [option …], given the words from ON or OFF on; `exists` tells whether there is a client of that id.
+    /// CLIENT TRACKING ON|OFF [option …], given the arguments from ON or OFF on; `exists` tells whether there is a
+    /// client of that id.
     ///
     /// # Errors
-    /// The error that is the reply; nothing has changed then.
+    /// The text of the error reply; nothing has changed then.
     pub fn change(&mut self, words: &[&[u8]], exists: impl Fn(u64) -> bool) -> Result<PrefixChange, String> {
         let (status, options) = words.split_first().ok_or(SYNTAX)?;
         let (wanted, prefixes) = Tracking::parse(options, exists)?;
@@ -57,7 +58,7 @@ impl Tracking {
         }
     }
 
-    /// The settings without prefixes, and the prefixes as they were given.
+    /// Parses the options into the settings without prefixes, and the prefixes as they were given.
     fn parse(mut words: &[&[u8]], exists: impl Fn(u64) -> bool) -> Result<(Tracking, Vec<Vec<u8>>), String> {
         let (mut wanted, mut prefixes) = (Tracking::default(), Vec::new());
         while let Some((option, rest)) = words.split_first() {
@@ -84,7 +85,7 @@ impl Tracking {
         Ok((wanted, prefixes))
     }
 
-    /// Returns the prefixes that are new.
+    /// Turns tracking on with the `wanted` settings. Returns the prefixes that are new.
     fn turn_on(&mut self, wanted: Tracking, mut added: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, String> {
         let refuse = |text: &str| Err(format!("ERR {text}"));
         if !wanted.bcast && !added.is_empty() {
@@ -140,7 +141,7 @@ impl Tracking {
     /// CLIENT CACHING YES|NO.
     ///
     /// # Errors
-    /// The error that is the reply.
+    /// The text of the error reply.
     pub fn set_caching(&mut self, word: &[u8]) -> Result<(), String> {
         if !self.on {
             return Err(
@@ -167,7 +168,7 @@ impl Tracking {
         self.caching
     }
 
-    /// The command that CLIENT CACHING was meant for has run.
+    /// Resets CLIENT CACHING after the command that it was meant for has run.
     pub fn end_caching(&mut self) {
         self.caching = false;
     }
@@ -177,47 +178,47 @@ impl Tracking {
         self.on && !self.bcast && (!self.optin || self.caching) && !(self.optout && self.caching)
     }
 
-    /// CLIENT GETREDIR: the client that is told instead, 0 for none, -1 without tracking.
+    /// CLIENT GETREDIR: the client that messages are redirected to, 0 for none, -1 without tracking.
     pub fn redirection(&self) -> i64 {
         if self.on { self.redirect as i64 } else { -1 }
     }
 
-    /// The client that is told instead.
+    /// The client that invalidation messages are redirected to.
     pub fn redirect(&self) -> Option<u64> {
         (self.redirect != 0).then_some(self.redirect)
     }
 
-    /// The client that was to be told instead is gone.
+    /// Whether the redirection target has disconnected.
     pub fn redirection_is_broken(&self) -> bool {
         self.broken
     }
 
-    /// Notes that the client that was to be told instead is gone.
+    /// Records that the redirection target has disconnected.
     pub fn break_redirection(&mut self) {
         self.broken = true;
     }
 
-    /// Whether it is on.
+    /// Whether tracking is on.
     pub fn is_on(&self) -> bool {
         self.on
     }
 
-    /// Whether it is on in broadcasting mode.
+    /// Whether tracking is on in broadcasting mode.
     pub fn broadcasts(&self) -> bool {
         self.bcast
     }
 
-    /// Whether the client is not told of its own changes.
+    /// Whether the client is not notified of its own changes (NOLOOP).
     pub fn skips_own(&self) -> bool {
         self.noloop
     }
 
-    /// The beginnings of the keys that the client is told of in broadcasting mode, in order.
+    /// The key prefixes that the client tracks in broadcasting mode, in order.
     pub fn prefixes(&self) -> &BTreeSet<Vec<u8>> {
         &self.prefixes
     }
 
-    /// The lengths of the prefixes together.
+    /// The total length of the prefixes.
     pub fn prefix_bytes(&self) -> usize {
         self.prefix_bytes
     }

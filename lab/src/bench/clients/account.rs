@@ -1,11 +1,12 @@
-//! What a driver printed, and the figures that follow from it.
+//! Parses a client driver's output and computes its figures.
 
 use std::collections::HashSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
 
-/// So many acknowledged writes show that a client works. One would not: it may have been on its way at the fault.
+/// The number of acknowledged writes that shows a client works. One is not enough: it may have been in flight at the
+/// fault.
 const STEADY: usize = 10;
 
 /// Unix time in seconds: the one clock that every language can read.
@@ -48,12 +49,12 @@ impl Account {
         }
     }
 
-    /// Whether the client has written steadily after that moment.
+    /// Whether the client has written steadily since `moment_s`.
     pub fn works_after(&self, moment_s: f64) -> bool {
         self.acknowledged.iter().filter(|(_, at_s)| *at_s > moment_s).count() >= STEADY
     }
 
-    /// The figures, given the list that the new master holds.
+    /// Computes the client's figures, given the list that the new master holds.
     pub fn noticed(&self, fault_s: f64, stored: &[u64]) -> Noticed {
         let pairs = self.acknowledged.windows(2).filter(|pair| pair[1].1 > fault_s);
         let longest_s = pairs.map(|pair| pair[1].1 - pair[0].1).fold(0.0, f64::max);

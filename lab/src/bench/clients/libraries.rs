@@ -11,11 +11,11 @@ use crate::process::Process;
 /// A client library.
 #[derive(Debug)]
 pub struct Library {
-    /// Its name on the command line and in tables.
+    /// The library's name on the command line and in tables.
     pub name: &'static str,
-    /// Whether it has a client for clusters.
+    /// Whether the library has a cluster client.
     pub knows_clusters: bool,
-    /// The command that installs it.
+    /// The command that installs the library.
     pub install: &'static str,
     language: Language,
     source: &'static str,
@@ -31,7 +31,7 @@ enum Language {
     Other(&'static str),
 }
 
-/// All of them, in the order of the tables.
+/// All client libraries, in table order.
 pub static LIBRARIES: [Library; 8] = [
     Library {
         name: "redis-py",
@@ -94,7 +94,7 @@ pub static LIBRARIES: [Library; 8] = [
 /// A driver that is ready to run.
 #[derive(Debug)]
 pub struct Driver {
-    /// The library that it uses.
+    /// The library that the driver uses.
     pub library: &'static Library,
     /// The library's version.
     pub version: String,
@@ -105,7 +105,7 @@ pub struct Driver {
 }
 
 impl Library {
-    /// Writes the driver into an empty folder, and tries whether it finds its library.
+    /// Writes the driver into an empty folder, and checks that it finds its library.
     pub fn prepare(&'static self, dir: &Path) -> Result<Driver> {
         let write = |name: &str, text: &str| {
             let file = dir.join(name);
@@ -149,7 +149,7 @@ impl Library {
     }
 }
 
-/// What the variable names, or else what `tests/clients` has put under `target/`.
+/// The path in the environment variable, or else the one that `tests/clients` has prepared under `target/`.
 fn prepared(name: &str, variable: &str) -> Option<PathBuf> {
     match std::env::var_os(variable) {
         Some(named) => std::path::absolute(named).ok(),

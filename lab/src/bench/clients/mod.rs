@@ -32,7 +32,7 @@ use crate::failover::Fault;
 use crate::scratch::Scratch;
 use crate::{cluster, deployment};
 
-/// What to measure.
+/// The options of `bench clients`.
 #[derive(Debug)]
 pub struct Options {
     /// The libraries; those that are not installed are named and left out.
@@ -47,21 +47,21 @@ pub struct Options {
     pub jobs: usize,
     /// How long after the fault the lab gives up on a client.
     pub timeout: Duration,
-    /// Whether the servers' and drivers' logs stay.
+    /// Whether to keep the servers' and drivers' logs.
     pub keep: bool,
 }
 
 /// A deployment of either mode.
 #[derive(Debug)]
 pub enum Setup {
-    /// Under Sentinels.
+    /// A deployment supervised by Sentinels.
     Sentinel(deployment::Shape),
     /// A cluster.
     Cluster(cluster::Shape),
 }
 
 impl Setup {
-    /// The name of its mode.
+    /// The name of the deployment's mode.
     pub fn mode(&self) -> &'static str {
         match self {
             Setup::Sentinel(_) => "sentinel",

@@ -8,7 +8,7 @@ use redis::{AsyncCommands, AsyncConnectionConfig, RedisResult};
 
 use super::account::now_s;
 
-/// The hidden verb of the command line.
+/// The hidden subcommand that runs this driver.
 pub const VERB: &str = "run-client";
 
 /// Runs the driver with these arguments.

@@ -16,10 +16,10 @@ use crate::scratch::Scratch;
 use crate::server::Server;
 use crate::wait;
 
-/// The pause between two readings of the drivers' output. Drivers take their own times, so it is in no figure.
+/// The interval between reads of the drivers' output. Drivers record their own times, so it affects no figure.
 const READ_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A driver that runs.
+/// A running driver.
 struct Application {
     driver: usize,
     settings: Settings,
@@ -107,7 +107,7 @@ async fn start(
     Ok(applications)
 }
 
-/// Waits, for `limit` at most, until each application has either written after that moment or ended.
+/// Waits, for `limit` at most, until each application has either written after `moment_s` or exited.
 async fn until_all_work(applications: &mut [Application], moment_s: f64, limit: Duration) {
     let deadline = tokio::time::Instant::now() + limit;
     for application in applications {
@@ -120,7 +120,7 @@ async fn until_all_work(applications: &mut [Application], moment_s: f64, limit: 
     }
 }
 
-/// Fails the first node.
+/// Injects the fault into the first node.
 async fn fail_over(
     mut applications: Vec<Application>,
     nodes: &mut [Server],

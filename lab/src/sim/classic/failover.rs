@@ -1,4 +1,4 @@
-//! Votes, elections and failovers as the original holds them: one step a tick.
+//! Votes, elections and failovers as redis-sentinel runs them: one step a tick.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,11 +10,11 @@ use redoubt_wire::resp::reply::Reply;
 
 use super::{Classic, Master, Reconf, Replica, Target};
 
-/// The most that chance adds to the moment at which an attempt is said to have begun.
+/// The maximum random delay added to the recorded start of a failover attempt.
 const MAX_DESYNC: Ms = 1000;
 
 impl Classic {
-    /// Gives the vote if it is still free; whom it was given to, and when.
+    /// Gives the vote if it is still free. Returns who has the vote, and its epoch.
     pub(super) fn vote(&mut self, m: usize, epoch: u64, who: &str, now: Ms) -> (Option<String>, u64) {
         if epoch > self.epoch {
             self.epoch = epoch;
@@ -61,7 +61,7 @@ impl Classic {
     pub(super) fn start_if_due(&mut self, m: usize, now: Ms) -> bool {
         let master = &self.masters[m];
         let pause = 2 * master.cfg.failover_timeout_ms;
-        // The last attempt may be said to begin in a moment that is yet to come.
+        // The recorded start of the last attempt may be in the future.
         let waits = now < master.failover_at + pause;
         let due = master.o_down && master.failover.is_none() && !waits;
         if due {
@@ -252,7 +252,7 @@ impl Classic {
         self.switch_address(m, new, now);
     }
 
-    /// The entry takes another address; what was known of its nodes is forgotten.
+    /// Moves a master's entry to another address, and forgets what was known of its nodes.
     pub(super) fn switch_address(&mut self, m: usize, new: Addr, now: Ms) {
         let number = self.masters[m].number;
         let old = self.masters[m].me.addr.clone();

@@ -1,4 +1,4 @@
-//! Hello messages as the original takes them in.
+//! Hello messages as redis-sentinel handles them.
 
 use redoubt_sentinel::core::model::Addr;
 use redoubt_sentinel::core::timers::Ms;

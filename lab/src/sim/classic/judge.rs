@@ -11,7 +11,7 @@ use super::links::LinkId;
 use super::{Classic, Reconf, Target};
 
 impl Classic {
-    /// SDOWN, and connections that have gone quiet.
+    /// Checks an instance for SDOWN, and for connections that have gone quiet.
     pub(super) fn judge(&mut self, m: usize, target: &Target, now: Ms) {
         let limit = self.masters[m].cfg.down_after_ms;
         let young = self.timers.min_link_reconnect_period;
@@ -128,7 +128,7 @@ impl Classic {
         reply.integer(vote.1 as i64);
     }
 
-    /// An INFO: replicas are found, roles noted, strays corrected, failovers seen to proceed.
+    /// Handles an INFO reply: discovers replicas, notes roles, corrects misconfigured ones, advances failovers.
     pub(super) fn info(&mut self, number: u64, target: &Target, info: &Info, now: Ms) {
         let Some(m) = self.index(number) else { return };
         let Some(instance) = self.masters[m].instance_mut(target) else { return };

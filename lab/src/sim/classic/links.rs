@@ -1,5 +1,5 @@
-//! Connections and the periodic commands. A link that is not whole is made anew at a tick, at
-//! most once in a ping period; what is sent on it meanwhile waits for the connection.
+//! Connections and the periodic commands. A broken link is reconnected at a tick, at most once in a ping period;
+//! commands sent on it meanwhile wait for the connection.
 
 use std::collections::VecDeque;
 
@@ -13,10 +13,10 @@ use redoubt_sentinel::core::value::Value;
 use super::{Classic, Instance, Target};
 use crate::sim::net::Command;
 
-/// Names a link.
+/// The id of a link.
 pub(super) type LinkId = u64;
 
-/// What the reply to a command means.
+/// The kind of reply that a sent command expects.
 #[derive(Debug)]
 enum Expected {
     Nothing,
@@ -34,7 +34,7 @@ pub(super) struct Link {
     commands: Option<ConnId>,
     hellos: Option<ConnId>,
     up: bool,
-    /// What was sent before the connection stood.
+    /// Commands that were sent before the connection was established.
     early: Vec<Command>,
     expected: VecDeque<Expected>,
     pub(super) whole: bool,
@@ -88,7 +88,7 @@ impl Classic {
         }
     }
 
-    /// Takes an instance's hold off its link; the last hold closes it.
+    /// Releases an instance's reference to its link; the last release closes it.
     pub(super) fn release(&mut self, instance: &Instance, master: u64) {
         let Some(link) = self.links.get_mut(&instance.link) else { return };
         link.users.retain(|(of, _)| *of != master);
@@ -99,8 +99,8 @@ impl Classic {
         }
     }
 
-    /// The master's link starts anew with its new address. When it last tried to connect is not forgotten,
-    /// which is what makes the original suspect a new master at times.
+    /// Restarts the master's link with its new address. The time of the last connection attempt is kept, which
+    /// sometimes makes redis-sentinel suspect a new master.
     pub(super) fn restart_link(&mut self, id: LinkId, now: Ms) {
         self.close(id, true);
         self.close(id, false);
@@ -270,7 +270,7 @@ impl Classic {
         self.send(id, words(&["PUBLISH", HELLO_CHANNEL, &text]), Expected::Published);
     }
 
-    /// Changes a node's master, or makes it one. Replies are not looked at.
+    /// Changes a node's master, or makes it one. Replies are ignored.
     pub(super) fn send_slaveof(&mut self, link: LinkId, to: Option<&Addr>) -> bool {
         if self.links.get(&link).is_none_or(|l| l.commands.is_none()) {
             return false;

@@ -1,11 +1,10 @@
 //! A model of redis-sentinel 7.2, to stand in one quorum with Sentinels of this project.
 //!
-//! It behaves as the original does where others can see it: everything happens in ticks of 52 to
-//! 100 ms, one step of a failover in each; nodes are asked every one and ten seconds; votes, state and
-//! the moments at which state is written are the original's, and so are its habits: after a vote or
-//! a failed attempt it waits for twice the failover timeout, and a promotion is seen only in INFO. It
-//! takes the same inputs and gives the same outputs as [`redoubt_sentinel::core::Core`]. What no
-//! other Sentinel and no node can see (scripts, most commands) is not in it.
+//! It behaves as redis-sentinel does where others can see it: everything happens in ticks of 52 to 100 ms, one step of
+//! a failover in each; nodes are asked every one and ten seconds; votes, state and the moments at which state is
+//! written are redis-sentinel's, and so are its habits: after a vote or a failed attempt it waits for twice the
+//! failover timeout, and a promotion is seen only in INFO. It takes the same inputs and gives the same outputs as
+//! [`redoubt_sentinel::core::Core`]. What no other Sentinel and no node can see (scripts, most commands) is not in it.
 
 mod failover;
 mod hello;
@@ -25,7 +24,7 @@ use redoubt_sentinel::core::timers::{Ms, Timers};
 use redoubt_sentinel::core::{ClientId, Input, Output};
 use redoubt_wire::resp::reply::Reply;
 
-/// See the module's head.
+/// The model of redis-sentinel; see the module documentation.
 #[derive(Debug)]
 pub struct Classic {
     id: String,
@@ -44,14 +43,14 @@ pub struct Classic {
     writes: u64,
 }
 
-/// What a node and a Sentinel have in common.
+/// The state common to a watched node and a peer Sentinel.
 #[derive(Debug)]
 struct Instance {
     addr: Addr,
     link: LinkId,
     run_id: Option<String>,
     s_down_since: Option<Ms>,
-    /// When it last became down, which clearing the flag does not forget.
+    /// The time at which the instance last went down. Clearing the flag does not reset it.
     was_down_at: Ms,
     role: Role,
     role_at: Ms,
@@ -59,7 +58,7 @@ struct Instance {
     published_at: Ms,
 }
 
-/// How far a replica is with following the promoted one.
+/// A replica's progress in switching to the promoted one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reconf {
     None,
@@ -149,7 +148,7 @@ impl Master {
         self.replicas.iter().find(|r| r.promoted)
     }
 
-    /// The address that others are told.
+    /// The master's address as it is reported to others.
     fn current_addr(&self) -> &Addr {
         match self.failover {
             Some(state) if state >= FailoverState::ReconfSlaves => {
@@ -189,28 +188,28 @@ impl Classic {
         classic
     }
 
-    /// Its id.
+    /// The Sentinel's id.
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// The epoch in which it stands for election for a master, or leads its failover.
+    /// The epoch in which the Sentinel is a candidate for a master, or leads its failover.
     pub fn failover_epoch(&self, master: &str) -> Option<u64> {
         let master = self.masters.iter().find(|m| m.cfg.name == master)?;
         master.failover.map(|_| master.failover_epoch)
     }
 
-    /// The next thing to do.
+    /// The next output to carry out.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.out.pop_front()
     }
 
-    /// When its timer fires.
+    /// The time of the next tick.
     pub fn next_tick(&self) -> Ms {
         self.next_tick
     }
 
-    /// Takes in what happened. Most of it waits for the next tick to be acted upon.
+    /// Handles an input. Most are acted upon only at the next tick.
     pub fn handle(&mut self, now: Ms, input: Input) {
         match input {
             Input::Connected { conn, local_ip } => self.connected(conn, local_ip),
@@ -219,7 +218,7 @@ impl Classic {
             Input::Command { client, argv, protocol } => {
                 self.command(client, &argv, Reply::new(protocol), now);
             }
-            // It waits for its writes, looks up no names and runs no scripts.
+            // The model writes synchronously, looks up no names and runs no scripts.
             _ => {}
         }
     }

@@ -1,5 +1,5 @@
-//! What the model keeps in its file, in the form that both kinds of Sentinel read and write.
-//! It is written as a whole, and waited for, wherever the original does so.
+//! What the model keeps in its file, in the form that both kinds of Sentinel read and write. It is written as a whole,
+//! and waited for, wherever redis-sentinel does so.
 
 use redoubt_sentinel::core::config::Config;
 use redoubt_sentinel::core::model::{Addr, FailoverState, Role};
@@ -55,7 +55,7 @@ impl Classic {
         }
     }
 
-    /// Adds a replica unless it is known; whether it was not.
+    /// Adds a replica unless it is known. Returns whether it was new.
     pub(super) fn add_replica(&mut self, m: usize, addr: Addr, now: Ms) -> bool {
         if self.masters[m].replicas.iter().any(|r| r.me.addr.same(&addr)) {
             return false;
@@ -95,7 +95,7 @@ impl Classic {
         self.masters[m].peers.push(peer);
     }
 
-    /// Forgets the Sentinel of that id for this master; whether it was known.
+    /// Forgets the Sentinel with that id for this master. Returns whether it was known.
     pub(super) fn remove_peer(&mut self, m: usize, run_id: &str) -> bool {
         let master = &mut self.masters[m];
         let number = master.number;
@@ -107,7 +107,7 @@ impl Classic {
         true
     }
 
-    /// Writes the state. Nothing of what follows leaves before it is on disk.
+    /// Writes the state. No later output leaves before it is on disk.
     pub(super) fn flush(&mut self) {
         self.writes += 1;
         let mut lines = Vec::new();

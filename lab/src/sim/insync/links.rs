@@ -11,7 +11,7 @@ use crate::sim::node::Life;
 use crate::sim::time::{MS, SECOND, Us};
 use crate::sim::world::{Event, World};
 
-/// The pause of a replica that was refused.
+/// The delay before a refused replica connects again.
 const RETRY: Us = SECOND;
 
 #[derive(Debug)]
@@ -39,17 +39,17 @@ pub(super) struct Uplink {
     to: Option<(usize, u64)>,
     is_up: bool,
     snapshot: Option<Vec<Entry>>,
-    /// Without a word until then, it connects anew.
+    /// The time at which the replica reconnects unless it has received something.
     retry_at: Us,
 }
 
-/// A master's side.
+/// A master's side of a replica's connection.
 #[derive(Debug)]
 pub(super) struct Feed {
     connection: u64,
     address: String,
     sent: usize,
-    /// The replica has acknowledged, or gets a snapshot.
+    /// Whether the replica has acknowledged, or is being sent a snapshot.
     is_shown: bool,
     receipt: Option<Receipt>,
 }
@@ -102,7 +102,7 @@ impl World {
         }
     }
 
-    /// `repl-timeout`, from now.
+    /// The time at which `repl-timeout` expires, counted from now.
     fn link_deadline(&self) -> Us {
         self.now + 6 * self.plan.down_after_ms * MS + self.plan.sync
     }

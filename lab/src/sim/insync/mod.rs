@@ -18,58 +18,58 @@ use super::plan::Flaw;
 use super::time::{Clock, MS, SECOND, Us};
 use super::world::{Event, World};
 
-/// For so long a master that is shut down waits for a successor.
+/// How long a master that is shutting down waits for a successor.
 const HANDOVER: Us = 5 * SECOND;
 
 /// One unit of a stream. No two have the same id, so two logs that share an entry share all before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Entry {
     id: u64,
-    /// A beat, or else a write.
+    /// The terms if the entry is a beat; `None` for a write.
     beat: Option<Terms>,
 }
 
-/// What a node finds when it is started.
+/// The contents of a node's disk at its start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disk {
-    /// All that it had, as with `appendfsync always`.
+    /// All the data that the node had, as with `appendfsync always`.
     Whole,
     /// An old snapshot.
     Older,
-    /// Only its configuration.
+    /// Only the node's configuration.
     Empty,
-    /// No data, but its note of the in-sync set: a damaged append-only file was moved away.
+    /// No data, but the node's note of the in-sync set: a damaged append-only file was moved away.
     Moved,
     /// An old snapshot that a person has declared a restore.
     Backup,
 }
 
-/// A node's data and its part in the set.
+/// A node's data and its part in the in-sync set.
 #[derive(Debug)]
 pub struct Store {
     /// The real state machine.
     pub member: Member,
-    /// The directives in its file.
+    /// The directives in the node's configuration file.
     pub settings: Settings,
-    /// What its next start finds.
+    /// The contents of the disk at the node's next start.
     pub disk: Disk,
-    /// The next replica that asks finds its place no longer in the backlog.
+    /// Whether the next replica that asks finds its offset no longer in the backlog.
     pub lacks_backlog: bool,
     log: Vec<Entry>,
-    /// Until the node has loaded its files it goes by a new id. This is the id that it takes then.
+    /// The copy id that the node takes once it has loaded its files. Until then it uses a new one.
     recalled: Option<CopyId>,
-    /// The id that its disk still claims although the data are gone. Only a planted mistake leaves one.
+    /// The copy id that the node's disk still claims although the data are gone. Only a planted mistake leaves one.
     false_claim: Option<CopyId>,
     clock: Clock,
     uplink: links::Uplink,
     feeds: BTreeMap<usize, links::Feed>,
     inbox: BTreeMap<usize, VecDeque<links::Packet>>,
     kept: u64,
-    /// Replies that wait, with their places.
+    /// The replies that are held back, with their stream offsets.
     held: Vec<(u64, promise::Reply)>,
     /// With bounded loss: the acknowledged writes that may still be lost, by their times and the offsets behind them.
     young: VecDeque<(Ms, usize)>,
-    /// It restarts when it is a replica, or then.
+    /// A planned restart: it happens once the node is a replica, or at this time at the latest.
     restarts_at: Option<Us>,
 }
 
@@ -167,7 +167,7 @@ impl World {
         self.queue.push(self.nodes[n].loading_until.max(self.now), Event::Work(n));
     }
 
-    /// Starts a node that needs so long to load its files.
+    /// Starts a node that takes `loading` to load its files.
     pub fn start_slowly(&mut self, n: usize, loading: Us) {
         self.start_node(n);
         self.nodes[n].loading_until = self.now + loading;
@@ -212,7 +212,7 @@ impl World {
         self.settle_store(n);
     }
 
-    /// A node's timer, a read and a write.
+    /// Runs a node's timer, one client read and one client write.
     pub(super) fn tick(&mut self, n: usize) {
         let longest = (self.plan.down_after_ms * MS / 16).min(100 * MS);
         self.queue.push(self.now + self.rng.random_range(1..longest), Event::Tick(n));
@@ -257,7 +257,7 @@ impl World {
         self.settle_store(n);
     }
 
-    /// Brings a node's machine up to date and does what it says.
+    /// Brings a node's state machine up to date and carries out its outputs.
     pub(super) fn settle_store(&mut self, n: usize) {
         if self.stores.is_empty() {
             return;

@@ -18,16 +18,16 @@ use crate::sim::checks::Rule;
 use crate::sim::time::{MS, SECOND, Us};
 use crate::sim::world::World;
 
-/// What clients and disks have seen.
+/// The replies and disk states seen so far, on which the promise is checked.
 #[derive(Debug, Default)]
 pub struct Promise {
-    /// An operator has given the promise up.
+    /// Whether an operator has waived the promise of no loss.
     pub is_waived: bool,
     /// The nodes whose clients do not write.
     pub only_reads: Vec<usize>,
-    /// When a write was acknowledged last.
+    /// The time of the last acknowledged write.
     pub written_at: Us,
-    /// The longest time without one.
+    /// The longest time without an acknowledged write.
     pub longest_pause: Us,
     /// How many replies were UNCOMMITTED.
     pub uncommitted: usize,
@@ -44,7 +44,7 @@ pub struct Promise {
 #[derive(Debug)]
 pub(super) struct Reply {
     is_write: bool,
-    /// The length of the log up to its last write.
+    /// The length of the log up to its last write, as the command saw it.
     saw: usize,
     /// The log lacked something that a client knew when the command ran.
     is_behind: bool,
@@ -107,7 +107,8 @@ impl World {
                 format!("{} answers without a write that a client knows of", self.node_name(n)),
             );
         } else if reply.is_behind && promise.newest().is_some() {
-            // Without a set nothing is promised of reads: a master that hands over answers them until it is demoted.
+            // Without an in-sync set nothing is promised of reads: a master that hands over answers them until it is
+            // demoted.
             self.violated(Rule::Fresh, format!("{} answers a read with an old value", self.node_name(n)));
         }
         self.check_members();
@@ -155,7 +156,7 @@ impl World {
         self.check_members();
     }
 
-    /// A master was told the record of `epoch`.
+    /// Checks that a master may be sent the record of `epoch`.
     pub(super) fn check_told(&mut self, epoch: u64) {
         let have = self
             .promise
@@ -186,7 +187,7 @@ impl World {
             && files.iter().all(|(_, record)| record.seats == seats && record.former_seats.is_empty())
     }
 
-    /// Whether a master acknowledges writes, with a whole set where there is one.
+    /// Whether a master acknowledges writes, with a full in-sync set where there is one.
     pub(in crate::sim) fn serves(&self, n: usize) -> Result<(), String> {
         let Some(store) = self.stores.get(n) else { return Ok(()) };
         let (status, settings) = (store.member.status(), store.member.terms().settings);

@@ -1,4 +1,5 @@
-//! The source's copy: turns of keys and writes at the permitted rate, until the target is close enough for the handover.
+//! The source's copy: steps of keys and writes at the permitted rate, until the target is close enough for the
+//! handover.
 
 use std::sync::Arc;
 use std::thread::sleep;
@@ -15,11 +16,12 @@ use crate::clock::nap;
 use crate::persistence::pace::Courtesy;
 use crate::shared::Shared;
 
-/// The most that the target stores in one turn.
+/// The maximum that the target stores in one step, in bytes.
 const PIECE_BYTES: usize = 32 * 1024;
-/// Under a rate limit a piece is so small that there are so many in a second.
+/// Under a rate limit, pieces are sized so that this many are sent per second.
 const PIECES_PER_S: u64 = 20;
-/// After so many bytes the source waits for the target's replicas and disk, which would otherwise fall behind without bound.
+/// After this many bytes the source waits for the target's replicas and disk, which would otherwise fall behind without
+/// bound.
 const SYNC_BYTES: u64 = 32 << 20;
 /// The handover begins when less than this is left to send. It doubles with every other attempt, so that no load prevents it.
 const LAST_BYTES: usize = 16 * 1024;
@@ -28,16 +30,16 @@ const PAUSED_TURN: Duration = Duration::from_millis(20);
 
 pub(super) struct Copier {
     shared: Arc<Shared>,
-    /// The job's SYNC.
+    /// The job's SYNC request.
     sync: Request,
     progress: Progress,
     /// This job's share of the rate limit, in bytes a second.
     rate: Option<u64>,
-    /// Since when the copy has run at this rate, and how many keys were done then.
+    /// The time since which the copy has run at this rate, and how many keys were done then.
     measured_from: (Instant, u64),
     synced_bytes: u64,
     courtesy: Courtesy,
-    /// How often the handover was tried, and when first.
+    /// The number of handover attempts, and the time of the first.
     attempts: Option<(u32, Instant)>,
     /// The target is of the first release, which takes no functions and cannot be asked to save.
     target_is_old: bool,
@@ -63,7 +65,7 @@ impl Copier {
         }
     }
 
-    /// The first turn: learns what the target can do, and lets it refuse our function libraries before any key is sent.
+    /// The first step: learns what the target can do, and lets it refuse our function libraries before any key is sent.
     pub fn greet(&mut self, link: &mut Link) -> Sent {
         match link.ask(&Request { verb: Verb::Hello, ..self.sync.clone() })? {
             Answer::Ok => {
@@ -108,13 +110,13 @@ impl Copier {
             self.courtesy.after(began.elapsed().as_nanos() as u64, commands, nap);
         }
         if self.rate.is_some() || self.progress.paused {
-            // A refusal would wait in the window for long.
+            // Read all answers now: at a low rate, a refusal would stay unread in the window for long.
             link.drain()?;
         }
         Ok(())
     }
 
-    /// Sends all that is left, while commands are held back.
+    /// Sends all remaining data, while commands are held back.
     pub fn finish(mut self, link: &mut Link) -> Sent {
         let shared = self.shared.clone();
         let ((writes, batch), libraries) = {
@@ -129,8 +131,8 @@ impl Copier {
         batch.encode(|bytes| self.send(link, bytes))
     }
 
-    /// Sends the function libraries, and from the next turn on asks the target whether it has everything on its disk. That turn has
-    /// also sent the keys that were spoiled during the walk.
+    /// Sends the function libraries, and from the next step on asks the target whether it has everything on its disk.
+    /// That step has also sent the keys that were spoiled during the walk.
     fn is_saved(&mut self, link: &mut Link) -> Sent<bool> {
         let name = self.sync.name;
         if self.shared.lock().engine.resharding.migrations.job(name).is_some_and(|job| job.is_saved()) {
@@ -222,7 +224,7 @@ impl Copier {
         *keys_total = if is_through { *keys_done } else { (*keys_total).max(*keys_done) };
     }
 
-    /// Tells the job how far the copy is, and learns what the operator wants. Fails if the job has ended.
+    /// Reports the copy's progress to the job, and reads the operator's wishes. Fails if the job has ended.
     fn report(&mut self, engine: &mut Engine) -> Sent {
         let now = engine.migration_time();
         let all = &mut engine.resharding.migrations;

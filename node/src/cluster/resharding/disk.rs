@@ -10,12 +10,13 @@ use crate::shared::Shared;
 /// Brings the dataset to disk for one job.
 #[derive(Default)]
 pub(super) struct Saver {
-    /// The count of saves at which one has ended that began after the first turn. So migrations that end together share snapshots.
+    /// The save count at which a save that began after the first step has ended. So migrations that end together share
+    /// snapshots.
     enough_saves: Option<u64>,
 }
 
 impl Saver {
-    /// Says whether the dataset is on disk, or has to be called again. Blocks.
+    /// Returns whether the dataset is on disk; if not, it has to be called again. Blocks.
     ///
     /// # Errors
     /// Why the migration has to end.
@@ -43,7 +44,8 @@ impl Saver {
             return Err("The target is shutting down".into());
         }
         drop(core);
-        // The migration reports a failure. One in the background would also stop the writes of the target's clients.
+        // Save in the foreground, so that the migration reports a failure. A failed background save would also stop the
+        // writes of the target's clients.
         match shared.save(false) {
             Ok(()) => Ok(true),
             Err(SaveError::Busy) => Ok(false),

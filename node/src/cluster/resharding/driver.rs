@@ -18,7 +18,7 @@ use super::{decide, growing_pause};
 use crate::fault::Vital;
 use crate::shared::Shared;
 
-/// Clients have the lock for so long between two turns that delete keys.
+/// The pause between two steps that delete keys, which leaves the lock to clients.
 const DELETE_PAUSE: Duration = Duration::from_micros(200);
 
 /// Starts a driver for each new job, for ever.
@@ -46,7 +46,7 @@ struct Driver {
     login: Option<Vec<Secret>>,
     link: Option<Link>,
     copier: Option<Copier>,
-    /// The job's phase at the last step, and since when it has been in it.
+    /// The job's phase at the last step, and since when it has been in that phase.
     phase: Option<Phase>,
     since: Instant,
 }
@@ -68,7 +68,7 @@ impl Driver {
                 self.since = Instant::now();
                 log(&job);
                 if job.outcome == Some(Outcome::Cancelled) {
-                    // Without it the other node would see only that the connection has ended.
+                    // Send the cancellation, or the other node would see only that the connection has ended.
                     let _ = self.ask(job.peer, &job.request(Verb::Cancel, me));
                 }
                 self.link.take_if(|_| job.outcome.is_some());
@@ -96,7 +96,7 @@ impl Driver {
         engine.resharding.migrations.trim(engine.settings.config.slot_migration_log_max_len as usize);
     }
 
-    /// What to do next, the job as it is then, and this node's id.
+    /// The next action, the job's current state, and this node's id.
     fn step(&self) -> Option<(Next, Job, NodeId)> {
         self.shared.migration_turn(|engine| {
             let (next, me) = decide(engine, |all, host| (all.poll_output(host, self.name), host.bus.id()));
@@ -128,7 +128,7 @@ impl Driver {
             self.copier.take().expect("TAKE is sent once, behind the copy").finish(&mut link)?;
         }
         let answer = link.ask(request)?;
-        // After a refusal the next connection logs in anew: the operator may have mended the password.
+        // After a refusal the next connection logs in anew: the operator may have fixed the password.
         self.link = Some(link).filter(|_| !matches!(answer, Answer::Refused(_)));
         Ok(answer)
     }

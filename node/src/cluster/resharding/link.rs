@@ -1,6 +1,6 @@
 //! A job's connection to the other node. Data are sent ahead of their answers; a request waits for all answers.
 //!
-//! While it waits, the job goes on being looked at: a cancellation or a failover ends the wait.
+//! During a wait the job is still checked: a cancellation or a failover ends the wait.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use super::decide;
 use crate::cluster::peer::Peer;
 use crate::shared::Shared;
 
-/// Pieces of data that may be unanswered.
+/// The maximum number of unanswered pieces of data.
 const WINDOW: usize = 32;
-/// How often a job is looked at while the other node is silent.
+/// How often a job is checked while the other node is silent.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// What went on; or else the answer, or the failure, that stopped it.
+/// The result of a send: its value, or the answer or failure that stopped it.
 pub(super) type Sent<T = ()> = Result<T, Answer>;
 
 pub(super) struct Link {
@@ -30,7 +30,7 @@ pub(super) struct Link {
     peer: Peer,
     unanswered: usize,
     bytes_sent: u64,
-    /// How long the other node may be silent: during the copy, and when clients wait.
+    /// The timeouts for a silent peer: during the copy, and when clients wait.
     timeout: Duration,
     urgent_timeout: Duration,
 }

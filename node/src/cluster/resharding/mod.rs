@@ -1,5 +1,6 @@
-//! Drives atomic slot migrations. Each job has a thread (`driver.rs`, `copy.rs`) with a connection to the other node (`link.rs`).
-//! What arrives from the other node is a client's command, and is answered here. `disk.rs` brings imported keys to disk.
+//! Drives atomic slot migrations. Each job has a thread (`driver.rs`, `copy.rs`) with a connection to the other node
+//! (`link.rs`). The other node's requests arrive as a client's commands, and are answered here. `disk.rs` brings
+//! imported keys to disk.
 
 mod copy;
 mod disk;
@@ -20,17 +21,17 @@ use crate::clock;
 use crate::connection::tasks::blocking;
 use crate::shared::Shared;
 
-/// The pause before another look at something that has been awaited since `since`.
+/// The delay before the next check of something that has been awaited since `since`.
 fn growing_pause(since: Instant) -> Duration {
     (since.elapsed() / 4).clamp(Duration::from_millis(1), Duration::from_millis(20))
 }
 
-/// Calls the state machine.
+/// Calls `act` with the state machine of migrations.
 fn decide<R>(engine: &mut Engine, act: impl FnOnce(&mut Migrations, &mut Host<'_>) -> R) -> R {
     engine.with_migrations(act).expect("only a member of a cluster has migrations")
 }
 
-/// How long an answer is put off at most: the other node is to hear the reason before it gives up.
+/// The longest time for which an answer is deferred: the other node must receive the reason before it gives up.
 fn answer_timeout(engine: &Engine) -> Duration {
     Duration::from_secs(engine.settings.config.repl_timeout_secs.into()) / 2
 }
@@ -43,7 +44,7 @@ fn write(answer: &Answer, reply: &mut Reply) {
 }
 
 impl Shared {
-    /// One turn with the engine. What it has written is on its way to file and replicas when this returns.
+    /// Runs one step with the engine's lock. Its writes are on their way to file and replicas when this returns.
     fn migration_turn<R>(&self, act: impl FnOnce(&mut Engine) -> R) -> R {
         let mut core = self.lock();
         core.engine.running.now_ms = clock::unix_ms();
@@ -66,7 +67,8 @@ impl Shared {
     ) {
         let (Request { verb, name, .. }, since) = (request.clone(), Instant::now());
         if verb == Verb::Sync && self.lock().engine.settings.config.appendonly {
-            // Old keys must not depend on the next second of power, as new writes may.
+            // Sync the imported keys: a power failure may cost the last second of new writes, but must not cost old
+            // keys.
             let shared = self.clone();
             if let Err(why) = blocking(move || shared.sync_imports()).await {
                 self.migration_turn(|engine| engine.fail_migration(name, &why));
@@ -76,7 +78,7 @@ impl Shared {
         loop {
             let acknowledged = self.acknowledged.notified();
             let answer = self.migration_turn(|engine| {
-                // The system reports a failed sync once, and the file's own thread may have been the one to hear it.
+                // The system reports a failed sync only once, and the file's own thread may have received that report.
                 if let Some(why) =
                     engine.figures.facts.persistence.file.refusal().filter(|_| verb == Verb::Take)
                 {
@@ -101,7 +103,7 @@ impl Shared {
     /// Stores a piece of a migration's data, when writes are not paused.
     pub(crate) async fn import(&self, client: ClientId, piece: Piece, reply: &mut Reply) {
         let (mut piece, since) = (Some(piece), Instant::now());
-        // Clients go first, however fast the pieces come.
+        // Yield to clients, however fast the pieces come.
         tokio::task::yield_now().await;
         loop {
             let answer = self.migration_turn(|engine| {

@@ -1,12 +1,13 @@
 //! The append-only file while the node runs: who writes it, when it is on disk, and how it follows the configuration.
 //!
-//! The file is a reader of the stream, as a replica is (`stream/mod.rs`), and needs nothing of the engine. Two write it:
+//! The file is a reader of the stream, as a replica is (`crates/replication/src/stream/`), and needs nothing of the
+//! engine. It is written in one of two ways:
 //!
-//! - With `appendfsync always` a thread writes and syncs in groups. While it syncs, connections go on executing commands and
-//!   hold their replies back ([`Shared::on_disk`]), so that one sync serves all that was written meanwhile.
-//! - Otherwise a connection writes what is new before it answers, for all connections that were ready with it. So what a client was
-//!   told is written outlives the process. The thread syncs once a second. While it does, writes wait, since the disk would have
-//!   them wait all the same, with a client's connection held up; after two seconds they wait no longer.
+//! - With `appendfsync always` a thread writes and syncs in groups. While it syncs, connections keep executing commands
+//!   and hold their replies back ([`Shared::on_disk`]), so that one sync serves all that was written meanwhile.
+//! - Otherwise a connection writes the new effects before it answers, for all connections that were ready with it. So
+//!   an acknowledged write outlives the process. The thread syncs once a second. While it does, writes wait, since the
+//!   disk would make them wait anyway, with a client's connection held up; after two seconds they wait no longer.
 //!
 //! The file changes only at *switches*: positions in the stream from which on another increment is written, or none. A rewrite
 //! and a stop set one under the engine's lock; the thread carries it out when all before it is on disk. Writes behind a switch
@@ -16,7 +17,7 @@
 //! position   … 700              900              1200 …
 //! stream       SET a  INCR b  |  SET c            |  SET d
 //! file         appendonly.aof.1.incr.aof          appendonly.aof.2.incr.aof
-//!                             on disk             ^ switch: the cut of a rewrite
+//!                             on disk             ^ switch: the snapshot point of a rewrite
 //! ```
 
 #[cfg(test)]
@@ -50,19 +51,19 @@ use crate::shared::{Core, Shared};
 
 /// Writes wait no longer than this for a sync to end.
 const SYNC_TIMEOUT_MS: u64 = 2_000;
-/// A file that cannot be written is logged no more often.
+/// The minimum interval between log lines about a file that cannot be written.
 const LOG_EVERY_MS: u64 = 30_000;
 
 /// The driver's part of the append-only file.
 #[derive(Debug)]
 pub struct Aof {
-    /// There is none while no file is written.
+    /// The writer of the current increment; `None` while no file is written.
     writer: Mutex<Option<IncrementWriter>>,
     /// The folder of the file that is written.
     folder: Mutex<PathBuf>,
-    /// Told when the writer has gone.
+    /// Notified when the writer has been closed.
     closed: Condvar,
-    /// Whether there is a writer, to be known without its lock.
+    /// Whether there is a writer, readable without its lock.
     open: AtomicBool,
     switches: Mutex<VecDeque<(u64, FileSwitch)>>,
     /// The position of the first switch; as far as one can count if there is none.
@@ -70,25 +71,26 @@ pub struct Aof {
     /// When the last switch was set, in monotonic ms.
     switch_ms: AtomicU64,
     thread: OnceLock<Thread>,
-    /// A rewrite has the cut and is to be begun.
+    /// A rewrite has the snapshot point and is to be begun.
     rewrite: AtomicBool,
-    /// `appendfsync`, by its place in the enumeration.
+    /// The value of `appendfsync`, as its enum discriminant.
     policy: AtomicU8,
-    /// `aof-timestamp-enabled`.
+    /// Whether `aof-timestamp-enabled` is on.
     stamps: AtomicBool,
     /// Nothing is synced for now (`no-appendfsync-on-rewrite`).
     spared: AtomicBool,
-    /// The link to the master acknowledges what is on disk, and has to hear of each sync.
+    /// The link to the master acknowledges only data on disk, so it must be woken after each sync.
     pub(crate) wakes_link: AtomicBool,
-    /// Since when writes have waited for a sync to end, in monotonic ms; 0 if none does.
+    /// The time since which writes have waited for a sync to end, in monotonic ms; 0 if none does.
     postponed_ms: AtomicU64,
     /// The thread knows that there is something to be synced.
     unsynced: AtomicBool,
-    /// Bytes of the parts that are not written any more.
+    /// The total size of the parts that are no longer written, in bytes.
     other_bytes: AtomicU64,
     write_error: AtomicI32,
     sync_error: AtomicI32,
-    /// A sync has failed: what stands before this position may be lost until a new base holds it. 0 if none has.
+    /// After a failed sync: the position before which data may be lost until a new base holds them. 0 if no sync has
+    /// failed.
     suspect: AtomicU64,
     /// When an error was logged last, in monotonic ms.
     logged_ms: AtomicU64,
@@ -96,17 +98,17 @@ pub struct Aof {
     figures: Arc<FileFigures>,
 }
 
-/// What happens at a position in the stream.
+/// A switch point: a change of file at a position in the stream.
 #[derive(Debug)]
 enum FileSwitch {
-    /// What follows goes into this file.
+    /// The stream goes into this increment file from here on.
     Increment(File, Beginning),
-    /// What follows is not written.
+    /// The stream is not written from here on.
     End,
 }
 
 impl Aof {
-    /// No file is written yet. INFO shows `figures`.
+    /// The initial state, in which no file is written. INFO shows `figures`.
     pub fn new(figures: Arc<FileFigures>) -> Aof {
         Aof {
             writer: Mutex::default(),
@@ -138,7 +140,8 @@ impl Aof {
         self.policy.load(Ordering::Relaxed) == AppendFsync::Always as u8
     }
 
-    /// Whether writes wait for a sync under way. With `appendfsync no` nothing does: what was answered is with the system.
+    /// Whether writes wait for a sync in progress. With `appendfsync no` they never do: an acknowledged write has been
+    /// handed to the system.
     fn may_postpone(&self) -> bool {
         self.policy.load(Ordering::Relaxed) == AppendFsync::EverySec as u8
     }
@@ -165,13 +168,14 @@ impl Aof {
         }
     }
 
-    /// Sees to it that what is in the stream is written before it is told, as far as `appendfsync` asks for that.
+    /// Makes sure that the stream is written to the file before clients get their replies, as far as `appendfsync` asks
+    /// for that.
     pub fn flush(&self) {
         if !self.is_open() {
             return;
         }
         if self.is_always() {
-            // Replies wait for the thread.
+            // With `always`, replies wait for the file's thread to write and sync.
             return self.wake();
         }
         if self.figures.syncing.load(Ordering::Acquire) && self.may_postpone() && self.postpones() {
@@ -187,7 +191,7 @@ impl Aof {
         }
     }
 
-    /// Whether a write goes on waiting for the sync under way.
+    /// Whether a write keeps waiting for the sync in progress.
     fn postpones(&self) -> bool {
         let now_ms = clock::monotonic_ms().max(1);
         let first = self.postponed_ms.compare_exchange(0, now_ms, Ordering::AcqRel, Ordering::Acquire);
@@ -202,7 +206,7 @@ impl Aof {
         false
     }
 
-    /// Writes what the stream has for the present increment.
+    /// Writes the stream's pending bytes for the current increment.
     fn write(&self, writer: &mut IncrementWriter) {
         // The end comes first: a switch is set before anything behind it is appended.
         let end = writer.end();
@@ -242,8 +246,8 @@ impl Aof {
         self.figures.error.store(present.unwrap_or(0), Ordering::Relaxed);
     }
 
-    /// Something happens when the stream is written up to `position`. To be called under the engine's lock, before anything is
-    /// appended behind it.
+    /// Schedules a change of file for when the stream is written up to `position`. To be called under the engine's
+    /// lock, before anything is appended after it.
     fn set_switch(&self, position: u64, switch: FileSwitch) {
         let mut switches = self.switches.lock();
         debug_assert!(switches.back().is_none_or(|(last, _)| *last <= position));
@@ -264,7 +268,8 @@ impl Aof {
         self.wake();
     }
 
-    /// The dataset at `position`, which is at `offset` in the history of writes, is on disk in a file that is in force.
+    /// Records that the dataset at stream `position`, which is replication `offset`, is on disk in a file that is in
+    /// force.
     fn is_held(&self, position: u64, offset: u64) {
         if self.figures.synced.fetch_max(position, Ordering::AcqRel) <= position {
             self.figures.synced_offset.store(offset, Ordering::Release);
@@ -282,14 +287,14 @@ impl Aof {
 }
 
 impl Shared {
-    /// The place that the file has to reach before the replies of this batch may leave.
+    /// The stream position that the file has to reach before the replies of this batch may be sent.
     pub(crate) fn wait_for_disk(&self, core: &Core) -> Option<u64> {
         let feed = &core.engine.replication.feed;
         // A file that was turned off may still be open, and will never get this far.
         if !feed.is_filed() {
             return None;
         }
-        // Who reads what another has written must not be told of it earlier than that client.
+        // Wait for the whole stream: a client that reads another's write must not see it earlier than the writer does.
         let end = feed.stream().end();
         if core.engine.settings.config.appendfsync != AppendFsync::Always {
             if !self.aof.is_held_up(end) {
@@ -300,7 +305,7 @@ impl Shared {
         (self.on_disk.reached() < end).then_some(end)
     }
 
-    /// Brings the file into line with the configuration and with what became of the dataset. Called after each batch.
+    /// Brings the file into line with the configuration and with changes to the dataset. Called after each batch.
     pub(crate) fn follow_file(&self, core: &mut Core) {
         let engine = &mut core.engine;
         let file = &engine.figures.facts.persistence.file;
@@ -308,7 +313,7 @@ impl Shared {
             return;
         }
         if self.aof.thread.get().is_none() {
-            // The node has not come that far yet.
+            // The node's start has not reached the file's thread yet.
             return;
         }
         self.take_directives(core);
@@ -318,7 +323,8 @@ impl Shared {
         match file.mode {
             FileMode::Off if appendonly && !loads => {
                 file.stale = false;
-                // What a node holds that gave its data up for a master's is less than what the file has.
+                // A node that gave its data up for a master's holds less than the file does, so it must not start a new
+                // one.
                 if engine.replication.link().is_none_or(|link| link.is_resumable()) {
                     self.start_file(core);
                 }
@@ -342,12 +348,12 @@ impl Shared {
         aof.spared.store(config.no_appendfsync_on_rewrite && core.is_cut(), Ordering::Relaxed);
         let policy = config.appendfsync as u8;
         if aof.policy.swap(policy, Ordering::Relaxed) != policy {
-            // Somebody may wait for a sync that would come later now, or not at all.
+            // A client may be waiting for a sync that would now come later, or not at all.
             aof.wake();
         }
     }
 
-    /// The file is to hold what the node does from now on: it begins with a base of the present dataset.
+    /// Turns the append-only file on: it begins with a base of the present dataset.
     fn start_file(&self, core: &mut Core) {
         let keys = core.engine.keyspace().len() as u64;
         let persistence = &mut core.engine.figures.facts.persistence;
@@ -360,15 +366,15 @@ impl Shared {
         }
     }
 
-    /// Makes the folder that the configuration names, if it is not there.
+    /// Creates the folder that the configuration names, if it does not exist.
     ///
     /// # Errors
-    /// It cannot be made, or what is in it cannot be gone on with.
+    /// The folder cannot be created, or its contents cannot be continued.
     pub(crate) fn check_file_folder(&self, config: &Config) -> Result<(), FolderError> {
         config.aof_folder()?.create()
     }
 
-    /// The directory of the node's files has changed: the file goes on there, with a new base.
+    /// Handles a change of the node's directory: the file continues there, with a new base.
     pub(crate) fn move_file(&self, core: &mut Core) {
         let config = &core.engine.settings.config;
         if self.aof.is_open() && *self.aof.folder.lock() != config.dir.join(&config.appenddirname) {
@@ -376,7 +382,7 @@ impl Shared {
         }
     }
 
-    /// What follows in the stream is not written any more. The file stays as it is.
+    /// Stops writing the stream to the file. The file stays as it is.
     fn stop_file(&self, core: &mut Core) {
         if core.engine.figures.facts.persistence.file.mode == FileMode::On {
             let manifest = manifest_name(&core.engine.settings.config.appendfilename);
@@ -389,7 +395,7 @@ impl Shared {
             notice!("Killing running AOF rewrite child: {}", std::process::id());
         }
         self.close_file(core);
-        // Who waits for the file waits for nothing now.
+        // Wake the clients that wait for the file, since it is no longer written.
         self.acknowledged.notify_waiters();
     }
 
@@ -410,7 +416,7 @@ impl Core {
         (file.mode == FileMode::On).then(|| file.figures.synced_offset.load(Ordering::Acquire))
     }
 
-    /// How an increment begins that follows what is in the stream now.
+    /// The starting state of an increment that continues from the stream's current end.
     fn beginning(&self) -> Beginning {
         let engine = &self.engine;
         let db = match engine.is_master() {

@@ -1,4 +1,4 @@
-//! The moments between two steps of the file's thread. No thread runs here: each test takes its steps by hand.
+//! Tests of the moments between two steps of the file's thread. No thread runs here: each test takes its steps by hand.
 
 use std::os::fd::OwnedFd;
 use std::task::{Context, Waker};
@@ -30,7 +30,7 @@ impl Node {
         run(&self.stage, line)
     }
 
-    /// The thread does all that is due.
+    /// Does all the work that is due for the file's thread.
     fn step(&mut self) {
         while self.thread.round(&self.stage.shared).is_some_and(|pause| pause.is_zero()) {}
     }
@@ -40,7 +40,7 @@ impl Node {
         assert!(rewrite::run(&self.stage.shared));
     }
 
-    /// A rewrite comes as far as its cut.
+    /// Runs a rewrite as far as its snapshot point.
     fn cut(&self) {
         self.run("BGREWRITEAOF");
         self.stage.shared.lock().call_off_save();
@@ -52,7 +52,7 @@ impl Node {
         self.run("PING");
     }
 
-    /// The place that a reply would wait for now.
+    /// The stream position that a reply would wait for now.
     fn barrier(&self) -> Option<u64> {
         self.stage.shared.wait_for_disk(&self.stage.shared.lock())
     }
@@ -65,7 +65,7 @@ impl Node {
         self.write_to(File::open(self.dir.path()).expect("it is there"));
     }
 
-    /// What a node answers that is started from the files as they are.
+    /// The reply to `line` from a node that is started from the files as they are.
     fn restarted(&self, line: &str) -> String {
         let stage = Stage::new(Config { dir: self.dir.path().into(), ..Config::default() });
         stage.shared.lock().engine.dataset.loading = Loading::Exclusive;
@@ -101,7 +101,7 @@ fn without_syncs_a_reply_behind_a_cut_waits_until_its_write_is_in_the_file() {
 #[test]
 fn no_reply_waits_for_a_file_that_was_turned_off() {
     let node = Node::new(AppendFsync::Always);
-    // With a backlog the stream goes on without the file.
+    // With a backlog the stream continues without the file.
     node.run("PSYNC ? -1");
     node.set_appendonly(false);
     node.run("SET k v");
@@ -134,7 +134,7 @@ fn a_rewrite_leads_away_from_an_increment_that_takes_no_more() {
 #[test]
 fn after_a_failed_sync_a_new_base_lets_clients_write_again() {
     let mut node = Node::new(AppendFsync::EverySec);
-    // A pipe can be written, and not synced.
+    // A pipe can be written, but not synced.
     let (_reader, pipe) = io::pipe().expect("a pipe");
     node.write_to(OwnedFd::from(pipe).into());
     node.run("INCR n");
@@ -179,7 +179,7 @@ fn waitaof_is_woken_when_the_first_base_is_in_force() {
 #[test]
 fn writes_on_a_replica_keep_their_database_across_a_cut() {
     let mut node = Node::new(AppendFsync::EverySec);
-    // Nothing connects.
+    // No master listens at this address.
     node.run("REPLICAOF 127.0.0.1 1");
     let write_to_5 = |node: &Node, key: &[u8]| {
         let mut core = node.stage.shared.lock();
@@ -235,7 +235,7 @@ fn rewrites_that_keep_failing_pause_ever_longer_and_lose_nothing() {
     let shared = node.stage.shared.clone();
     shared.lock().engine.settings.config.auto_aof_rewrite_min_size = 1;
     node.run(&format!("SET grown {}", "x".repeat(1_000)));
-    // A folder in the place of the base's temporary file.
+    // Block the name of the base's temporary file with a folder.
     let obstacle = node.dir.path().join(format!("appendonlydir/temp-{}.rdb", std::process::id()));
     std::fs::create_dir(&obstacle).expect("there is room");
     let mut tries = Vec::new();

@@ -1,4 +1,4 @@
-//! A rewrite: a new base from a snapshot of the dataset, and the increment that begins at its cut.
+//! A rewrite: a new base from a snapshot of the dataset, and the increment that begins at its snapshot point.
 //!
 //! ```text
 //! manifest    base 1, increment 1
@@ -8,9 +8,9 @@
 //! manifest    base 2, increment 2            in one write; the others are deleted
 //! ```
 //!
-//! Whenever the process ends, the manifest names files that together hold the dataset. A file that is turned on at run time has
-//! nothing to begin with: its increment keeps a temporary name until the base is complete, and the manifest that an
-//! earlier time has left stays in force until then.
+//! Whenever the process ends, the manifest names files that together hold the dataset. A file that is turned on at run
+//! time has nothing to begin with: its increment keeps a temporary name until the base is complete, and any older
+//! manifest stays in force until then.
 
 use std::fs::{self, File};
 use std::io;
@@ -34,12 +34,12 @@ use crate::clock;
 use crate::fault::Vital;
 use crate::shared::{Core, Shared};
 
-/// After so many failures in a row a rewrite is not tried again at once.
+/// After this many failures in a row a rewrite is not tried again at once.
 const FAILURES: u32 = 3;
-/// The longest pause then, in minutes.
+/// The longest delay before a failed rewrite is retried, in minutes.
 const MOST_MINUTES: u32 = 60;
 
-/// Why there is no new base.
+/// The reason why a rewrite produced no new base.
 #[derive(Debug, thiserror::Error)]
 enum Failed {
     #[error("it was called off")]
@@ -58,7 +58,7 @@ impl From<Cancelled> for Failed {
     }
 }
 
-/// Rewrites the file in a thread of its own. The cut is claimed for it.
+/// Rewrites the file in a thread of its own. The snapshot point is already claimed for it.
 pub(super) fn start(shared: &Arc<Shared>) {
     let of_thread = shared.clone();
     let started = std::thread::Builder::new().name("aof-rewrite".into()).spawn(move || run(&of_thread));
@@ -69,7 +69,7 @@ pub(super) fn start(shared: &Arc<Shared>) {
     }
 }
 
-/// Rewrites the file. The cut is claimed for it. Blocks. Returns whether there is a new base.
+/// Rewrites the file. The snapshot point is already claimed for it. Blocks. Returns whether there is a new base.
 pub(super) fn run(shared: &Shared) -> bool {
     let _vital = Vital::new("a rewrite of the append-only file");
     let begun = Instant::now();
@@ -84,14 +84,14 @@ pub(super) fn run(shared: &Shared) -> bool {
     end(shared, mode, begun, result)
 }
 
-/// A rewrite that was begun in this `mode` is over.
+/// Finishes a rewrite that was begun in this `mode`.
 fn end(shared: &Shared, mode: FileMode, begun: Instant, result: Result<(), Failed>) -> bool {
     let mut core = shared.lock();
     core.release_snapshot_point();
     let is_written = core.engine.replication.feed.is_filed();
     let file = &mut core.engine.figures.facts.persistence.file;
     file.last_rewrite_secs = Some(begun.elapsed().as_secs());
-    // Another directive may have come meanwhile, and another again.
+    // The configuration may have changed the file's mode meanwhile, even more than once.
     let starting = (mode, file.mode) == (FileMode::Starting, FileMode::Starting);
     let succeeded = result.is_ok();
     match result {
@@ -110,7 +110,7 @@ fn end(shared: &Shared, mode: FileMode, begun: Instant, result: Result<(), Faile
             }
             warning!("Background AOF rewrite terminated with error: {error}");
             if starting {
-                // Without a base the increment is worth nothing.
+                // Without a base the increment is useless.
                 file.rewrite_waits = true;
                 shared.close_file(&mut core);
             }
@@ -127,7 +127,7 @@ fn rewrite(shared: &Shared, config: &Config, mode: FileMode, cancel: &Cancel) ->
     let mut folder = config.aof_folder()?;
     folder.create()?;
     if mode == FileMode::On && folder.manifest().is_empty() {
-        // A manifest of the next increment alone would pass for the whole dataset.
+        // A manifest with only the next increment would be mistaken for the whole dataset.
         warning!(
             "The manifest {} is gone: the append-only file begins anew",
             folder.manifest_path().display()
@@ -194,7 +194,7 @@ fn file_name(path: &Path) -> String {
 fn create(path: &Path) -> Result<File, Failed> {
     let failed = |source| Failed::Increment { path: path.to_path_buf(), source };
     let file = File::options().append(true).create(true).open(path).and_then(lock).map_err(failed)?;
-    // One of that name may be left from a try that failed.
+    // A file of that name may be left from a failed attempt.
     file.set_len(0).map_err(failed)?;
     Ok(file)
 }
@@ -204,7 +204,7 @@ struct SnapshotPoint {
     snapshot: Snapshot,
     format: BaseFormat,
     position: u64,
-    /// The replication offset there.
+    /// The replication offset at the snapshot point.
     offset: u64,
 }
 
@@ -254,7 +254,7 @@ fn write_base(
     Ok(file)
 }
 
-/// Puts a new base into force, and behind it the last `following` increments of the manifest.
+/// Puts a new base into force, followed by the last `following` increments of the manifest.
 fn replace(
     shared: &Shared,
     config: &Config,
@@ -273,7 +273,7 @@ fn replace(
     Ok(())
 }
 
-/// Puts a new base and the increment behind it into force, which no manifest names yet.
+/// Puts a new base and its increment into force, neither of which a manifest names yet.
 fn replace_all(
     shared: &Shared,
     config: &Config,
@@ -298,7 +298,8 @@ fn replace_all(
 }
 
 impl super::Aof {
-    /// A base of so many bytes is in force. It holds the dataset at `position`, which is at `offset` in the history of writes.
+    /// Records that a base of `bytes` bytes is in force. It holds the dataset at stream `position`, which is
+    /// replication `offset`.
     fn rewritten(&self, bytes: u64, position: u64, offset: u64) {
         let mut slot = self.writer.lock();
         if let Some(writer) = slot.as_mut() {
@@ -309,7 +310,7 @@ impl super::Aof {
         self.figures.size.store(bytes + increment, Ordering::Relaxed);
         self.figures.base_size.store(bytes + increment, Ordering::Relaxed);
         if self.suspect.load(Ordering::Acquire) <= position {
-            // What a failed sync may have lost is in the base.
+            // Any data that a failed sync may have lost are in the base.
             self.suspect.store(0, Ordering::Release);
             self.set_error(&self.sync_error, None);
         }
@@ -318,7 +319,7 @@ impl super::Aof {
 }
 
 impl Shared {
-    /// What follows goes into `file`, if the append-only file is still written.
+    /// Switches the stream to the increment `file`, if the append-only file is still written.
     fn change_increment(&self, core: &mut Core, file: File) {
         if core.engine.replication.feed.is_filed() {
             let beginning = core.beginning();
@@ -328,7 +329,7 @@ impl Shared {
         }
     }
 
-    /// What follows goes into `file`; nothing was written before.
+    /// Starts writing the stream to `file`, the first increment.
     fn open_increment(&self, core: &mut Core, file: File, folder: &Path) {
         if core.engine.figures.facts.persistence.file.mode != FileMode::Starting {
             return;
@@ -338,11 +339,11 @@ impl Shared {
         let mut writer = IncrementWriter::new(reader, file, 0);
         writer.begin(beginning);
         self.aof.open(writer, folder, 0);
-        // Effects are wanted from now on.
+        // The stream has a reader now, so effects must be encoded.
         core.engine.settle_stream();
     }
 
-    /// Begins a rewrite that waits for the cut, or that is due since the file has grown.
+    /// Begins a rewrite that waits for the snapshot point, or that is due since the file has grown.
     pub fn rewrite_if_due(&self, core: &mut Core, now_ms: i64) {
         if core.is_cut() || core.engine.dataset.loading != redoubt_engine::load::Loading::No {
             return;
@@ -367,7 +368,7 @@ impl Shared {
 }
 
 impl super::Aof {
-    /// Whether so many failures in a row ask for a pause, which doubles each time it was in vain.
+    /// Whether repeated failures delay the next rewrite. The delay doubles after each further failure.
     fn is_rewrite_limited(&self, failures: u32, now_ms: i64) -> bool {
         let mut pause = self.pause.lock();
         if failures < FAILURES {
@@ -391,10 +392,10 @@ impl super::Aof {
     }
 }
 
-/// The pause after rewrites that failed.
+/// The delay after rewrites that failed.
 #[derive(Debug, Default)]
 pub(super) struct Pause {
     minutes: u32,
-    /// Unix time in ms; 0 if there is none.
+    /// The end of the delay, as Unix time in ms; 0 if there is none.
     until_ms: i64,
 }

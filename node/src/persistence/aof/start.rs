@@ -13,8 +13,8 @@ use crate::clock;
 use crate::shared::Shared;
 
 impl Shared {
-    /// Goes on with the append-only file, if the configuration asks for one. To be called when the dataset is loaded and before
-    /// any client may write. Blocks.
+    /// Continues the append-only file, if the configuration asks for one. To be called when the dataset is loaded and
+    /// before any client may write. Blocks.
     ///
     /// # Errors
     /// The file cannot be written: the node must not take writes that it would not keep.
@@ -29,7 +29,7 @@ impl Shared {
             return self.begin_file_at_start();
         }
         folder.delete_history();
-        // What a killed node has written may not be on disk yet, and from now on counts as if it were.
+        // Sync the increments: a killed node's writes may not be on disk yet, and from now on count as if they were.
         for path in folder.manifest().increments().iter().map(|part| folder.path_of(part)) {
             let synced = File::open(&path).and_then(|file| file.sync_data());
             synced.map_err(|error| format!("Fail to fsync the AOF file {}: {error}", path.display()))?;
@@ -51,11 +51,12 @@ impl Shared {
         notice!("{doing} AOF incr file {name} on server start");
         let bytes = |part: &Part| fs::metadata(folder.path_of(part)).map_or(0, |file| file.len());
         let others = folder.manifest().parts().filter(|other| **other != part).map(bytes).sum();
-        // What it was after the last rewrite is not known any more; this may bring the next one early.
+        // The file's size after the last rewrite is not known any more; using the base's size may bring the next
+        // rewrite early.
         let base = folder.manifest().base().map_or(0, bytes);
         let mut core = self.lock();
         core.engine.settle_stream();
-        // What the file has selected last is not known here.
+        // The database that the file has selected last is not known here.
         let beginning = Beginning { db: None, ..core.beginning() };
         let reader = core.engine.replication.feed.open_file();
         let mut writer = IncrementWriter::new(reader, file, size);
@@ -71,7 +72,7 @@ impl Shared {
         Ok(())
     }
 
-    /// There is no file yet: makes one of the dataset.
+    /// Creates the append-only file from the dataset, since there is none yet.
     fn begin_file_at_start(&self) -> Result<(), String> {
         {
             let mut core = self.lock();
@@ -87,8 +88,8 @@ impl Shared {
         }
     }
 
-    /// Writes all that the stream has to the append-only file and syncs it, for somebody who is going to read it or, if it
-    /// `ends`, for the end of the process. Blocks. Returns whether there is a file and the disk has all of it.
+    /// Writes the whole stream to the append-only file and syncs it, before the file is read or, if it `ends`, before
+    /// the process exits. Blocks. Returns whether there is a file and the disk has all of it.
     pub fn sync_file(&self, ends: bool) -> bool {
         if ends {
             // The process must not end before data that it has given up are on disk either.
@@ -121,7 +122,7 @@ impl Shared {
             if failed || written >= end {
                 return !failed && self.aof.suspect.load(Ordering::Acquire) == 0;
             }
-            // The rest belongs into the increment of a rewrite that has just begun.
+            // The rest belongs in the increment of a rewrite that has just begun.
             self.aof.take_switch(written, false);
         }
     }

@@ -176,7 +176,7 @@ async fn a_disk_that_is_full_refuses_writes_until_it_has_room() {
     let stage = node(dir.path(), |_| {});
     let refusal = || stage.shared.lock().engine.figures.facts.persistence.file.refusal();
     run(&stage, "SET a 1");
-    // A file that cannot be written: it was opened to be read.
+    // Make the file unwritable by opening it read-only.
     let good = {
         let mut slot = stage.shared.aof.writer.lock();
         let writer = slot.as_mut().expect("it is open");

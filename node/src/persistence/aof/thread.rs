@@ -15,17 +15,17 @@ use crate::shared::Shared;
 
 /// How often the file is synced with `appendfsync everysec`, and how soon a write that failed is tried again.
 const SECOND: Duration = Duration::from_secs(1);
-/// So long at most the next sync waits for the clients that the last one has let go.
+/// The longest time that the next sync waits for the clients that the last one has released.
 const LONGEST_GATHERING: Duration = Duration::from_millis(4);
 
 /// Starts the thread. It does nothing until a file is written.
 ///
 /// # Errors
-/// The system has no room for it.
+/// The system cannot create the thread.
 pub fn start(shared: Arc<Shared>) -> std::io::Result<()> {
     let of_thread = shared.clone();
     let handle = thread::Builder::new().name("aof".into()).spawn(move || run(&of_thread))?;
-    // Started once, so that nothing is there yet.
+    // The thread is started only once, so this cannot fail.
     let _ = shared.aof.thread.set(handle.thread().clone());
     shared.aof.wake();
     Ok(())
@@ -57,7 +57,7 @@ impl State {
         State { synced: 0, last_sync: Instant::now() }
     }
 
-    /// Writes and syncs what is due. Returns when there will be more to do, if nobody wakes the thread before.
+    /// Writes and syncs whatever is due. Returns the time until there is more to do, unless the thread is woken before.
     pub(super) fn round(&mut self, shared: &Shared) -> Option<Duration> {
         let aof = &shared.aof;
         let (file, written, place, failed, end) = {
@@ -81,7 +81,8 @@ impl State {
         let is_new = written > self.synced;
         let due = !spared && (always || (each_second && self.last_sync.elapsed() >= SECOND));
         if !always || spared {
-            // All the durability that is asked for. Nobody waits for a full disk: the next writes are refused.
+            // Written counts as durable enough here. After a failed write nobody waits for the disk: the next writes
+            // are refused.
             shared.on_disk.raise(if failed { end } else { written });
         }
         if (is_new && due) || at_switch {
@@ -109,7 +110,7 @@ impl State {
     }
 }
 
-/// The file is on disk up to position `written`, after a sync that `took` so long.
+/// Records that the file is on disk up to position `written`, after a sync of duration `took`.
 fn synced(shared: &Shared, written: u64, place: Option<At>, took: Duration) {
     let aof = &shared.aof;
     if aof.sync_error.load(Ordering::Relaxed) != 0 {
@@ -125,8 +126,8 @@ fn synced(shared: &Shared, written: u64, place: Option<At>, took: Duration) {
     shared.on_disk.raise_and_gather(written, LONGEST_GATHERING.min(2 * took));
 }
 
-/// A sync up to position `written` has failed. The system reports that once, and no later sync writes those pages: only a new base
-/// makes the file whole. It `is_fatal` if replies wait for the sync.
+/// Handles a failed sync up to position `written`. The system reports that once, and no later sync writes those pages:
+/// only a new base makes the file whole. It `is_fatal` if replies wait for the sync.
 pub(super) fn sync_failed(shared: &Shared, written: u64, error: &std::io::Error, is_fatal: bool) {
     if is_fatal {
         let text = format!(
@@ -142,7 +143,7 @@ pub(super) fn sync_failed(shared: &Shared, written: u64, error: &std::io::Error,
     shared.visit().engine.figures.facts.persistence.file.rewrite_waits = true;
 }
 
-/// Ends the process, since it can't keep what it promised.
+/// Ends the process, since it can't keep its promise of durability.
 fn die(shared: &Shared, why: &str) -> ! {
     warning!("{why}");
     shared.service.stopping();
@@ -158,7 +159,7 @@ impl Aof {
         switches.front().is_some_and(|(at, _)| if failed { ends() } else { written == *at })
     }
 
-    /// A base in force holds all before `position`, so the increments before it need not be completed.
+    /// Skips the increments before `position`: a base in force holds their data, so they need not be completed.
     pub(super) fn leave_replaced(&self, writer: &mut IncrementWriter, position: u64) {
         let mut switches = self.switches.lock();
         while matches!(switches.front(), Some((at, FileSwitch::Increment(..))) if *at <= position) {
@@ -174,14 +175,14 @@ impl Aof {
     /// Goes on with another file, or with none, if the file is synced up to a switch at `written`.
     pub(super) fn take_switch(&self, written: u64, failed: bool) {
         let mut slot = self.writer.lock();
-        // Somebody else may have taken it during the sync.
+        // Another thread may have carried out the switch during the sync.
         if !self.is_at_switch(written, failed) {
             return;
         }
         let mut switches = self.switches.lock();
         let mut switch = switches.pop_front();
         while failed && matches!(switch, Some((_, FileSwitch::Increment(..)))) {
-            // Nothing was written for it, and nothing will be.
+            // Skip this increment: nothing was written for it, and nothing will be.
             switch = switches.pop_front();
         }
         match (switch, slot.as_mut()) {

@@ -3,8 +3,9 @@
 //! The node cannot know whether its user wants them. So before it replaces one, it gives it a second name, `NAME.unloaded-TIME`, and
 //! says so. That is a hard link, which takes no time and no room. The node never deletes such a name.
 //!
-//! While it runs, the node knows its own files by inode, size and time. At the start only times tell whether an append-only file holds
-//! all that the snapshot beside it does: a save beside a file that is in force sets the time of the file's folder.
+//! While it runs, the node knows its own files by inode, size and time. At the start only times tell whether an
+//! append-only file holds everything that the snapshot beside it does: a save beside a file that is in force sets the
+//! time of the file's folder.
 
 use std::collections::HashMap;
 use std::ffi::OsString;
@@ -23,7 +24,7 @@ use super::Aside;
 use crate::persistence::sync_beside;
 use crate::shared::Shared;
 
-/// One run keeps at most this many snapshots of others. Two nodes that save to one file would fill the disk otherwise.
+/// One run keeps at most this many foreign snapshots. Two nodes that save to one file would fill the disk otherwise.
 const MOST_SNAPSHOTS: u32 = 4;
 /// The word in the names of files that were not loaded.
 const UNLOADED: &str = "unloaded";
@@ -35,7 +36,7 @@ pub(super) struct Known {
     kept_snapshots: u32,
 }
 
-/// Tells a file from one that was moved or copied into its place.
+/// A file's identity, which distinguishes it from one that was moved or copied into its place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Identity {
     inode: u64,
@@ -44,7 +45,8 @@ struct Identity {
 }
 
 impl Identity {
-    /// `None` unless it is a regular file: nothing is lost with a symbolic link.
+    /// The identity of the file at `path`; `None` unless it is a regular file, since replacing a symbolic link loses
+    /// nothing.
     fn of(path: &Path) -> Option<Identity> {
         let found = path.symlink_metadata().ok().filter(Metadata::is_file)?;
         Some(Identity { inode: found.ino(), bytes: found.len(), modified: modified(&found) })
@@ -55,13 +57,14 @@ fn modified(file: &Metadata) -> (i64, i64) {
     (file.mtime(), file.mtime_nsec())
 }
 
-/// When the file was last written, moved or given to somebody.
+/// When the file was last written, moved or given to another owner.
 fn changed(file: &Metadata) -> (i64, i64) {
     (file.ctime(), file.ctime_nsec())
 }
 
 impl Aside {
-    /// The snapshot or manifest at `path` may be replaced for as long as it stays as it is now.
+    /// Marks the snapshot or manifest at `path` as the node's own: it may be replaced for as long as it stays
+    /// unchanged.
     pub fn note_own(&self, path: &Path) {
         if let Some(identity) = Identity::of(path) {
             self.known.lock().files.insert(path.to_path_buf(), identity);
@@ -79,7 +82,8 @@ impl Aside {
         Ok(loaded)
     }
 
-    /// The node's files hold data that its memory does not, so all of them are kept before they are replaced.
+    /// Marks all files as foreign, so that they are kept before they are replaced: they hold data that the node's
+    /// memory does not.
     pub fn disown_files(&self) {
         self.known.lock().files.clear();
     }
@@ -88,15 +92,15 @@ impl Aside {
         Identity::of(path).is_some_and(|found| self.known.lock().files.get(path) != Some(&found))
     }
 
-    /// The node starts from the append-only file in `folder`, as Redis does. Keeps a snapshot that has come after it.
+    /// Keeps a snapshot that is newer than the append-only file in `folder`, from which the node starts, as Redis does.
     pub fn keep_newer_snapshot(&self, snapshot: &Path, folder: &Path) {
-        // What is wrong with the folder is said when it is loaded.
+        // Problems with the folder are reported when it is loaded.
         if is_newer(snapshot, folder).unwrap_or(false) {
             let (newer, older) = (snapshot.display(), folder.display());
             warning!(
                 "{newer} is newer than the append-only file, and is not loaded. To start from it, move {older} away."
             );
-            // The next save tries again, and may move it.
+            // On failure the next save tries again, and may move the snapshot instead.
             let Ok(kept) = keep_snapshot(snapshot, UNLOADED, fs::hard_link) else { return };
             warning!(
                 "The next save replaces {newer}, so it is kept as {}. Delete that if you do not need it.",
@@ -134,13 +138,13 @@ impl Aside {
         }
     }
 
-    /// Files are about to be written in `folder`. Keeps the append-only file that is there, unless it is the node's own or `is_written`
-    /// by it now, and moves files out of the way that its manifest does not name.
+    /// Prepares `folder` for writing. Keeps the append-only file that is there, unless it is the node's own or
+    /// `is_written` by it now, and moves files out of the way that its manifest does not name.
     pub fn clear_folder(&self, config: &Config, folder: &Folder, is_written: bool) {
         let manifest = folder.manifest_path();
         let mut strays = Vec::new();
         for stray in folder.strays() {
-            // The files in force hold all that a rewrite does which was cut short.
+            // The files in force hold all the data of an interrupted rewrite, so its files can be removed.
             if stray.is_announced && !folder.manifest().is_empty() {
                 let path = folder.path().join(&stray.name);
                 if fs::remove_file(&path).is_ok() {
@@ -160,7 +164,7 @@ impl Aside {
         let path = folder.path().display();
         match keep_folder(folder.path(), UNLOADED, &names, None) {
             Ok(kept) => {
-                // One that stays may be overwritten, or stop the next start, which then names it.
+                // A stray file that stays may be overwritten, or stop the next start, which then names it.
                 strays.iter().for_each(|name| drop(fs::remove_file(folder.path().join(name))));
                 self.note_own(&manifest);
                 warning!(
@@ -176,7 +180,7 @@ impl Aside {
 }
 
 impl Shared {
-    /// Calls `replace`, which puts another snapshot at `path`, once nothing is lost by that. Blocks.
+    /// Calls `replace`, which puts another snapshot at `path`, once that loses no data. Blocks.
     ///
     /// # Errors
     /// The error that `replace` returns.
@@ -197,7 +201,7 @@ impl Shared {
             is_on.then(|| engine.settings.config.dir.join(&engine.settings.config.appenddirname))
         };
         if let (Some(folder), Ok(_)) = (covering, &replaced) {
-            // A failure costs a needless warning at the next start.
+            // A failure only costs a needless warning at the next start.
             let _ = note_covered(path, &folder);
         }
         replaced
@@ -223,7 +227,7 @@ pub fn keep_files(config: &Config, word: &str) -> Vec<PathBuf> {
     kept
 }
 
-/// The manifest, and those files that it names and that are there.
+/// The manifest, and the files that it names and that exist.
 fn files_in_force(folder: &Folder) -> Vec<OsString> {
     let manifest = folder.manifest_path().file_name().map(OsString::from);
     let names = folder.manifest().parts().map(|part| part.name.clone()).chain(manifest);
@@ -242,7 +246,7 @@ fn second_names(path: &Path, word: &str, time_s: i64) -> impl Iterator<Item = Pa
     })
 }
 
-/// Has `give` make a second name for a snapshot, unless it has that name already.
+/// Calls `give` to make a second name for a snapshot, unless it has that name already.
 fn keep_snapshot(
     path: &Path,
     word: &str,
@@ -258,7 +262,7 @@ fn keep_snapshot(
     Ok(kept)
 }
 
-/// Makes a folder beside `folder` that has these of its files. The one that is still `growing` is copied.
+/// Makes a folder beside `folder` with the given files of it. The one that is still `growing` is copied.
 fn keep_folder(
     folder: &Path,
     word: &str,
@@ -275,7 +279,8 @@ fn keep_folder(
         give(folder.join(name), kept.join(name))
     });
     if let Err(error) = filled {
-        // A part of an append-only file would pass for the whole, and the originals are still there.
+        // Remove the incomplete copy: it would be mistaken for a whole append-only file, and the originals are still
+        // there.
         let _ = fs::remove_dir_all(&kept);
         return Err(error);
     }
@@ -293,17 +298,18 @@ fn copy(from: PathBuf, to: PathBuf) -> io::Result<()> {
     copied.inspect_err(|_| drop(fs::remove_file(&to)))
 }
 
-/// The append-only file in `folder` holds all that `snapshot` does.
+/// Records that the append-only file in `folder` holds everything that `snapshot` does.
 fn note_covered(snapshot: &Path, folder: &Path) -> io::Result<()> {
     File::open(folder)?.set_modified(snapshot.metadata()?.modified()?)
 }
 
-/// Whether `snapshot` was written, or put into its place, after all in `folder`.
+/// Whether `snapshot` was written, or put into its place, after all files in `folder`.
 pub fn is_newer(snapshot: &Path, folder: &Path) -> io::Result<bool> {
     let (snapshot, itself) = (snapshot.metadata()?, folder.metadata()?);
     let files = fs::read_dir(folder)?.map(|file| file?.metadata()).collect::<io::Result<Vec<_>>>()?;
     let written = files.iter().map(modified).fold(modified(&itself), Ord::max);
-    // `mv` and `cp -p` leave a backup its old time of writing. The time of the change tells, unless all files were moved or given away.
+    // `mv` and `cp -p` keep a backup's old modification time. Its change time shows them, unless all files were moved
+    // or changed owner.
     let is_untouched = files.iter().all(|file| changed(file) <= written);
     Ok(modified(&snapshot) > written || (is_untouched && changed(&snapshot) > changed(&itself).max(written)))
 }

@@ -11,7 +11,7 @@ use crate::testing::Stage;
 const LIBRARY: &str =
     r##"FUNCTION LOAD "#!lua name=l\nredis.register_function('seven', function() return 7 end)""##;
 
-/// A node that has started from what is in `dir`.
+/// A node that has started from the files in `dir`.
 fn start(dir: &Path, change: impl FnOnce(&mut Config)) -> Stage {
     let mut config = Config { dir: dir.into(), ..Config::default() };
     change(&mut config);
@@ -186,7 +186,7 @@ async fn a_snapshot_that_came_after_the_append_only_file_is_kept_at_the_start() 
         drop(stage);
         start(dir.path(), |config| config.appendonly = true);
         assert_eq!(names(dir.path()), ["appendonlydir", "dump.rdb"], "its own is covered");
-        // The clock of a file system moves in steps.
+        // Retry, since the clock of a file system moves in steps.
         wait_until("the backup is kept", || {
             fs::write(&dump, "a backup").unwrap();
             if keeps_its_time {
@@ -215,7 +215,7 @@ async fn an_append_only_file_that_was_not_loaded_is_kept_when_another_is_begun()
         let before = read(&folder);
         let stage = start(dir.path(), |_| {});
         aof::start_thread(stage.shared.clone()).unwrap();
-        // The second time the files are its own.
+        // The second time, the files are the node's own.
         for _ in 0..2 {
             stage.shared.lock().engine.settings.config.appendonly = turns_it_on;
             stage.run(if turns_it_on { "PING" } else { "BGREWRITEAOF" });

@@ -1,8 +1,9 @@
-//! Loading the append-only file: the base, then the increments, in turns with the lock free in between.
+//! Loading the append-only file: the base, then the increments, in steps with the lock free in between.
 //!
-//! Its commands run as those of a master's stream do (`Engine::replay`). Only the last file may be cut off, since only that one was
-//! being written when the node ended; it is cut back to its last whole unit, so that what is written next does not continue half a
-//! command. Empty files behind it do not count: a rewrite makes the next increment before the last one is on disk. Everything else that is wrong ends the start, and the files are left as they are.
+//! Its commands run as those of a master's stream do (`Engine::replay`). Only the last file may be cut off, since only
+//! that one was being written when the node ended; it is cut back to its last whole unit, so that the next write does
+//! not continue half a command. Empty files after it do not count: a rewrite makes the next increment before the last
+//! one is on disk. Any other damage aborts the start, and the files are left as they are.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -22,25 +23,25 @@ use super::{Keys, Put, Report, read_options};
 use crate::clock;
 use crate::shared::Shared;
 
-/// Commands under one lock.
+/// The number of commands replayed each time the lock is held.
 const COMMANDS_PER_TURN: usize = 512;
-/// Failed commands that the log shows, of each load.
+/// The maximum number of failed commands that are logged for one load.
 const FAILURES_SHOWN: u64 = 10;
 
-/// Why an append-only file cannot be loaded. The texts begin as Redis's, and say how to mend the file.
+/// Why an append-only file cannot be loaded. The texts begin as Redis's, and say how to fix the file.
 #[derive(Debug, thiserror::Error)]
 pub enum AofError {
-    /// The folder or its manifest.
+    /// The folder or its manifest cannot be used.
     #[error("Fatal error loading the append-only file: {0}. Exiting. Nothing was changed.")]
     Folder(#[from] FolderError),
     /// A file that the manifest names cannot be read.
     #[error("{doing} {}: {source}. Exiting.", path.display())]
     File {
-        /// What was attempted.
+        /// The operation that failed.
         doing: &'static str,
-        /// On which file.
+        /// The file on which the operation failed.
         path: PathBuf,
-        /// Why it failed.
+        /// The operating system's error.
         source: io::Error,
     },
     /// A file that the manifest names is not there.
@@ -49,64 +50,64 @@ pub enum AofError {
         path.display()
     )]
     Missing {
-        /// Which file.
+        /// The file that holds the command.
         path: PathBuf,
-        /// What the system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The RDB at the beginning of a file.
+    /// The RDB at the beginning of a file is damaged.
     #[error("Error reading the RDB base file {}, AOF loading aborted: {error}", path.display())]
     Base {
-        /// Which file.
+        /// The file that holds the command.
         path: PathBuf,
-        /// What is wrong.
+        /// The damage that was found.
         error: RdbError,
     },
-    /// Bytes that are no commands.
+    /// The file has bytes that are not commands.
     #[error(
         "Bad file format reading the append only file {} ({damage}): make a backup of your AOF file, then use redoubt-node check-aof --fix {}",
         path.display(), manifest.display()
     )]
     Damaged {
-        /// Which file.
+        /// The file that holds the command.
         path: PathBuf,
-        /// What is wrong.
+        /// The damage that was found.
         damage: Damage,
-        /// What the program that mends it is given.
+        /// The manifest to pass to `check-aof --fix`.
         manifest: PathBuf,
     },
-    /// The file ends in the midst of a unit.
+    /// The file ends in the middle of a unit.
     #[error(
         "Unexpected end of file reading the append only file {} (whole up to offset {whole}). You can: 1) Make a backup of your AOF file, then use redoubt-node check-aof --fix {}. 2) Alternatively you can set the 'aof-load-truncated' configuration option to yes and restart the server.",
         path.display(), manifest.display()
     )]
     CutOff {
-        /// Which file.
+        /// The file that holds the command.
         path: PathBuf,
-        /// Up to where it is whole.
+        /// The offset up to which the file is whole.
         whole: u64,
-        /// What the program that mends it is given.
+        /// The manifest to pass to `check-aof --fix`.
         manifest: PathBuf,
     },
-    /// So does one that others follow.
+    /// A file that is not the last one ends in the middle of a unit.
     #[error(
         "Fatal error: the truncated file is not the last file: {} is whole up to offset {whole} only, and the manifest names files that were written after it. Restore it from a backup.",
         path.display()
     )]
     CutOffBeforeLast {
-        /// Which file.
+        /// The file that holds the command.
         path: PathBuf,
-        /// Up to where it is whole.
+        /// The offset up to which the file is whole.
         whole: u64,
     },
     /// A command that cannot be run here.
     #[error("{what} reading the append only file {} at offset {offset}. The file was left as it is.", path.display())]
     Command {
-        /// What is wrong with it.
+        /// The reason why the command cannot be run.
         what: String,
-        /// Which file.
+        /// The file that holds the command.
         path: PathBuf,
-        /// Where it stands.
+        /// The command's offset in the file.
         offset: u64,
     },
 }
@@ -116,7 +117,7 @@ fn failed(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> AofErro
     move |source| AofError::File { doing, path, source }
 }
 
-/// What one load goes through its files with.
+/// The state of one load of the append-only file, across its parts.
 struct Load<'s> {
     shared: &'s Shared,
     folder: Folder,
@@ -126,13 +127,13 @@ struct Load<'s> {
     report: Report,
     delay: Delay,
     failures: u64,
-    /// The place in the replication history that the dataset is at, as far as it is known.
+    /// The dataset's position in the replication history, as far as it is known.
     place: Option<Place>,
 }
 
 impl Shared {
-    /// Loads the append-only file into the engine, which is empty and not serving anybody. Blocks. `at_start` says that nobody writes
-    /// the file yet, and that the node goes on in the history that it tells of.
+    /// Loads the append-only file into the engine, which is empty and not serving anybody. Blocks. `at_start` says that
+    /// nobody writes the file yet, and that the node continues the replication history that it records.
     ///
     /// # Errors
     /// The file is damaged, not whole, or from another program version.
@@ -158,7 +159,7 @@ impl Shared {
         let increments = folder.manifest().increments().len();
         let first_increment = (increments > 0).then(|| parts.len() - increments);
         let last = sizes.iter().rposition(|size| *size > 0).max(first_increment);
-        // Cutting back what another node is writing would tear its next command apart.
+        // Lock the file: truncating one that another node is writing would tear its next command apart.
         let _locked = match parts.last().filter(|_| at_start) {
             Some(part) => {
                 let path = folder.path_of(part);
@@ -188,7 +189,7 @@ impl Shared {
         if load.failures > FAILURES_SHOWN {
             warning!("{} commands of the append-only file failed in all", load.failures);
         }
-        // After a failed command the dataset is not what that history had at this place, so nobody may continue from it.
+        // After a failed command the dataset differs from that history at this offset, so nobody may continue from it.
         if let (Some(Place { replid, offset, db }), true, 0) = (load.place, at_start, load.failures) {
             self.lock().engine.restore_history(&Restored { replid, offset, db });
         }
@@ -198,7 +199,7 @@ impl Shared {
 }
 
 impl Load<'_> {
-    /// Loads one file.
+    /// Loads one part of the append-only file.
     fn part(&mut self, part: &Part, is_last: bool) -> Result<(), AofError> {
         let started = Instant::now();
         let path = self.folder.path_of(part);
@@ -293,7 +294,7 @@ impl Load<'_> {
         }
     }
 
-    /// Replays what has been read, a bounded number of commands under one lock. Returns whether there may be more.
+    /// Replays the commands read so far, a bounded number under one lock. Returns whether there may be more.
     fn turn(&mut self, scanner: &mut Scanner, path: &Path) -> Result<bool, Stop> {
         let mut core = self.shared.lock();
         let now_ms = clock::unix_ms();

@@ -1,4 +1,4 @@
-//! What a node finds at its start, file by file.
+//! Tests of what a node finds at its start, file by file.
 
 use redoubt_engine::config::Config;
 use redoubt_engine::load::Loading;
@@ -45,7 +45,7 @@ impl Disk {
         paths
     }
 
-    /// Starts a node on it.
+    /// Starts a node on this folder.
     fn start(&self) -> Result<Stage, String> {
         let dataset = Dataset::find(&self.config).map_err(|error| error.to_string())?;
         let stage = Stage::new(self.config.clone());
@@ -139,7 +139,7 @@ async fn a_node_that_had_snapshots_alone_keeps_its_data_when_it_gets_an_append_o
     assert_eq!(stage.run("GET a"), "$1\r\n1\r\n");
     assert_eq!(Dataset::find(&disk.config).unwrap(), Dataset::AppendOnly);
     assert!(disk.path("appendonlydir/appendonly.aof.1.base.rdb").exists() && disk.path("dump.rdb").exists());
-    // From now on the append-only file counts.
+    // From now on the node loads from the append-only file.
     fs::remove_file(disk.path("dump.rdb")).unwrap();
     assert_eq!(disk.start().unwrap().run("GET a"), "$1\r\n1\r\n");
 }
@@ -249,11 +249,11 @@ async fn a_base_that_is_cut_off_is_damage_although_its_increment_is_empty() {
 #[tokio::test]
 async fn files_that_the_manifest_does_not_name_end_the_start_and_stay() {
     let (base, first, second) = (commands(&["SET n 1"]), commands(&["INCR n"]), commands(&["INCRBY n 5"]));
-    // The lines of the manifest that are left; none stands for no file.
+    // The lines of the manifest that are left; `None` stands for no manifest.
     for lines in [None, Some(&[][..]), Some(&[0]), Some(&[0, 1]), Some(&[0, 2]), Some(&[1, 2])] {
         let disk = Disk::new();
         let paths = disk.write(Some(&base), &[&first, &second]);
-        // An older snapshot does not take their place either.
+        // An older snapshot is not loaded in place of the files either.
         Stage::new(disk.config.clone()).shared.save(false).unwrap();
         let manifest = disk.path("appendonlydir/appendonly.aof.manifest");
         let text = fs::read_to_string(&manifest).unwrap();
@@ -282,7 +282,7 @@ async fn what_a_rewrite_left_that_was_cut_short_does_not_end_the_start() {
         folder.create().unwrap();
         folder.announce(&next).unwrap();
         next.parts().for_each(|part| fs::write(folder.path_of(part), commands(&["SET n 2"])).unwrap());
-        // The announcement is gone after the first start.
+        // Start twice: the rewrite's announcement is gone after the first start.
         for _ in 0..2 {
             let stage = disk.start().unwrap();
             stage.shared.open_file_at_start().unwrap();

@@ -30,18 +30,18 @@ use super::load::Dataset;
 use super::save::rdb_file;
 use crate::persistence::sync_beside;
 
-/// The option of the command line.
+/// The command-line option that declares a restore.
 pub const OPTION: &str = "--restore";
 
 /// A restore that this start carries out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restore {
-    /// What the node loads.
+    /// The files that the node loads.
     pub dataset: Dataset,
     marker: PathBuf,
 }
 
-/// The marker that stands for the file or the append-only file at `path`.
+/// The path of the restore marker for the file or the append-only file at `path`.
 fn marker_of(path: &Path) -> PathBuf {
     let mut name = OsString::from(path);
     name.push(".restore");
@@ -55,7 +55,8 @@ fn markers(config: &Config) -> [PathBuf; 3] {
         .map(|path| marker_of(&path))
 }
 
-/// A marker is removed after the start, so a file that may hold data is none. `echo` leaves a line break.
+/// Whether a file is a restore marker. Markers are removed after the start, so a file that may hold data is not one.
+/// `echo` leaves a line break.
 fn is_marker(found: &fs::Metadata) -> bool {
     found.is_file() && found.len() <= 2
 }
@@ -76,7 +77,7 @@ fn is_there(marker: &Path) -> Result<bool, String> {
 }
 
 fn write_marker(marker: &Path) -> io::Result<()> {
-    // One that is there may belong to another user.
+    // Leave an existing marker alone: it may belong to another user.
     match File::create_new(marker) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
         created => created.and_then(|_| sync_beside(marker)),
@@ -100,13 +101,13 @@ pub fn declare_for_part(part: &Path) -> io::Result<PathBuf> {
 }
 
 impl Restore {
-    /// Looks whether a restore is declared, and changes nothing. `usual` is what the node would load without one.
+    /// Checks whether a restore is declared, and changes nothing. `usual` is what the node would load without one.
     ///
     /// # Errors
-    /// A marker may be there or not.
+    /// It cannot be determined whether a marker exists.
     pub fn find(config: &Config, usual: Dataset, by_option: bool) -> Result<Option<Restore>, String> {
         let [of_snapshot, of_folder, of_single_file] = markers(config);
-        // A replica goes on with its master, and the append-only file has more of that.
+        // A replica continues with its master, and the append-only file has more of that history than the snapshot.
         let may_choose =
             usual == Dataset::AppendOnly && config.replicaof.is_none() && rdb_file(config).is_file();
         let dataset = if may_choose { Dataset::Snapshot } else { usual };
@@ -186,7 +187,7 @@ impl Restore {
         )
     }
 
-    /// The node has loaded its files as a replica, and its master's data are about to replace them.
+    /// Keeps a copy of the backup: the node has loaded it as a replica, and its master's data are about to replace it.
     pub fn keep_for_later(config: &Config) {
         let kept: Vec<String> =
             aside::keep_files(config, "unrestored").iter().map(|path| path.display().to_string()).collect();
@@ -199,10 +200,11 @@ impl Restore {
     }
 }
 
-/// The node has loaded its files, and no client has written yet. Removes all that would make the next start a restore.
+/// Removes everything that would make the next start a restore. To be called when the files are loaded and no client
+/// has written yet.
 ///
 /// # Errors
-/// A marker or a broken seal stays. Each later start would undo what was written meanwhile.
+/// A marker or a broken seal cannot be removed. Each later start would undo the writes made meanwhile.
 pub fn end_declarations(config: &Config, was_declared: bool) -> Result<(), String> {
     for path in [seal::path(config)].into_iter().chain(markers(config)) {
         if !path.symlink_metadata().is_ok_and(|found| path == seal::path(config) || is_marker(&found)) {

@@ -1,8 +1,9 @@
 //! `dump.rdb.seal`: which snapshot a node left behind at its shutdown.
 //!
-//! Whoever stops a node and puts a backup in place of its snapshot means a restore, even without saying so. The seal lets the next
-//! start see that. It exists only from a shutdown to the end of the next start, so a crash never leaves one that is out of date.
-//! Another program may have run in the folder meanwhile, but its snapshots are younger than the seal.
+//! An operator who stops a node and puts a backup in place of its snapshot means a restore, even without saying so. The
+//! seal lets the next start see that. It exists only from a shutdown to the end of the next start, so a crash never
+//! leaves one that is out of date. Another program may have run in the folder meanwhile, but its snapshots are younger
+//! than the seal.
 //!
 //! ```text
 //! time 1766077200
@@ -23,10 +24,10 @@ use crate::clock;
 use crate::persistence::save::rdb_file;
 use crate::shared::Core;
 
-/// A snapshot's notes stand within so many bytes of its beginning.
+/// A snapshot's aux fields lie within this many bytes of its beginning.
 const NOTES_BYTES: u64 = 4096;
 
-/// What the file says.
+/// The contents of the seal file.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Seal {
     /// The Unix time of the shutdown, in seconds.
@@ -63,7 +64,7 @@ pub(super) fn is_broken(config: &Config) -> bool {
         && creation_time(&rdb_file(config)).is_some_and(|time| time <= seal.time)
 }
 
-/// When the snapshot at `path` says that it was made, as a Unix time in seconds.
+/// The creation time that the snapshot at `path` records, as a Unix time in seconds.
 pub fn creation_time(path: &Path) -> Option<i64> {
     let mut notes = Vec::new();
     File::open(path).ok()?.take(NOTES_BYTES).read_to_end(&mut notes).ok()?;
@@ -100,14 +101,14 @@ impl Seal {
 }
 
 impl Core {
-    /// The process ends, and has written its last snapshot. Only a node that others could overrule needs a seal.
+    /// Writes the seal at exit, after the last snapshot. Only a node that others could overrule needs a seal.
     pub(crate) fn seal_snapshot(&self) {
         let (config, replication) = (&self.engine.settings.config, &self.engine.replication);
         let has_peers = replication.link().is_some()
             || replication.feed.backlog().is_some()
             || replication.feed.insync.is_on();
-        // A start that is cut short leaves the seal of the shutdown before. A save that was called off too late may still replace
-        // the snapshot, which would then pass for a restore.
+        // An interrupted start leaves the seal of the previous shutdown. A save that was called off too late may still
+        // replace the snapshot, which would then be mistaken for a restore.
         if replication.is_starting() || !has_peers || self.is_cut() {
             return;
         }

@@ -1,4 +1,4 @@
-//! What declares a restore, which files it loads, and for how long it counts.
+//! Tests of what declares a restore, which files it loads, and for how long it counts.
 
 use std::time::{Duration, SystemTime};
 
@@ -8,7 +8,7 @@ use super::seal::Seal;
 use super::*;
 
 const MANIFEST: &str = "appendonlydir/appendonly.aof.manifest";
-/// As the first version with the file wrote it.
+/// A seal file as written by the first version that had one.
 const STORED_SEAL: &str = include_str!("../../../tests/stored/72f8ff5/dump.rdb.seal");
 
 struct Disk {
@@ -29,7 +29,7 @@ impl Disk {
         path
     }
 
-    /// Puts a snapshot there that says it was made at the Unix time 100. `checksum` tells it from others.
+    /// Writes a snapshot that says it was made at the Unix time 100. `checksum` distinguishes it from others.
     fn put_snapshot(&self, checksum: u8) -> PathBuf {
         self.put("dump.rdb", [&b"REDIS0010\xfa\x05ctime\x03100\xff"[..], &[checksum; 8]].concat())
     }
@@ -51,7 +51,7 @@ impl Disk {
         Some(restore.dataset)
     }
 
-    /// Asserts that a start restores `dataset`, that one which is cut short still counts, and that no later one does.
+    /// Asserts that a start restores `dataset`, that an interrupted start still counts, and that no later one does.
     #[track_caller]
     fn restores_once(&self, by_option: bool, dataset: Dataset) {
         assert_eq!([self.start(by_option), self.start(false)], [Some(dataset); 2]);
@@ -128,7 +128,7 @@ fn a_part_that_was_cut_back_declares_its_append_only_file() {
     make_newest(&disk.put_snapshot(1));
     declare_for_part(&increment).unwrap();
     disk.restores_once(false, Dataset::AppendOnly);
-    // The declaration does not wait for a later day on which the file is turned on again.
+    // The declaration must not linger until the append-only file is turned on again.
     let marker = declare_for_part(&increment).unwrap();
     disk.config.appendonly = false;
     assert_eq!(disk.start(false), None);

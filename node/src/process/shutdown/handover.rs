@@ -1,8 +1,8 @@
 //! The option `failover` of a shutdown: a master first has a replica take over.
 //!
-//! The node only asks, and serves its clients meanwhile. The Sentinels then run a coordinated failover, or in a cluster a replica runs
-//! a manual one. So whoever tells clients where the master is knows of the move. From the first pause of such a failover on, the node
-//! takes no write (`engine/pause.rs`).
+//! The node only asks, and serves its clients meanwhile. The Sentinels then run a coordinated failover, or in a cluster
+//! a replica runs a manual one. So the party that tells clients where the master is knows of the move. From the first
+//! pause of such a failover on, the node takes no write (`crates/engine/src/pause.rs`).
 //!
 //! In a rolling restart the only successor has just been started. So the node first waits for a replica that may be on its way.
 
@@ -20,14 +20,14 @@ use crate::connection::tasks::blocking;
 
 /// In a cluster the next replica is asked after this time.
 const NEXT_REPLICA: Duration = Duration::from_millis(500);
-/// Once the node has asked, it gives up if nobody could have taken over for so long.
+/// Once the node has asked for a successor, it gives up if no replica could have taken over for this long.
 const NOBODY_LEFT: Duration = Duration::from_millis(500);
-/// The former master stays at least so long, so that its clients get their last replies and redirections; and at most so long, to
-/// reach its successor and learn under which name its history goes on.
+/// The minimum time that the former master stays, so that its clients get their last replies and redirections; and the
+/// maximum, to reach its successor and learn the new replication id of its history.
 const LINGER: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 
 impl Attempt<'_> {
-    /// Returns when the node is a replica, or has said why it stays the master.
+    /// Hands over to a replica. Returns when the node is a replica, or has logged why it stays the master.
     pub(super) async fn hand_over(&mut self, options: Shutdown) -> Result<(), Aborted> {
         {
             let mut core = self.shared.lock();
@@ -58,7 +58,7 @@ impl Attempt<'_> {
         while since.elapsed() < if is_linked() { LINGER.0 } else { LINGER.1 } {
             self.sleep(POLL).await?;
         }
-        // The next start has to find the new role on disk. Who writes it has logged any failure.
+        // The next start has to find the new role on disk. The writer has logged any failure.
         match shared.cluster.clone() {
             Some(bus) => drop(bus.saved().await),
             None if shared.config_file.is_none() => warning!(
@@ -69,7 +69,7 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Serves clients until somebody could take over, or nobody is expected any more.
+    /// Serves clients until a replica could take over, or none is expected any more.
     async fn wait_for_candidate(&mut self) -> Result<(), Aborted> {
         let (since, mut has_told) = (Instant::now(), false);
         loop {

@@ -1,7 +1,8 @@
-//! `dump.rdb.insync`: what a node remembers of the in-sync set over a restart.
+//! `dump.rdb.insync`: a node's in-sync state that survives a restart.
 //!
-//! The terms make a restarted master wait for the Sentinels, whatever its directives say. A *claim* lets the node keep its copy id:
-//! it says that a file holds all that this copy has ever acknowledged. So a claim must be gone from the disk before it becomes false.
+//! The terms make a restarted master wait for the Sentinels, whatever its directives say. A *claim* lets the node keep
+//! its copy id: it says that a file holds everything that this copy has ever acknowledged. So a claim must be gone from
+//! the disk before it becomes false.
 //!
 //! ```text
 //! terms 12/500/1,0,0
@@ -22,32 +23,32 @@ use crate::persistence::load::Dataset;
 use crate::persistence::restore::fingerprint;
 use crate::persistence::sync_beside;
 
-/// The file that holds a copy.
+/// The data file that a claim refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holder {
     /// The append-only file, which grows.
     AppendOnly,
-    /// The same as a shutdown left it, with so many bytes.
+    /// The append-only file as a shutdown left it, with this many bytes.
     Closed(u64),
     /// The snapshot of this length and checksum.
     Snapshot(u64, u64),
 }
 
 impl Holder {
-    /// The node's append-only file, if it can be read.
+    /// The node's append-only file as a holder, if it can be read.
     pub fn closed(config: &Config) -> Option<Holder> {
         let folder = config.aof_folder().ok()?;
         let sizes = folder.manifest().parts().map(|part| Some(folder.path_of(part).metadata().ok()?.len()));
         sizes.sum::<Option<u64>>().map(Holder::Closed)
     }
 
-    /// Its snapshot, likewise.
+    /// The node's snapshot as a holder, if it can be read.
     pub fn snapshot(config: &Config) -> Option<Holder> {
         fingerprint(config).map(|(length, checksum)| Holder::Snapshot(length, checksum))
     }
 }
 
-/// What the file says. The default stands for no file.
+/// The contents of `dump.rdb.insync`. The default stands for no file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
     /// The newest terms that the node knew.
@@ -56,10 +57,10 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// Reads the file.
+    /// Reads `dump.rdb.insync`.
     ///
     /// # Errors
-    /// It is there and cannot be read. A master that took this for no file could serve without its set.
+    /// The file exists but cannot be read. A master that took this for no file could serve without its in-sync set.
     pub fn read(config: &Config) -> Result<Memory, String> {
         let path = path(config);
         let read = match std::fs::read_to_string(&path) {
@@ -91,7 +92,8 @@ impl Memory {
         (found == Some(claimed)).then_some(copy)
     }
 
-    /// The node starts as a new copy. It calls this before it writes any file, which the next start could take for the claimed one.
+    /// Ends the claim when the node starts as a new copy. To be called before it writes any file, which the next start
+    /// could take for the claimed one.
     ///
     /// # Errors
     /// The claim may still be on disk.
@@ -148,7 +150,7 @@ impl Memory {
     }
 }
 
-/// A `part` of an append-only file is about to be cut short: ends the claims of the node whose folder it lies in.
+/// Ends the claims of the node whose folder `part` lies in, before that part of an append-only file is truncated.
 pub fn end_claims(part: &Path) -> io::Result<()> {
     let part = part.canonicalize()?;
     let beside = part.ancestors().nth(2).and_then(|dir| dir.read_dir().ok());
@@ -167,7 +169,7 @@ fn path(config: &Config) -> PathBuf {
     config.dir.join(format!("{}.insync", config.dbfilename))
 }
 
-/// Keeps the file in step with the node.
+/// Keeps `dump.rdb.insync` in step with the node.
 #[derive(Debug)]
 pub struct MemoryFile {
     /// The directives `dir` and `dbfilename` that the path was made of.
@@ -179,19 +181,19 @@ pub struct MemoryFile {
 struct Writer {
     path: PathBuf,
     wanted: Mutex<Memory>,
-    /// Locked during a write.
+    /// The contents last written; locked during a write.
     written: Mutex<Option<Memory>>,
 }
 
 impl MemoryFile {
-    /// The file of this configuration, which says `memory`.
+    /// The file of this configuration, whose current contents are `memory`.
     pub fn new(config: &Config, memory: Memory) -> MemoryFile {
         let writer = Writer { path: path(config), wanted: memory.into(), written: Some(memory).into() };
         MemoryFile { place: (config.dir.clone(), config.dbfilename.clone()), writer: Arc::new(writer) }
     }
 
-    /// Has the file say `memory`. That blocks only where the mode starts, or a claim begins or ends.
-    /// Returns false if a claim that ends may still be on disk.
+    /// Writes `memory` to the file. That blocks only if the in-sync mode starts, or a claim begins or ends. Returns
+    /// false if a claim that ends may still be on disk.
     pub fn set(&mut self, config: &Config, memory: Memory) -> bool {
         let mut is_true = true;
         if (self.place.0.as_os_str(), &self.place.1) != (config.dir.as_os_str(), &config.dbfilename) {
@@ -211,7 +213,7 @@ impl MemoryFile {
         is_true
     }
 
-    /// The same, but it blocks in any case.
+    /// Like `set`, but always blocks until the file is written.
     pub fn set_now(&self, memory: Memory) -> bool {
         *self.writer.wanted.lock() = memory;
         self.writer.write()
@@ -219,7 +221,7 @@ impl MemoryFile {
 }
 
 impl Writer {
-    /// Writes what is wanted now. Returns whether any older claim is gone.
+    /// Writes the wanted contents now. Returns whether any older claim is gone.
     fn write(&self) -> bool {
         let mut written = self.written.lock();
         let wanted = *self.wanted.lock();
@@ -237,7 +239,7 @@ impl Writer {
             self.path.display()
         );
         let is_harmless = before.is_some_and(|before| before.claim.is_none() || before.claim == wanted.claim);
-        // A full disk still lets a file go.
+        // A file can still be removed on a full disk.
         is_harmless || self.remove().is_ok()
     }
 
@@ -253,7 +255,7 @@ impl Writer {
 mod tests {
     use super::*;
 
-    /// As the first version with the file wrote it.
+    /// The file as written by the first version that had it.
     const STORED: &str = include_str!("../../../tests/stored/f73b8ef/dump.rdb.insync");
 
     #[test]

@@ -1,4 +1,4 @@
-//! What a reply waits for until the in-sync set has what it tells of.
+//! Holds: a reply waits until the in-sync set has the changes that it reports.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -6,41 +6,43 @@ use std::task::{Context, Poll};
 
 use crate::persistence::watermark::{Ticket, Watermark};
 
-/// A stretch of time in which places mean the same. It ends when the master cannot tell any more what will be kept.
+/// A period in which the positions of holds are comparable. It ends when the master can no longer tell which writes
+/// will be kept.
 #[derive(Debug, Default)]
 pub struct Term {
     kept: AtomicU64,
-    /// Up to where the outcome is known, be it good or bad.
+    /// The position up to which the outcome is known, whether kept or not.
     decided: Watermark,
-    /// It has ended with a handover.
+    /// The term has ended with a handover.
     is_handed_over: AtomicBool,
 }
 
 impl Term {
-    /// The set has everything up to `place`.
+    /// Records that the in-sync set has everything up to `place`.
     pub fn keep(&self, place: u64) {
         self.kept.fetch_max(place, Ordering::AcqRel);
         self.decided.raise(place);
     }
 
-    /// Nothing more will be kept.
+    /// Ends the term: nothing more will be kept.
     pub fn end(&self) {
         self.decided.raise(u64::MAX);
     }
 
-    /// The same for a master that has a successor and will end. Its clients only have to connect again, and get no error.
+    /// Ends the term on a master that has a successor and will exit. Its clients only have to connect again, and get no
+    /// error.
     pub fn hand_over(&self) {
         self.is_handed_over.store(true, Ordering::Release);
         self.end();
     }
 
-    /// A hold until `place` is kept.
+    /// A hold that waits until `place` is kept.
     pub fn hold(self: &Arc<Self>, place: u64) -> Hold {
         Hold { term: self.clone(), place, ticket: Ticket::default() }
     }
 }
 
-/// One place in one term.
+/// A wait for the in-sync set to confirm one position in one term.
 #[derive(Debug)]
 pub struct Hold {
     term: Arc<Term>,
@@ -49,13 +51,13 @@ pub struct Hold {
 }
 
 impl Hold {
-    /// Whether the place was kept; `None` while that is open.
+    /// Whether the position was kept; `None` while that is undecided.
     pub fn outcome(&self) -> Option<bool> {
         let is_decided = self.term.decided.reached() >= self.place;
         is_decided.then(|| self.term.kept.load(Ordering::Acquire) >= self.place)
     }
 
-    /// Whether its term has ended by [`Term::hand_over`].
+    /// Whether the hold's term has ended by [`Term::hand_over`].
     pub fn is_handed_over(&self) -> bool {
         self.term.is_handed_over.load(Ordering::Acquire)
     }

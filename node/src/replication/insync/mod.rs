@@ -24,11 +24,11 @@ use redoubt_wire::{notice, warning};
 
 use crate::shared::{Core, Shared};
 
-/// The driver's state.
+/// The driver's state for the in-sync set.
 #[derive(Debug, Default)]
 pub struct InSync {
     term: Arc<Term>,
-    /// Absent before the node has loaded its files, and after its last words.
+    /// The file `dump.rdb.insync`; absent before the node has loaded its files, and after its final write at exit.
     file: Option<MemoryFile>,
     /// From this position of the stream on, nothing is acknowledged before the append-only file has it on disk.
     durable_from: Option<u64>,
@@ -43,7 +43,7 @@ fn outlives_kill(config: &Config) -> bool {
 }
 
 impl Shared {
-    /// Brings the machine up to date and does what it says. Returns whether the stream has become longer.
+    /// Brings the in-sync state machine up to date and carries out its outputs. Returns whether the stream has grown.
     #[inline(never)]
     pub(crate) fn settle_insync(&self, core: &mut Core) -> bool {
         core.engine.note_difference();
@@ -112,7 +112,7 @@ impl Shared {
 }
 
 impl Core {
-    /// What the replies and messages of the batch that has ended must wait for.
+    /// Takes the hold that the replies and messages of the finished batch must wait for.
     #[inline]
     pub(crate) fn take_hold(&mut self) -> Option<Hold> {
         let engine = &mut self.engine;
@@ -122,7 +122,7 @@ impl Core {
         let place =
             engine.replication.feed.insync.place_of_reply((engine.driver.boot_ms)(), engine.effects.offset());
         if place == u64::MAX || engine.replication.feed.insync.may_serve().is_err() {
-            // The node has ceased to serve meanwhile.
+            // The node has stopped serving meanwhile, so the hold fails at once.
             let over = Arc::new(Term::default());
             over.end();
             return Some(over.hold(place));
@@ -130,7 +130,8 @@ impl Core {
         Some(self.insync.term.hold(place))
     }
 
-    /// What this replica can vouch for. One that must not become the master, or may differ from it, vouches for nothing.
+    /// The receipt for the writes that this replica can vouch for. One that must not become the master, or may differ
+    /// from it, vouches for nothing.
     pub(crate) fn receipt(&self) -> Option<Receipt> {
         let (config, replication) = (&self.engine.settings.config, &self.engine.replication);
         let mut receipt = replication.feed.insync.receipt(replication.feed.lineage().offset())?;
@@ -150,7 +151,7 @@ impl Core {
         is_fit.then_some(receipt)
     }
 
-    /// The node has loaded its files, which hold `copy` if there is one.
+    /// Restores the in-sync state after the node has loaded its files, which hold `copy` if there is one.
     pub(crate) fn recall_insync(&mut self, memory: Memory, copy: Option<CopyId>) {
         let engine = &mut self.engine;
         if let Some(copy) = copy {
@@ -167,7 +168,7 @@ impl Core {
         self.remember_insync();
     }
 
-    /// Keeps the file true.
+    /// Keeps `dump.rdb.insync` up to date.
     fn remember_insync(&mut self) {
         let InSync { file: Some(file), durable_from, admitted, .. } = &mut self.insync else { return };
         let (config, feed) = (&self.engine.settings.config, &mut self.engine.replication.feed);
@@ -178,14 +179,16 @@ impl Core {
         let has_all = durable_from.is_some_and(|from| aof.figures.synced.load(Ordering::Acquire) >= from);
         let claim = has_all.then_some((feed.insync.copy(), Holder::AppendOnly));
         if !file.set(config, Memory { terms: feed.insync.terms(), claim }) {
-            // The claim stays true if its copy acknowledges nothing more.
+            // The claim could not be removed. It stays true if its copy acknowledges nothing more, so become a new
+            // copy.
             feed.renew_copy();
         } else if has_all || !outlives_kill(config) {
             *admitted = feed.insync.is_on().then(|| feed.insync.copy());
         }
     }
 
-    /// The process ends. Its data are in the append-only file if that is `synced`, and in the snapshot if it has `saved`.
+    /// Writes the final in-sync state at exit. The data are in the append-only file if that is `synced`, and in the
+    /// snapshot if the node has `saved`.
     pub(crate) fn leave_insync(&mut self, synced: bool, saved: bool) {
         let Some(file) = self.insync.file.take() else { return };
         let (aof, insync) =

@@ -11,11 +11,11 @@ use crate::core::timers::Ms;
 use crate::core::vip::not_to_be_monitored;
 use crate::core::{Core, Level};
 
-/// Why an option of SENTINEL SET was not taken.
+/// The reason why an option of SENTINEL SET was refused.
 enum Refused {
     /// A value that does not fit the option.
     Value(String),
-    /// An error text of its own.
+    /// A specific error text.
     Text(String),
 }
 
@@ -131,7 +131,7 @@ impl Core {
                 None => Err(unknown_option(option)),
             };
             if let Err(refused) = outcome {
-                // What came before stays, as in Redis, and is kept.
+                // The options before the refused one stay in effect, as in Redis, and are saved.
                 self.save();
                 let text = match refused {
                     Refused::Value(value) => {

@@ -11,12 +11,12 @@ use crate::core::names::Unresolved;
 use crate::core::timers::Due;
 use crate::core::{Core, Level};
 
-/// Longer ids are not ids.
+/// The maximum length of a valid run id.
 const MAX_RUN_ID: usize = 64;
 
 impl Core {
-    /// IS-MASTER-DOWN-BY-ADDR: whether we see it down, and our vote if a run id asks for it. A vote
-    /// is told once it is on disk; if it cannot be written, none was given as far as others know.
+    /// IS-MASTER-DOWN-BY-ADDR: whether we see the master down, and our vote if a run id asks for it. A vote is sent
+    /// only once it is on disk; if it cannot be written, none was given as far as others know.
     pub(super) fn is_master_down(&mut self, call: &mut Call) -> Answer {
         let [host, port, epoch, run_id] = [0, 1, 2, 3].map(|i| call.args[i].clone());
         let (port, epoch) = (parse_integer(port.as_bytes()), parse_integer(epoch.as_bytes()));
@@ -28,7 +28,7 @@ impl Core {
             Err(Unresolved::Pending) => return Answer::AfterLookup(host),
             Err(Unresolved::Invalid) => None,
         };
-        // What is due this very moment belongs to the answer.
+        // Update SDOWN first, so that the answer is current.
         if let Some(m) = found.filter(|_| !self.tilt.active()) {
             self.judge_subjectively(m, &Target::Master, call.now, &mut Due::never());
         }
@@ -50,7 +50,7 @@ impl Core {
         Answer::AfterWrite(self.masters[m].vote_seq, without.buf)
     }
 
-    /// The master at that address. A name that none of them goes by may still lead to one.
+    /// The master at that address. A host name that no master is known by is resolved, and may still match one.
     fn master_at(&mut self, host: &str, port: i64) -> Result<Option<usize>, Unresolved> {
         let Ok(port) = u16::try_from(port) else { return Ok(None) };
         let known = self.masters.iter().position(|m| m.me.addr.is(host, port));

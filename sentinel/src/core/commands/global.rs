@@ -32,7 +32,7 @@ impl Core {
         }
     }
 
-    /// Everything is checked before anything is changed.
+    /// SENTINEL CONFIG SET. All arguments are checked before anything is changed.
     fn config_set(&mut self, call: &mut Call) -> Answer {
         let mut changes: Vec<(String, String)> = Vec::new();
         for pair in call.args.clone()[1..].chunks(2) {

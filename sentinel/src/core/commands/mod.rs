@@ -21,23 +21,23 @@ use super::persist::Deferred;
 use super::timers::Ms;
 use super::{ClientId, Core, Output};
 
-/// What becomes of the reply of a handler.
+/// The point at which a handler's reply is sent.
 enum Answer {
-    /// It goes out.
+    /// The reply is sent at once.
     Now,
-    /// It goes out when the write with this number is done; the second in its place if that fails.
+    /// The reply is sent when the disk write with this number is done. If that fails, the given reply is sent instead.
     AfterWrite(u64, Vec<u8>),
-    /// A host name is being looked up: the command is carried out again then.
+    /// A host name is being looked up; the command runs again when the lookup ends.
     AfterLookup(String),
 }
 
 /// A call of a subcommand.
 struct Call {
-    /// The words after the subcommand.
+    /// The arguments after the subcommand.
     args: Vec<String>,
     /// The reply.
     reply: Reply,
-    /// Who asks.
+    /// The client that sent the command.
     client: ClientId,
     now: Ms,
 }
@@ -45,7 +45,7 @@ struct Call {
 /// A subcommand of SENTINEL.
 struct Subcommand {
     spec: &'static CommandSpec,
-    /// Its arguments, for HELP.
+    /// The subcommand's arguments, for HELP.
     usage: &'static str,
     handler: fn(&mut Core, &mut Call) -> Answer,
 }
@@ -172,7 +172,7 @@ impl Core {
         found
     }
 
-    /// OK once the state is on disk.
+    /// Replies OK once the state is on disk.
     fn ok_after_write(&mut self, call: &mut Call) -> Answer {
         let seq = self.save();
         call.reply.ok();

@@ -84,7 +84,7 @@ impl Core {
         if let (Target::Master, Some(state)) = (target, master.failover_state()) {
             fields.add("failover-state", state.word());
         }
-        // What cannot even be connected to counts as asked and silent.
+        // An instance that cannot even be connected to counts as pinged and silent.
         let unanswered = link.unanswered_since.or(link.up().is_none().then_some(link.available_at));
         fields.add("last-ping-sent", unanswered.map_or(0, |at| now - at));
         fields.add("last-ok-ping-reply", now - link.available_at);
@@ -112,8 +112,8 @@ impl Core {
         fields
     }
 
-    /// Who stands behind a master's entry, for clients: from the promotion on it is the promoted replica. The entry
-    /// itself keeps the old master until the other replicas have been told.
+    /// The instance that clients see as the master: after a promotion, the promoted replica. The master's entry itself
+    /// keeps the old master until the other replicas have been reconfigured.
     fn behind(&self, m: usize, target: &Target) -> Target {
         let promoted = self.masters[m].successor().filter(|_| *target == Target::Master);
         promoted.map_or_else(|| target.clone(), |(name, _)| Target::Replica(name.clone()))
@@ -190,7 +190,7 @@ impl Core {
         if !majority && set.is_ok() {
             told.push("Not enough available Sentinels to reach the majority and authorize a failover".into());
         }
-        // What may stop a failover all the same.
+        // Add the problems that may stop a failover even with a quorum.
         told.extend(self.standing_refusals(master, call.now));
         told.extend(self.present_twin(call.now));
         told.extend(set.unwrap_or_else(|why| vec![why]));
@@ -308,7 +308,7 @@ fn master_fields(master: &Master, fields: &mut Fields) {
     if let Some(path) = &master.cfg.client_reconfig_script {
         fields.add("client-reconfig-script", path);
     }
-    // Redoubt's own, and therefore last and only where it is on: clients index into this list.
+    // This field is Redoubt's own, so it comes last and only if the option is on: clients index into this list.
     if master.cfg.down_on_refused_ms != 0 {
         fields.add("down-on-refused", master.cfg.down_on_refused_ms);
     }

@@ -89,7 +89,7 @@ pub(super) static DEBUG: CommandSpec = sub(
 )
 .args(&[block("data", &[PARAMETER, VALUE]).optional().multiple()]);
 
-/// Redoubt's own.
+/// SENTINEL VOUCH, a Redoubt extension.
 pub(super) static EPOCHS: CommandSpec = sub(
     "epochs",
     3,
@@ -117,7 +117,7 @@ pub(super) static FLUSHCONFIG: CommandSpec =
 pub(super) static GET_MASTER_ADDR_BY_NAME: CommandSpec =
     sub("get-master-addr-by-name", 3, "2.8.4", "O(1)", "Tells the address of a master.").args(&[MASTER]);
 
-/// Valkey's name for the same.
+/// Valkey's name for IS-MASTER-DOWN-BY-ADDR.
 pub(super) static GET_PRIMARY_ADDR_BY_NAME: CommandSpec =
     sub("get-primary-addr-by-name", 3, "8.0.0", "O(1)", "Tells the address of a primary.")
         .args(&[PRIMARY_NAME]);
@@ -135,7 +135,7 @@ pub(super) static INFO_CACHE: CommandSpec = sub(
 )
 .args(&[string("nodename").multiple()]);
 
-/// Redoubt's own.
+/// SENTINEL VOUCH, a Redoubt extension.
 pub(super) static INSYNC: CommandSpec = sub(
     "insync",
     -3,
@@ -154,7 +154,7 @@ pub(super) static IS_MASTER_DOWN_BY_ADDR: CommandSpec = sub(
 )
 .args(&[string("ip"), integer("port"), integer("current-epoch"), string("runid")]);
 
-/// Valkey's name for the same.
+/// Valkey's name for IS-MASTER-DOWN-BY-ADDR.
 pub(super) static IS_PRIMARY_DOWN_BY_ADDR: CommandSpec = sub(
     "is-primary-down-by-addr",
     6,
@@ -232,7 +232,7 @@ pub(super) static SLAVES: CommandSpec =
         .args(&[MASTER])
         .deprecated("5.0.0", "`SENTINEL REPLICAS`");
 
-/// Redoubt's own.
+/// SENTINEL VOUCH, a Redoubt extension.
 pub(super) static VOUCH: CommandSpec = sub(
     "vouch",
     -5,

@@ -7,9 +7,9 @@ use super::{Answer, Call};
 use crate::core::Core;
 
 impl Core {
-    /// `vouched`, config epoch, milliseconds since another address of this master was vouched for; or `refused`,
-    /// config epoch, and why: a word, what belongs to it, and a sentence. With RELEASE, OK: the host that asks holds
-    /// nothing any more.
+    /// SENTINEL VOUCH. Replies `vouched`, the config epoch, and the milliseconds since another address of this master
+    /// was vouched for; or `refused`, the config epoch, and the reason: a code, its detail, and a sentence. With
+    /// RELEASE, by which the asking host says that it holds nothing any more, replies OK.
     pub(super) fn vouch_command(&mut self, call: &mut Call) -> Answer {
         let [host, port] = [1, 2].map(|i| call.args[i].clone());
         let releases = match &call.args[3..] {

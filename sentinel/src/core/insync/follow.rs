@@ -1,7 +1,8 @@
-//! The address that clients hear, and the nodes' roles, follow the record (rule 10).
+//! The address that clients are given, and the nodes' roles, follow the record (rule 10).
 //!
-//! A Sentinel names the record's master when that master was told: it sees so itself, or another Sentinel names it already. Hello
-//! messages move nothing. A Sentinel that names somebody else in a higher config epoch is outbid by the next record.
+//! A Sentinel names the record's master once that master has received the record: it sees so itself, or another
+//! Sentinel names it already. Hello messages move nothing. A Sentinel that names another node in a higher config epoch
+//! is outbid by the next record.
 //!
 //! Nodes need no grace before they are corrected, since they say themselves whether a later leader has spoken to them.
 
@@ -26,7 +27,7 @@ impl Core {
         self.masters[m].config_epoch == record.config_epoch && self.masters[m].me.link != master
     }
 
-    /// The Sentinel `from` names a master in this config epoch.
+    /// Notes that the Sentinel `from` names a master in this config epoch.
     pub(in crate::core) fn hear_config_epoch(&mut self, m: usize, epoch: u64, from: &str, now: Ms) {
         let is_news = epoch > self.masters[m].newest_config_epoch();
         let insync = &mut self.masters[m].insync;
@@ -44,7 +45,7 @@ impl Core {
         }
     }
 
-    /// The master of our record says that it was told this record.
+    /// Handles the master of our record reporting that it has received this record.
     pub(super) fn record_was_told(&mut self, m: usize, now: Ms) {
         let insync = &mut self.masters[m].insync;
         let Some(record) = &insync.record else { return };
@@ -81,7 +82,8 @@ impl Core {
         }
     }
 
-    /// A new master was told. Its replies wait for the members, so all of them hear of it at once, and so does the old master.
+    /// After a new master has received its record, points all members and the old master at it at once, since its
+    /// replies wait for the members.
     pub(super) fn gather_members(&mut self, m: usize, plan: &Plan, now: Ms) {
         let Some(addr) = self.links.get(&plan.node).map(|link| link.addr.clone()) else { return };
         let (host, port) =
@@ -93,7 +95,7 @@ impl Core {
         for (key, seen) in nodes.map(|node| (node.key, node.seen.clone())).collect::<Vec<_>>() {
             let Some((_, target)) = self.sole_user(key) else { continue };
             if seen.follows.is_some_and(|(host, port)| addr.is(&host, port)) {
-                // The master refused it while it waited. This ends the replica's pause.
+                // The master refused this replica while it was waiting. SLAVEOF ends the replica's retry delay.
                 self.send_to(m, &target, &["SLAVEOF", &host, &port], Pending::Ignored("SLAVEOF"));
             } else if (seen.is_master && self.may_be_ordered(m, key, now))
                 || plan.set.contains(seen.status.copy)
@@ -103,11 +105,12 @@ impl Core {
         }
     }
 
-    /// How long a node is astray before we correct it, if the record decides that. Sentinels take turns, the last leader first.
+    /// How long a node may have the wrong role or master before we correct it, if the record decides that. Sentinels
+    /// take turns, the last leader first.
     pub(in crate::core) fn grace_under_record(&self, m: usize, replica: &Replica) -> Option<Ms> {
         let master = &self.masters[m];
         let record = master.insync.in_force()?;
-        // An operator who has moved it to a stranger gets the usual time.
+        // A replica that an operator has pointed at an unknown node gets the usual grace period.
         let is_ours = replica.me.role_reported == Role::Master
             || master.replicas.values().any(|r| replica.follows(&r.me.addr));
         let has_led = self.led_to(m, record.config_epoch).is_some();

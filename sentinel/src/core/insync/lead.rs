@@ -20,13 +20,13 @@ use crate::core::timers::{Due, Ms};
 use crate::core::value::Value;
 use crate::core::{Core, Level};
 
-/// What a leader has decided.
+/// The change that a leader has decided on.
 #[derive(Clone, Debug)]
 pub(super) struct Draft {
     pub plan: Plan,
     record: Record,
     hush_ms: Ms,
-    /// When the master that yields is asked again how far its replicas are.
+    /// The time at which the yielding master is next asked for its replicas' offsets.
     poll_at: Ms,
 }
 
@@ -39,12 +39,12 @@ impl InSync {
             .is_some_and(|draft| draft.plan.yielder.is_some())
     }
 
-    /// The cause of the failover that we are at.
+    /// The cause of the failover that we are carrying out.
     pub(in crate::core) fn cause(&self) -> Option<Cause> {
         if let Purpose::Replace(cause) = self.change.as_ref()?.purpose { Some(cause) } else { None }
     }
 
-    /// Whether we are about to move the mastership.
+    /// Whether we are about to change the master.
     pub(in crate::core) fn is_failing_over(&self) -> bool {
         self.order.is_some() || self.change.as_ref().is_some_and(Change::is_failover)
     }
@@ -228,7 +228,7 @@ impl Core {
         }
     }
 
-    /// What the node says after the order of this step; nothing while the answer is out.
+    /// The node's state after the order of this step; `None` while the answer is pending.
     fn outcome(
         &self,
         m: usize,

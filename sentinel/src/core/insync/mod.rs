@@ -13,11 +13,11 @@
 //! tell    SLAVEOF INSYNC "… tell …"                       then replicas, Sentinels and clients hear of it
 //! ```
 //!
-//! A leader may die at any step. The nodes then differ from the record, so the next look finds work.
+//! A leader may die at any step. The nodes then differ from the record, so the next check finds work.
 //!
-//! `record` has the stored words, `peers` the messages between Sentinels, `seats` says which Sentinels count, and `nodes` what the
-//! nodes say. `stand` goes through the first three steps, `lead` through the others. `follow` makes addresses and replicas follow
-//! the record, and `show` explains.
+//! `record` has the stored format, `peers` the messages between Sentinels, `seats` says which Sentinels count, and
+//! `nodes` what the nodes say. `stand` goes through the first three steps, `lead` through the others. `follow` makes
+//! addresses and replicas follow the record, and `show` explains.
 //!
 //! These elections share the master's `leader-epoch` with the ordinary ones, so no epoch has two leaders. The current epoch and the
 //! config epoch move only with the address: scripts and agents notice no change of the set.
@@ -41,14 +41,14 @@ use super::Core;
 use super::model::Cause;
 use super::timers::Ms;
 
-/// What a Sentinel keeps about one master's set.
+/// A Sentinel's state for one master's in-sync set.
 #[derive(Debug, Default)]
 pub struct InSync {
     /// The newest record that we know. It may never have reached a majority.
     pub(super) record: Option<Record>,
     /// The random part of our [`Seat`].
     pub(super) id: Option<u64>,
-    /// There is a record, or a node speaks of a set. Otherwise this module rests.
+    /// Whether there is a record, or a node reports an in-sync set. Otherwise this module does nothing.
     is_concerned: bool,
     /// The highest epoch that another Sentinel has promised.
     promised_elsewhere: u64,
@@ -60,17 +60,17 @@ pub struct InSync {
     at_work: Option<(String, u64, Ms)>,
     /// An operator's failover that has not begun, and when it lapses.
     order: Option<(Cause, Ms)>,
-    /// The copies that have not obeyed when we asked them, the latest last. Others are asked first.
+    /// The copies that failed to obey an `ask` order, the latest last. Others are asked first.
     disobedient: Vec<CopyId>,
-    /// How often the present master has yielded to us in vain, and when it may be paused again.
+    /// How often the current master has yielded to us without a handover following, and when it may be paused again.
     yields: (u32, Ms),
     /// The config epoch of the last failover that we led, and its cause.
     led: Option<(u64, Cause)>,
     /// A record's `appointed`, and when we first saw that master serve.
     master_seen: Option<(u64, Ms)>,
-    /// The record that events have told of.
+    /// The record that was last announced in events.
     announced: Option<Record>,
-    /// Why a change that is due cannot be made, and when the log is to say so.
+    /// The reason why a due change cannot be made, and when to log it.
     obstacle: Option<(String, Option<Ms>)>,
 }
 

@@ -35,7 +35,7 @@ impl Seen {
         self.status.wish.is_some() && !self.serves_set()
     }
 
-    /// Whether it is a master that was told a set.
+    /// Whether the node is a master that has received an in-sync set.
     pub(super) fn serves_set(&self) -> bool {
         self.status.set.is_some()
     }
@@ -73,7 +73,7 @@ impl Core {
             .collect()
     }
 
-    /// Sends the survey to the nodes in reach that have not had it. Returns whether an answer is still out.
+    /// Sends the survey to the reachable nodes that have not had it. Returns whether an answer is still pending.
     pub(super) fn survey(&mut self, m: usize, step: u64, now: Ms) -> bool {
         let open = self.node_links(m).filter(|(_, link)| self.answers(m, link, now) && link.surveyed != step);
         let open: Vec<LinkKey> = open.map(|(key, _)| key).collect();
@@ -110,7 +110,7 @@ impl Core {
         }
     }
 
-    /// Takes in a node's INFO.
+    /// Records the in-sync state from a node's INFO.
     pub(in crate::core) fn note_copy(&mut self, m: usize, target: &Target, info: &Info, now: Ms) {
         let key = self.instance(m, target).map(|instance| instance.link);
         let Some(link) = key.and_then(|key| self.links.get_mut(&key)) else { return };

@@ -16,11 +16,11 @@ use crate::core::refusals::as_one_line;
 use crate::core::timers::{MAX_PENDING_COMMANDS, Ms};
 use crate::core::value::Value;
 
-/// For how long a leader in reach is left alone, besides the time of its writes.
+/// How long a reachable leader is left undisturbed, not counting the time of its disk writes.
 const UNDISTURBED_MS: Ms = 2000;
 
 impl Core {
-    /// Our seat, which is made when it is first needed.
+    /// Our seat (our identity in records), created when it is first needed.
     pub(super) fn seat(&mut self, m: usize) -> Seat {
         let id = self.masters[m].insync.id.unwrap_or_else(|| {
             self.save();
@@ -55,7 +55,7 @@ impl Core {
         true
     }
 
-    /// Exchanges reports, if `target` is a Sentinel and there is a set to speak of.
+    /// Exchanges reports with `target`, if it is a Sentinel and a record or a node shows an in-sync set.
     pub(in crate::core) fn report_to(&mut self, m: usize, target: &Target) {
         if self.masters[m].insync.is_concerned && matches!(target, Target::Peer(_)) {
             self.request(m, target, "HEAR", 0);
@@ -66,7 +66,7 @@ impl Core {
         self.masters[m].targets().iter().for_each(|target| self.report_to(m, target));
     }
 
-    /// Another Sentinel's request. Returns whether we grant it, or nothing for an unknown verb.
+    /// Handles another Sentinel's request. Returns whether we grant it, or `None` for an unknown verb.
     pub(in crate::core) fn requested(
         &mut self,
         m: usize,
@@ -108,7 +108,7 @@ impl Core {
         self.in_reach(m, id).then(|| (id.as_str(), since + UNDISTURBED_MS + 4 * self.persist.usual_ms))
     }
 
-    /// From now on we confirm no record below `epoch`. The write `vote_seq` holds that.
+    /// Promises to confirm no record below `epoch`. The write `vote_seq` makes that durable.
     pub(super) fn promise(&mut self, m: usize, epoch: u64) {
         let seq = self.save();
         let master = &mut self.masters[m];
@@ -154,7 +154,7 @@ impl Core {
         self.hear_config_epoch(m, report.named, from, now);
     }
 
-    /// The answer to one of our requests.
+    /// Handles the answer to one of our requests.
     pub(in crate::core) fn report_answered(
         &mut self,
         id: MasterId,

@@ -16,16 +16,16 @@ use crate::core::mistakes::Mistake;
 use crate::core::model::Cause;
 use crate::core::timers::Ms;
 
-/// What a change is for.
+/// The purpose of a change of the record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// A record where none is in force.
+    /// Create a record where none is in force.
     Start,
     /// The master serves the newest record, and gets the next one.
     Amend,
-    /// The same without haste: for the list of Sentinels, T, an address, or the config epoch.
+    /// Like `Amend`, but not urgent: a change of the list of Sentinels, the timeout T, an address, or the config epoch.
     Tidy,
-    /// The record's master has to be asked and told again.
+    /// The record's master has to go through the `ask` and `tell` steps again.
     Reappoint,
     /// A person has restored a backup on the record's master. The set begins anew with that copy.
     Restore,
@@ -37,14 +37,14 @@ pub(super) enum Purpose {
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub purpose: Purpose,
-    /// The master to be, and its copy.
+    /// The future master, and its copy.
     pub node: LinkKey,
     pub copy: CopyId,
     pub set: Set,
     pub settings: Settings,
     /// The living master that has to yield first, and its copy.
     pub yielder: Option<(LinkKey, CopyId)>,
-    /// Another list of Sentinels.
+    /// The new list of Sentinels, if it changes.
     pub seats: Option<BTreeSet<Seat>>,
 }
 
@@ -52,7 +52,7 @@ pub(super) struct Plan {
 pub(super) type Planned = Result<Option<Plan>, String>;
 
 impl Plan {
-    /// `node` is the master, alone.
+    /// A plan in which `node` is the master and the only member.
     fn new(purpose: Purpose, node: &Node<'_>, settings: Settings) -> Plan {
         let copy = node.seen.status.copy;
         Plan {
@@ -71,8 +71,8 @@ fn copies(nodes: &[&Node<'_>]) -> Set {
     nodes.iter().map(|node| node.seen.status.copy).collect()
 }
 
-/// Whether `node` stands in the place of the record's master with data that a person has chosen. A restored node elsewhere was
-/// replaced before the Sentinels saw it, and clients may have written to its successor since.
+/// Whether `node` is at the address of the record's master, with data that a person has chosen. A restored node
+/// elsewhere was replaced before the Sentinels saw it, and clients may have written to its successor since.
 fn is_restored(base: &Record, node: &Node<'_>) -> bool {
     node.seen.status.awaits_restore && base.master.is_at(node.addr)
 }
@@ -92,7 +92,7 @@ fn check_loaded(nodes: &[Node<'_>]) -> Result<(), String> {
 }
 
 impl Core {
-    /// T by our down-after.
+    /// The in-sync timeout T, derived from our down-after.
     pub(super) fn ack_timeout_ms(&self, m: usize) -> Ms {
         (self.masters[m].cfg.down_after_ms / 2).clamp(1, LONGEST_ACK_TIMEOUT_MS)
     }
@@ -184,7 +184,7 @@ impl Core {
         };
         let status = &master.seen.status;
         if master.seen.serves_set() {
-            // The leader that wrote the end did not live to tell it.
+            // The leader that wrote the record ending the set died before it told the master.
             return Ok(Some(Plan::new(Purpose::Reappoint, master, Settings::default())));
         }
         let missed_end =
@@ -207,7 +207,7 @@ impl Core {
             return Err("another Sentinel knows of a later failover".into());
         }
         if status.state == State::Waiting && !status.awaits_restore {
-            // It was started a moment ago, perhaps with less than it had.
+            // The master was started a moment ago, perhaps with less data than it had.
             for (name, replica) in entry.replicas.iter().filter(|(_, replica)| !replica.me.s_down()) {
                 if replica.me.info_at.is_none()
                     || self.links.get(&replica.me.link).is_some_and(|link| link.loading)
@@ -222,7 +222,7 @@ impl Core {
         Ok(Some(Plan::new(Purpose::Start, master, settings)))
     }
 
-    /// The master serves `base`, which therefore is on a majority's disks.
+    /// Plans a change while the master serves `base`, which therefore is on a majority's disks.
     fn plan_amendment(
         &self,
         m: usize,
@@ -243,7 +243,8 @@ impl Core {
         let is_found = |holder: &Holder| {
             holder.addr.is_none() && nodes.iter().any(|node| node.seen.status.copy == holder.copy)
         };
-        // Only a shorter T is a reason, or Sentinels with different settings would take turns for ever.
+        // Only a shorter timeout T justifies a change, or Sentinels with different settings would undo each other for
+        // ever.
         let is_untidy = seats.is_some()
             || base.replicas.iter().any(is_found)
             || self.misnames(m, base, master.key)
@@ -252,7 +253,8 @@ impl Core {
         is_untidy.then_some(Plan { purpose: Purpose::Tidy, seats, ..same })
     }
 
-    /// We do not see the master of `base` serve. Returns the cause for a failover, unless it may only be out of our reach.
+    /// The cause for a failover when we do not see the master of `base` serve; `None` if it may only be out of our
+    /// reach.
     fn why_replace(&self, m: usize, base: &Record, nodes: &[Node<'_>]) -> Option<Cause> {
         if nodes.iter().any(|node| base.master.is_at(node.addr) || node.seen.status.copy == base.master.copy)
         {
@@ -261,7 +263,7 @@ impl Core {
         let entry = &self.masters[m];
         let is_down = match base.master.is_at(&entry.me.addr) {
             true => entry.o_down_since.is_some(),
-            // No Sentinel has named it to its clients, so no quorum watches it.
+            // No Sentinel has named the record's master to its clients, so no quorum watches it.
             false => {
                 entry.coming.is_none()
                     && entry.replicas.values().any(|r| base.master.is_at(&r.me.addr) && r.me.s_down())
@@ -295,15 +297,15 @@ fn plan_handover(base: &Record, master: &Node<'_>, members: &[&Node<'_>], cause:
     let best = eligible.min_by_key(|node| (node.seen.priority, Reverse(node.seen.offset)))?;
     let mut set = copies(members);
     if cause == Cause::Handover {
-        // It may be about to end, and replies would wait for it.
+        // Drop the old master from the set: it may be about to exit, and replies would wait for it.
         set.0.remove(&base.master.copy);
     }
     let yielder = Some((master.key, base.master.copy));
     Some(Plan { set, yielder, ..Plan::new(Purpose::Replace(cause), best, base.settings) })
 }
 
-/// An operator gives up what the nodes in reach lack. A master that still serves stays, and so does the one that we name
-/// (`named`) if a person has restored it.
+/// Plans the change by which an operator gives up the writes that the reachable nodes lack. A master that still serves
+/// stays, and so does the one that we name (`named`) if a person has restored it.
 fn plan_loss(base: Option<&Record>, nodes: &[Node<'_>], named: LinkKey) -> Planned {
     let newest = nodes.iter().map(|node| node.seen.status.epoch).max().unwrap_or(0);
     let is_member =

@@ -15,61 +15,61 @@ use redoubt_insync::{CopyId, LONGEST_ACK_TIMEOUT_MS, MOST_REPLICAS, Set, Setting
 use crate::core::model::Addr;
 use crate::core::timers::Ms;
 
-/// Higher epochs are refused, so that counting on never overflows.
+/// The highest accepted epoch, so that incrementing it never overflows.
 pub(super) const HIGHEST_EPOCH: u64 = 1 << 62;
 
 /// A Sentinel as records name it. One that has lost its file has lost its promises, and the id with them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Seat {
-    /// Its `myid`, which a template may bring back.
+    /// The Sentinel's `myid`, which a configuration template may bring back.
     pub run_id: String,
-    /// Its `insync-id`.
+    /// The Sentinel's `insync-id`.
     pub id: u64,
 }
 
-/// A copy in the set.
+/// A member of the in-sync set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// The copy.
+    /// The id of the member's copy of the data.
     pub copy: CopyId,
-    /// Where the leader saw it. The master always has an address.
+    /// The address at which the leader saw the copy. The master always has one.
     pub addr: Option<(String, u16)>,
 }
 
-/// Who holds every acknowledged write of a master.
+/// The record of a master's in-sync set: the copies that hold every acknowledged write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// The epoch of the leader that made it.
+    /// The epoch of the leader that made the record.
     pub epoch: u64,
     /// The epoch in which the master was last asked to be one.
     pub appointed: u64,
-    /// The config epoch under which clients hear of the master's address.
+    /// The config epoch under which the master's address is announced to clients.
     pub config_epoch: u64,
     /// The nodes' directives.
     pub settings: Settings,
-    /// T.
+    /// The in-sync timeout T: half of down-after, at most a second.
     pub ack_timeout_ms: Ms,
     /// The master.
     pub master: Holder,
     /// The other members.
     pub replicas: Vec<Holder>,
-    /// The Sentinels that count.
+    /// The Sentinels that count for a majority.
     pub seats: BTreeSet<Seat>,
-    /// While that list changes: the list before, which counts as well.
+    /// The previous list of Sentinels while the list changes; it counts as well.
     pub former_seats: BTreeSet<Seat>,
 }
 
-/// What one Sentinel tells another with every request and every answer.
+/// The state that one Sentinel sends another with every in-sync request and answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
     pub(super) seat: Seat,
-    /// It confirms no record of a lower epoch.
+    /// The sender confirms no record of an epoch below this one.
     pub(super) promised: u64,
-    /// The epoch in which it stands or leads, or 0.
+    /// The epoch in which the sender is a candidate or the leader, or 0.
     pub(super) leads: u64,
-    /// The config epoch that it tells its clients.
+    /// The config epoch that the sender reports to its clients.
     pub(super) named: u64,
-    /// The run ids of the other Sentinels that it knows.
+    /// The run ids of the other Sentinels that the sender knows.
     pub(super) knows: Vec<String>,
     pub(super) record: Option<Record>,
 }
@@ -94,7 +94,7 @@ impl Holder {
         self.addr.as_ref().is_some_and(|(host, port)| addr.is(host, *port))
     }
 
-    /// For people: its address, or else its id.
+    /// The member's name in messages: its address, or else its id.
     pub(super) fn name(&self) -> String {
         self.addr.as_ref().map_or(self.copy.to_string(), |(host, port)| Addr::of_ip(host, *port).name(true))
     }
@@ -167,7 +167,7 @@ fn epoch(word: &str) -> Option<u64> {
     word.parse().ok().filter(|epoch| *epoch <= HIGHEST_EPOCH)
 }
 
-/// A host or an id, which has to fit into a line of the log.
+/// Validates a host or an id, which has to fit into a line of the log.
 fn plain(word: &str) -> Option<String> {
     ((1..256).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_graphic()))
         .then(|| word.to_owned())

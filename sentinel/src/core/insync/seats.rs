@@ -2,9 +2,10 @@
 //!
 //! The first record needs every Sentinel that any of them knows. Later ones need a majority of the record's list.
 //!
-//! The list changes in two records, as in Raft's joint consensus. The first has both lists and needs a majority of each. The second
-//! drops the old list, and is made only when the master was told the first. So any change is safe, and the choice is only policy:
-//! a Sentinel in reach gets a seat, that of a dead one if there is one, and a Sentinel that nobody knows any more loses its own.
+//! The list changes in two records, as in Raft's joint consensus. The first has both lists and needs a majority of
+//! each. The second drops the old list, and is made only when the master has received the first. So any change is safe,
+//! and the choice is only policy: a Sentinel in reach gets a seat, that of a dead one if there is one, and a Sentinel
+//! that nobody knows any more loses its own.
 
 use std::collections::BTreeSet;
 
@@ -96,7 +97,7 @@ impl Core {
         Ok(())
     }
 
-    /// The list that `record` should have.
+    /// The list of Sentinels that `record` should have.
     pub(super) fn seats_wanted(&self, m: usize, record: &Record, now: Ms) -> BTreeSet<Seat> {
         let mut seats = self.seats_in_reach(m);
         if seats == record.seats {

@@ -1,4 +1,4 @@
-//! The set for people: events, the fields of SENTINEL INSYNC, and what stands in the way of a change.
+//! The in-sync set for operators: events, the fields of SENTINEL INSYNC, and what blocks a change.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::core::model::Target;
 use crate::core::timers::{Due, Ms};
 use crate::core::{Core, Level};
 
-/// An obstacle that lasts this long goes into the log.
+/// The time after which an obstacle to a change is logged.
 const LASTING_MS: Ms = 1000;
 
 fn cannot_change(why: String) -> String {
@@ -16,7 +16,7 @@ fn cannot_change(why: String) -> String {
 }
 
 impl Record {
-    /// What an operator should know of a set in force.
+    /// A warning for operators about an in-sync set in force, if there is one.
     fn warning(&self) -> Option<&'static str> {
         self.replicas.is_empty().then_some(
             "The master is alone in its in-sync set: no node can take over until a replica has joined",
@@ -25,7 +25,7 @@ impl Record {
 }
 
 impl Core {
-    /// Publishes how the set has changed since the last time. Returns whether the record is another one.
+    /// Publishes how the in-sync set has changed since the last call. Returns whether the record has changed.
     pub(super) fn announce_set(&mut self, m: usize) -> bool {
         let insync = &mut self.masters[m].insync;
         if insync.announced == insync.record {
@@ -149,7 +149,7 @@ impl Core {
         self.masters[m].insync.is_concerned && self.purpose_due(m, now).is_err()
     }
 
-    /// For SENTINEL MASTER.
+    /// The summary of the in-sync set for SENTINEL MASTER.
     pub(in crate::core) fn set_summary(
         &self,
         m: usize,

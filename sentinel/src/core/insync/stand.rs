@@ -18,19 +18,19 @@ use crate::core::{Core, Level};
 const STEP_MS: Ms = 1000;
 /// How long we wait for answers that we can do without.
 const STRAGGLERS_MS: Ms = 50;
-/// For how long an operator's failover is tried.
+/// How long an operator's failover keeps being tried.
 const ORDER_MS: Ms = 5000;
 
 /// A change is due, and we wait for our turn.
 #[derive(Debug)]
 pub(super) struct DueChange {
     purpose: Purpose,
-    /// When the first Sentinel may stand.
+    /// The time at which the first Sentinel may run for election.
     from: Ms,
     failures: u32,
 }
 
-/// The steps, as the module's head lists them.
+/// The steps of a change, as the documentation of the `insync` module lists them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     Look,
@@ -46,7 +46,7 @@ pub(super) enum Phase {
 #[derive(Debug)]
 pub(super) struct Change {
     pub purpose: Purpose,
-    /// 0 before we stand.
+    /// The epoch of our candidacy; 0 before we are a candidate.
     pub epoch: u64,
     pub phase: Phase,
     pub step: Step,
@@ -56,10 +56,10 @@ pub(super) struct Change {
     pub draft: Option<Draft>,
 }
 
-/// The questions of one phase.
+/// The requests and answers of one phase.
 #[derive(Debug, Default)]
 pub(super) struct Step {
-    /// Comes back with each answer.
+    /// The step's number, which comes back with each answer.
     pub number: u64,
     pub since: Ms,
     /// The Sentinels that were asked, and those that have agreed.
@@ -119,7 +119,7 @@ impl Core {
         }
     }
 
-    /// What is due by the last that we have heard, if the Sentinels in reach could do it.
+    /// The change that is due according to the latest reports, if the reachable Sentinels could make it.
     pub(super) fn purpose_due(&self, m: usize, now: Ms) -> Result<Option<Purpose>, String> {
         let plan = self.plan(m, self.masters[m].insync.record.as_ref(), &self.nodes(m, None, now), now)?;
         plan.map(|plan| self.check_voters(m, plan.purpose, &self.seats_in_reach(m)).map(|()| plan.purpose))
@@ -153,7 +153,7 @@ impl Core {
         let (delay, leisure) = (self.turn_delay(m), self.timers.publish_period / 8);
         let master = &mut self.masters[m];
         let Ok(Some(purpose)) = purpose else {
-            // A connection that a failed attempt has cost is no reason to forget the failure.
+            // Keep the failure count for a while: the failed attempt itself may have closed a connection.
             master.insync.due_change.take_if(|waiting| waiting.failures == 0 || now > waiting.from + STEP_MS);
             return false;
         };
@@ -176,14 +176,14 @@ impl Core {
         true
     }
 
-    /// Returns the number of the new step.
+    /// Begins a phase, and returns the number of its step.
     pub(super) fn begin_phase(&mut self, m: usize, phase: Phase, now: Ms) -> u64 {
         let number = self.fresh_id();
         if let Some(change) = &mut self.masters[m].insync.change {
             (change.phase, change.step) = (phase, Step { number, since: now, ..Step::default() });
         }
         if matches!(phase, Phase::Vote | Phase::Write) {
-            // Our own word counts like any other, when it is on disk. The others write meanwhile.
+            // Our own vote or record counts like any other once it is on disk. The other Sentinels write meanwhile.
             let seq = self.save();
             self.defer(seq, Deferred::OwnWord { master: self.master_id(m), step: number });
         }
@@ -217,7 +217,7 @@ impl Core {
         }
         let has_answered = |copy| nodes.iter().any(|node| node.seen.status.copy == copy);
         let wait_ms = match (plan.purpose, base) {
-            // Only the address of a newcomer is missing.
+            // An unanswered survey can only cost us a new member's address, so wait briefly at most.
             (Purpose::Amend | Purpose::Tidy, Some(base)) => {
                 if plan.set.0.iter().all(|copy| base.has(*copy) || has_answered(*copy)) {
                     0
@@ -285,7 +285,7 @@ impl Core {
         Ok(false)
     }
 
-    /// The Sentinel with this seat has agreed in a step, or somebody has refused.
+    /// Counts an answer in a step: agreement by the Sentinel with this seat, or a refusal if there is none.
     pub(super) fn count_answer(&mut self, m: usize, number: u64, seat: Option<Seat>) {
         if let Some(change) =
             self.masters[m].insync.change.as_mut().filter(|change| change.step.number == number)
@@ -303,7 +303,7 @@ impl Core {
         self.evaluate(id, now);
     }
 
-    /// Ends our change, whatever came of it, and frees the voters.
+    /// Ends our change, whatever its outcome, and releases the voters.
     pub(in crate::core) fn end_change(&mut self, m: usize) {
         let Some(change) = self.masters[m].insync.change.take() else { return };
         if let Some((_, old)) = change.draft.and_then(|draft| self.sole_user(draft.plan.yielder?.0)) {
@@ -339,7 +339,8 @@ impl Core {
         }
     }
 
-    /// Notes what has to outlive the small changes that come between two attempts at a failover.
+    /// Records the lessons of a failed attempt, which must outlive the small changes between two attempts at a
+    /// failover.
     fn learn_from_failure(&mut self, m: usize, now: Ms) {
         let insync = &mut self.masters[m].insync;
         let Some(Change { phase, draft: Some(Draft { plan, .. }), .. }) = &insync.change else { return };
@@ -355,16 +356,17 @@ impl Core {
         }
     }
 
-    /// The pause after so many failed attempts while clients wait: 25 ms, doubled up to 3.2 s, and up to half as much at random.
+    /// The pause after `failures` failed attempts while clients wait: 25 ms, doubled up to 3.2 s, plus up to half as
+    /// much at random.
     pub(in crate::core) fn short_pause(&mut self, failures: u32) -> Ms {
         let base = CANDIDACY_STEP_MS << failures.min(7);
         base + self.random(base / 2)
     }
 
-    /// SENTINEL FAILOVER where there is a set.
+    /// SENTINEL FAILOVER for a master with an in-sync set.
     ///
     /// # Errors
-    /// The reply.
+    /// The error reply for the client.
     pub(in crate::core) fn order_failover(&mut self, m: usize, cause: Cause, now: Ms) -> Result<(), String> {
         let master = &self.masters[m];
         if master.insync.is_failing_over() || master.failover.is_some() {
@@ -378,7 +380,7 @@ impl Core {
         })?;
         self.masters[m].insync.order = Some((cause, now + ORDER_MS));
         self.refresh_nodes(m, now);
-        // What a member that has just joined says of itself may still be on its way.
+        // The INFO of a member that has just joined may not have arrived yet.
         let master = &self.masters[m];
         let is_member = |r: &Replica| {
             master

@@ -9,7 +9,7 @@ use redoubt_wire::quoting::split;
 use super::MAX_ATTEMPTS;
 use crate::core::format_directive;
 
-/// Which of a master's scripts.
+/// One of a master's two scripts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScriptKind {
     /// `notification-script`.
@@ -19,7 +19,7 @@ pub enum ScriptKind {
 }
 
 impl ScriptKind {
-    /// The word for it in a line, as the directives begin.
+    /// The kind's name in a stored line, which is how its directive begins.
     fn word(self) -> &'static str {
         match self {
             ScriptKind::Notification => "notification",
@@ -28,27 +28,27 @@ impl ScriptKind {
     }
 }
 
-/// A call of a script, whichever attempt it is.
+/// A call of a script, across all its attempts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScriptCall {
-    /// Which script.
+    /// The script to call.
     pub kind: ScriptKind,
-    /// The master it is about.
+    /// The master that the call is about.
     pub master: String,
     /// The master's config epoch at the event.
     pub epoch: u64,
-    /// Names the event: 32 hexadecimal digits, the same at each attempt and for no other event.
+    /// The event's id: 32 hexadecimal digits, the same at each attempt and for no other event.
     pub event_id: String,
-    /// What it is for, as `SENTINEL_REASON` tells it.
+    /// The reason for the call, as passed in `SENTINEL_REASON`.
     pub reason: String,
     /// The arguments that follow the script's path.
     pub args: Vec<String>,
-    /// How often it was made.
+    /// The number of attempts so far.
     pub attempts: u32,
 }
 
 impl ScriptCall {
-    /// What the script finds in its environment besides ours.
+    /// The variables to add to the script's environment.
     pub(super) fn env(&self) -> Vec<(String, String)> {
         let of = |name: &str, value: String| (name.to_string(), value);
         vec![
@@ -67,7 +67,7 @@ impl ScriptCall {
         format_directive(&words)
     }
 
-    /// The call of a line; none if it is not one.
+    /// Parses a stored line; `None` if it is not a call.
     pub fn parse(line: &str) -> Option<ScriptCall> {
         let words = split(line.as_bytes()).ok()?;
         let words: Vec<String> = words.into_iter().map(String::from_utf8).collect::<Result<_, _>>().ok()?;

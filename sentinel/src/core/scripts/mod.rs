@@ -1,14 +1,14 @@
 //! The queue of scripts: at most 16 run at once, 256 wait, a failed one is run again after a
 //! delay that doubles, and one that runs too long is killed.
 //!
-//! A client-reconfig-script moves what clients connect to. A newer failover of the same master therefore calls off
-//! what older calls still had to do, their retries among them: late, they would undo the newer one. Of those that wait such
-//! calls start first and give way last, since sixteen notifications that hang are no reason to leave clients
-//! without their master.
+//! A client-reconfig-script moves what clients connect to. A newer failover of the same master therefore cancels what
+//! older calls still had to do, their retries among them: late, they would undo the newer one. Among waiting calls,
+//! these start first and are dropped last, since sixteen notifications that hang are no reason to leave clients without
+//! their master.
 //!
-//! What is still to run, or was running when the process ended, outlives a restart (see `Core::write_queue`): a call is made
-//! at least once, and perhaps again with the same event id. A client-reconfig-script that a restart left over waits for two
-//! hello periods, in which word of a newer failover would come and call it off.
+//! What is still to run, or was running when the process ended, outlives a restart (see `Core::write_queue`): a call is
+//! made at least once, and perhaps again with the same event id. A client-reconfig-script that a restart left over
+//! waits for two hello periods, in which news of a newer failover would come and cancel it.
 
 mod call;
 
@@ -22,25 +22,25 @@ use super::{Core, Level, Output};
 const MAX_QUEUE: usize = 256;
 const MAX_RUNNING: usize = 16;
 const MAX_ATTEMPTS: u32 = 10;
-/// When a script that found no process is tried again.
+/// The delay before retrying a script for which no process could be created.
 const NO_PROCESS_PAUSE_MS: Ms = 1000;
-/// What the event says in place of the signal then.
+/// The signal number that the event reports when no process could be created.
 const NO_PROCESS_SIGNAL: i32 = 99;
 /// How long a notification may be in the queue before it is written down: most have run by then.
 const WRITE_DELAY_MS: Ms = 250;
 
-/// A script to run; never reused.
+/// The id of a script job; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JobId(pub u64);
 
 /// How a script ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScriptEnd {
-    /// By itself, with this code.
+    /// The script exited with this code.
     Exited(i32),
-    /// By this signal.
+    /// The script was killed by this signal.
     Signaled(i32),
-    /// The system had no process for it.
+    /// The system could not create a process for the script.
     NotStarted,
 }
 
@@ -50,12 +50,12 @@ pub(super) struct Job {
     path: String,
     pub(super) call: ScriptCall,
     pub(super) pid: u32,
-    /// When it started, if it runs.
+    /// When the script started, if it is running.
     pub(super) running_since: Option<Ms>,
-    /// When it may run.
+    /// The earliest time at which the script may run.
     pub(super) not_before: Ms,
     kill_at: Option<Ms>,
-    /// A newer failover has made it void while it ran: it is not tried again.
+    /// Whether a newer failover cancelled the job while it ran, so that it is not retried.
     called_off: bool,
 }
 
@@ -74,17 +74,17 @@ impl Job {
     }
 }
 
-/// The queue. See the module's head.
+/// The queue of scripts. See the module documentation.
 #[derive(Debug, Default)]
 pub(super) struct Scripts {
     pub(super) jobs: Vec<Job>,
-    /// What the file holds.
+    /// The lines that the queue's file holds.
     written: Vec<String>,
-    /// What is being written into it.
+    /// The lines that are being written to the queue's file.
     writing: Option<Vec<String>>,
-    /// When it is to be written.
+    /// When the queue's file is next to be written.
     write_at: Option<Ms>,
-    /// The last write failed, which was told.
+    /// Whether the last write failed, which has been logged.
     failing: bool,
 }
 
@@ -114,7 +114,7 @@ impl Scripts {
 }
 
 impl Core {
-    /// Puts a script in the queue; one that is not running gives way when it is full.
+    /// Puts a script in the queue. If the queue is full, one that is not running is dropped.
     fn queue_script(
         &mut self,
         m: usize,
@@ -157,7 +157,7 @@ impl Core {
         }
     }
 
-    /// A newer failover of a master: what older calls of its client-reconfig-script have not done is void.
+    /// Cancels the unfinished calls of a master's client-reconfig-script after a newer failover.
     fn call_off_older(&mut self, newer: &ScriptCall) {
         let mut void = Vec::new();
         self.scripts.jobs.retain_mut(|job| {
@@ -179,14 +179,14 @@ impl Core {
     /// Calls the notification-script of a master, if it has one.
     pub(super) fn notify(&mut self, m: usize, event: &str, text: &str) {
         let Some(path) = self.masters[m].cfg.notification_script.clone() else { return };
-        // Events happen while something is taken in, which is when the clock was looked at.
+        // Events arise while an input is handled, so the last clock reading is current.
         let now = self.tilt.last_look;
         let args = vec![event.to_string(), text.to_string()];
         self.queue_script(m, ScriptKind::Notification, path, args, event, now);
     }
 
-    /// Calls the client-reconfig-script of a master, if it has one: master, role, state, from and to. We led
-    /// the failover that `cause` tells of, or observed that of another.
+    /// Calls the client-reconfig-script of a master, if it has one: master, role, state, from and to. `cause` is set if
+    /// we led the failover, and not if we observed another Sentinel's.
     pub(super) fn reconfigure_clients(
         &mut self,
         m: usize,
@@ -211,7 +211,7 @@ impl Core {
         self.queue_script(m, ScriptKind::ClientReconfig, path, args, reason, now);
     }
 
-    /// Takes over what a restart left to be run.
+    /// Queues the script calls that were pending before a restart.
     pub(super) fn take_over_scripts(&mut self, calls: Vec<ScriptCall>, now: Ms) {
         self.scripts.written = calls.iter().map(ScriptCall::line).collect();
         for call in calls {
@@ -299,7 +299,7 @@ impl Core {
         }
     }
 
-    /// A system without a process to spare may have one soon: the script stays.
+    /// Keeps a script queued that could not be started: the system may have a process to spare soon.
     fn script_not_started(&mut self, at: usize, now: Ms) {
         let job = &mut self.scripts.jobs[at];
         job.running_since = None;

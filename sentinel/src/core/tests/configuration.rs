@@ -1,4 +1,4 @@
-//! What may be told of a new configuration and when, and what proves what. Each of these was found broken by the
+//! What may be announced of a new configuration and when, and what proves what. Each of these was found broken by the
 //! simulator.
 
 use redoubt_wire::resp::value::Value;
@@ -18,7 +18,7 @@ fn told(solo: &mut Solo) -> String {
     }
 }
 
-/// What the last hello to the first of the others says of the master: its address and config epoch.
+/// The master's address and config epoch in the last hello to the first peer.
 fn last_hello(solo: &Solo) -> String {
     let text = solo.last_to(&peer(0), "PUBLISH").expect("a hello");
     text.rsplitn(4, ',').take(3).collect::<Vec<_>>().into_iter().rev().collect::<Vec<_>>().join(",")

@@ -9,7 +9,7 @@ fn preferred(more: &str) -> String {
     replica_info(1, 0, 100).replace("priority:100", "priority:1") + more
 }
 
-/// A stage of `nodes` nodes on which node 1 shows that sign.
+/// A test setup of `nodes` nodes in which node 1's INFO shows `sign`.
 fn differing(nodes: usize, sign: &str) -> Solo {
     let mut solo = Solo::new(nodes, 2, &[]);
     solo.infos.insert(node(1), preferred(sign));

@@ -15,7 +15,7 @@ fn bereaved(options: &[&str]) -> Solo {
     solo
 }
 
-/// The same a moment after the others agreed.
+/// Like `bereaved`, a moment after the peers agreed that the master is down.
 fn agreed(options: &[&str]) -> Solo {
     let mut solo = bereaved(options);
     solo.agree(2);
@@ -23,7 +23,7 @@ fn agreed(options: &[&str]) -> Solo {
     solo
 }
 
-/// The same once our candidacy is known to the others, whose answers are out.
+/// Like `agreed`, once our vote requests are sent and not yet answered.
 fn standing(options: &[&str]) -> Solo {
     let mut solo = agreed(options);
     solo.answers.clear();
@@ -68,7 +68,7 @@ fn a_question_is_answered_from_fresh_state() {
     solo.silent.insert(node(0));
     let last_pong = *solo.sent_to(&node(0), "PING").last().unwrap();
     solo.run(900);
-    // The timer is late; the question is not.
+    // The peer's question arrives before our overdue timer fires.
     solo.now = last_pong + 1_000;
     assert_eq!(solo.asked(0, "*").0, 0);
     solo.now = last_pong + 1_001;
@@ -112,7 +112,7 @@ fn after_a_vote_for_one_that_dies_we_wait_a_second_and_up_to_half_a_second_more(
     let mut pauses = Vec::new();
     for extra in 1..20 {
         let mut solo = agreed(&[]);
-        // The generator goes on with what the Sentinel does; another history gives another pause.
+        // Each extra question advances the random generator, and so gives another pause.
         (0..extra).for_each(|n| drop(solo.asked(1 + n, &peer_id(0))));
         let voted_at = solo.now;
         solo.kill(&peer(0));
@@ -214,7 +214,7 @@ fn a_newer_epoch_elsewhere_does_not_end_an_election() {
 
 #[test]
 fn a_denial_with_a_newer_epoch_is_adopted_and_asked_again() {
-    // Both have voted in epoch 9 for one that is gone.
+    // Both peers have voted in epoch 9 for a Sentinel that is gone.
     let mut solo = standing(&[]);
     for n in 0..2 {
         solo.answers.insert(peer(n), (1, peer_id(4), 9));
@@ -320,7 +320,7 @@ fn elections_of_several_masters_that_start_together_share_one_epoch() {
     assert!(solo.lines.contains(&"sentinel current-epoch 1".to_string()));
 }
 
-/// Those that come after us may know already that the first one is gone, and would stand when we do.
+/// The Sentinels after us may know already that the first one is gone, and would run for election when we do.
 #[test]
 fn our_turn_comes_when_those_before_us_are_found_to_be_gone() {
     let mut solo = agreed(&[]);
@@ -341,7 +341,7 @@ fn a_master_that_comes_back_ends_the_election_and_flapping_is_damped() {
         solo.up.insert(node(0));
         solo.run_to("-odown");
         assert_eq!(solo.count("-failover-abort-not-elected"), round + 1);
-        // It answers for less than down-after and is gone again.
+        // The master answers for less than down-after and is gone again.
         solo.run(300);
         solo.kill(&node(0));
         solo.run_to("+odown");
@@ -351,7 +351,7 @@ fn a_master_that_comes_back_ends_the_election_and_flapping_is_damped() {
         let least = 1_000 << n;
         assert!((least..=least * 3 / 2 + 25).contains(delay), "{delays:?}");
     }
-    // Served for longer than down-after, it begins anew.
+    // Once the master has served for longer than down-after, the pause starts over.
     solo.up.insert(node(0));
     solo.run_to("-odown");
     solo.run(2_000);

@@ -7,7 +7,7 @@ use super::safety::{confirmations, done};
 use super::solo::{OWN_ID, REDOUBT_NODE, Solo, master_info, node, peer, peer_id, replica_info};
 
 const WATCH: &str = "PUBLISH __sentinel__:watch";
-/// What a redoubt-node adds to its INFO when a replica has told it that it forgot.
+/// The lines that a redoubt-node adds to its INFO when a replica has told it that it forgot writes.
 const TOLD: &str = "master_rejoin_guard:waiting\r\nmaster_forgot:1\r\n";
 
 /// INFO of a replica of history `a` that has lost its link.
@@ -44,7 +44,7 @@ fn after_restart() -> Solo {
     solo
 }
 
-/// Lets the Sentinel stand and win, and returns the nodes that it promotes.
+/// Lets the Sentinel run for election and win, and returns the nodes that it promotes.
 fn promoted(solo: &mut Solo) -> Vec<usize> {
     solo.run_to("+try-failover");
     solo.elect(2, solo.core.failover_epoch("m").unwrap());
@@ -181,7 +181,7 @@ fn a_hold_that_outlasts_a_confirmation_counts_only_if_it_goes_on() {
     (1..3).for_each(|n| solo.kill(&node(n)));
     solo.infos.insert(node(0), restarted(TOLD));
     solo.run(200);
-    // A person confirms the master, and the replica has not heard of that yet.
+    // A person confirms the master, and the replica does not know that yet.
     solo.infos.insert(node(0), restarted(""));
     solo.run(200);
     solo.infos.insert(node(2), holding(2, 900));

@@ -12,7 +12,7 @@ use crate::core::{ClientId, Core, Input, JobId, Level, Output, ScriptCall, Scrip
 
 const START_MS: Ms = 1_000_000;
 
-/// The Sentinel, and what it asked for and nobody has taken yet.
+/// A Sentinel under test, with the outputs that the test has not taken yet.
 pub(super) struct Lone {
     pub(super) core: Core,
     pub(super) now: Ms,
@@ -30,7 +30,7 @@ pub(super) struct Lone {
     pub(super) queue_fails: bool,
     /// Scripts to kill.
     pub(super) kills: Vec<JobId>,
-    /// What was logged as a warning and is no event.
+    /// The logged warnings that are not events.
     pub(super) warnings: Vec<String>,
     /// Events, as `name text`.
     pub(super) events: Vec<String>,
@@ -38,12 +38,12 @@ pub(super) struct Lone {
 }
 
 impl Lone {
-    /// Starts it from these `sentinel` directives; `known` are the addresses of names.
+    /// Starts a Sentinel from these `sentinel` directives; `known` are the addresses of names.
     pub(super) fn new(directives: &[&str], known: &[(&str, &str)]) -> Lone {
         Lone::again(directives, known, &[])
     }
 
-    /// The same, with scripts that an earlier run left.
+    /// Like `new`, with script calls that an earlier run left.
     pub(super) fn again(directives: &[&str], known: &[(&str, &str)], left_over: &[String]) -> Lone {
         let words = |line: &&str| line.split(' ').map(str::to_string).collect();
         let directives: Vec<((), Vec<String>)> = directives.iter().map(|line| ((), words(line))).collect();

@@ -16,7 +16,7 @@ fn answer(w: &mut Lone, ip: Option<&str>) {
     w.tell(Input::Resolved { host, ip: ip.map(str::to_string) });
 }
 
-/// The command connection stands, and then breaks.
+/// Establishes the command connection, and then breaks it.
 fn connect_and_lose(w: &mut Lone) {
     let (conn, _) = w.connects.pop().expect("an attempt");
     w.tell(Input::Connected { conn, local_ip: Some("10.0.0.9".into()) });
@@ -89,7 +89,7 @@ fn a_replica_that_its_master_names_by_host_is_entered_when_the_name_is_known() {
     let mut w = watch(&[("db.example", "10.0.0.1")]);
     w.lookups.clear();
     for _ in 0..3 {
-        // A master tells of its replicas more often than a slow name service answers.
+        // A master lists its replicas more often than a slow name service answers.
         w.core.discover_replica(0, "db-1.example", 6379, w.now);
         w.drain();
     }

@@ -13,7 +13,7 @@ fn aborted() -> Value {
     Value::Error(b"EXECABORT Transaction discarded because of previous errors.".to_vec())
 }
 
-/// The others stand by the configuration that we have, so that a stray is demoted at once.
+/// The peers confirm our configuration, so that a stray is demoted at once.
 fn confirmed(solo: &mut Solo) {
     for n in 0..2 {
         solo.epochs.insert(peer(n), (0, 0));
@@ -235,7 +235,7 @@ fn whatever_is_refused_nothing_is_asked_for_without_a_pause() {
             }
             let (sent, told) = (solo.sent.len(), solo.warnings.len());
             solo.run(12_000);
-            // Five processes answer 20 PINGs a second each, and what else there is.
+            // Five processes answer 20 PINGs a second each, plus the other probes.
             let (sent, told) = (solo.sent.len() - sent, solo.warnings.len() - told);
             assert!(sent < 2_500 && told < 40, "{command}: {text}: {sent} commands, {told} warnings");
         }

@@ -25,7 +25,7 @@ fn every_instance_is_pinged_at_a_twentieth_of_down_after_within_bounds() {
 
 #[test]
 fn an_instance_whose_answers_are_late_is_pinged_no_less() {
-    // One that answers each PING only after the next one went out would else be seen at long intervals.
+    // Otherwise an instance that answers each PING only after the next one went out would be seen at long intervals.
     let mut solo = Solo::new(1, 0, &[]);
     solo.silent.insert(node(0));
     let since = solo.now;

@@ -67,7 +67,7 @@ fn offsets_are_read_again_when_the_election_is_won() {
     solo.answers.clear();
     solo.agree(2);
     solo.run_to("+try-failover");
-    // What was known at the time of the failure no longer holds.
+    // The offsets known at the time of the failure are out of date.
     solo.infos.insert(node(1), replica_info(1, 0, 300));
     solo.infos.insert(node(2), replica_info(2, 0, 301));
     solo.elect(2, 1);
@@ -168,7 +168,7 @@ fn a_slot_of_parallel_syncs_is_freed_the_moment_a_link_is_up() {
     solo.infos.insert(node(2), down);
     let at = solo.run_to("+slave-reconf-inprog");
     assert!(solo.sent_to(&node(3), "SLAVEOF 10.0.0.1").is_empty(), "one at a time");
-    // It synchronises for a while, and is asked often.
+    // The replica synchronises for a while, and is polled often.
     solo.run(400);
     let polls: Vec<Ms> = solo.sent_to(&node(2), "INFO").into_iter().filter(|t| *t > at).collect();
     assert!(polls.windows(2).all(|w| w[1] - w[0] <= 40), "{polls:?}");
@@ -204,7 +204,7 @@ fn an_observer_tells_clients_and_the_others_in_the_moment_it_learns() {
 
 #[test]
 fn a_leader_overtaken_by_a_newer_configuration_sends_its_clients_there() {
-    // It has announced node 1; then word comes that the old master was agreed on in a later epoch.
+    // The Sentinel has announced node 1, and then learns that the old master was agreed on in a later epoch.
     let mut solo = about_to_lead(3, &[]);
     solo.run_to("+elected-leader");
     promoted(&mut solo, 1);
@@ -217,7 +217,7 @@ fn a_leader_overtaken_by_a_newer_configuration_sends_its_clients_there() {
 
 #[test]
 fn after_a_switch_connecting_is_immediate_and_silence_counts_from_the_switch() {
-    // In the original the limiter of reconnections and the clock survived the switch, and a second failover followed.
+    // In redis-sentinel the reconnect limiter and the clock survived the switch, and a second failover followed.
     let mut solo = Solo::new(2, 2, &[]);
     solo.hung.insert(node(1));
     solo.reset(&node(1));

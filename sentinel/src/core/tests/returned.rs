@@ -5,7 +5,7 @@ use redoubt_wire::resp::value::Value;
 use super::safety::{confirmations, done};
 use super::solo::{Solo, master_info, node, replica_info};
 
-/// What a node adds to its INFO: the history that it holds, and the one before with the offset where they part.
+/// The INFO lines for a node's history, and for the one before with the offset where they part.
 pub(super) fn history(replid: char, before: Option<(char, u64)>) -> String {
     let (before, next) = before.map_or(('0', -1), |(id, end)| (id, end as i64 + 1));
     let [replid, before] = [replid, before].map(|id| id.to_string().repeat(40));
@@ -51,7 +51,7 @@ fn a_returned_master_is_replaced_if_a_replica_holds_more_of_its_history() {
 
 #[test]
 fn a_returned_master_is_replaced_if_it_lost_all_that_its_replicas_hold() {
-    // It has no snapshot; or one from before two promotions, whose history nobody knows by name any more.
+    // The master has no snapshot, or one from before two promotions, whose history id nobody knows any more.
     is_replaced_by_node_1(returned(0, &history('b', None), &[]));
     is_replaced_by_node_1(returned(500, &history('b', Some(('c', 500))), &[]));
 }
@@ -71,7 +71,7 @@ fn a_returned_master_that_another_confirmed_meanwhile_is_left_alone() {
     let mut solo = returned(500, &history('b', Some(('a', 500))), &[]);
     solo.answers.clear();
     solo.run_to("+try-failover");
-    // It takes writes now.
+    // The master takes writes now.
     solo.infos.insert(node(0), master_info(0, 600) + &history('b', Some(('a', 500))));
     solo.elect(2, 1);
     solo.run(30_000);
@@ -84,9 +84,9 @@ fn a_returned_master_is_confirmed_if_no_replica_holds_more_or_what_it_holds_has_
     // A replica that cannot continue with the master first gets the time to say that it holds back.
     for (offset, history_now, replicas, wait) in [
         (900, history('b', Some(('a', 900))), history('a', None), 0),
-        // Another history, be its offset higher.
+        // The replicas have another history, even though their offset is higher.
         (500, history('b', Some(('d', 500))), history('e', None), 3_000),
-        // They parted before the master's snapshot.
+        // The histories parted before the master's snapshot.
         (500, history('b', Some(('d', 500))), history('e', Some(('d', 400))), 3_000),
     ] {
         let mut solo = Solo::new(2, 2, &[]);

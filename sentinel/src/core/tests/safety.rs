@@ -70,7 +70,7 @@ fn word_of_another_configuration_or_a_later_election_is_no_consent() {
         solo.run(1_000);
         assert!(!demoted(&solo), "epoch {epoch}, config epoch {config_epoch}");
     }
-    // It is a master because it was elected again: then it is ours.
+    // A node that is a master because it was elected again is accepted as ours.
     let mut solo = stray(2);
     solo.hello(0, 4, 0, 4);
     solo.run(20_000);
@@ -86,7 +86,7 @@ fn what_a_node_hands_on_is_no_consent_nor_what_was_said_before() {
     assert!(!demoted(&solo), "a node that hung hands on what is long past");
 }
 
-/// One that was cut off hears what was sent to it before the election, and sees the node that was promoted in it.
+/// A Sentinel that was cut off receives hellos sent before the election, and sees the node that was promoted in it.
 #[test]
 fn a_hello_that_was_long_on_its_way_is_no_consent() {
     let mut solo = stray(2);
@@ -163,7 +163,7 @@ fn a_guarded_master_is_confirmed_when_a_majority_stands_by_it() {
     let text = format!("PUBLISH __sentinel__:confirm {},0,m,{OWN_ID}", run_id(0));
     assert_eq!(solo.last_to(&node(0), "PUBLISH __sentinel__:confirm"), Some(text));
     assert_eq!(solo.last_to(&node(0), "INFO"), Some("INFO replication".into()));
-    // It is repeated once a second until the node says that it heard it.
+    // The confirmation is repeated once a second until the node shows that it received it.
     solo.hello(1, 0, 0, 0);
     solo.run(2_500);
     let times = confirmations(&solo);
@@ -293,7 +293,7 @@ fn a_coordinated_promotion_without_proof_returns_to_the_old_master_and_nobody_is
     solo.answer_all();
     solo.run(100);
     assert_eq!(solo.count("+switch-master"), 0);
-    // It is a stray like any other.
+    // The promoted replica is now a stray like any other.
     solo.run(15_000);
     assert!(!solo.sent_to(&node(1), "SLAVEOF 10.0.0.0 6379").is_empty());
 }
@@ -342,7 +342,7 @@ fn a_pause_ends_with_the_failover_that_asked_for_it() {
 /// Probes once a second, so that hours pass quickly.
 const SLOW: &[&str] = &["down-after-milliseconds m 60000"];
 
-/// The list of SENTINELS or REPLICAS has that many entries.
+/// The number of entries in SENTINEL SENTINELS or REPLICAS.
 fn listed(solo: &mut Solo, what: &str) -> usize {
     match solo.ask(&["SENTINEL", what, "m"]) {
         Some(Value::Array(items)) => items.len(),
@@ -360,7 +360,7 @@ fn a_sentinel_that_is_gone_for_an_hour_is_forgotten_if_the_others_are_in_reach()
     assert_eq!((listed(&mut solo, "SENTINELS"), solo.count("-sentinel")), (2, 1));
     let line = format!("sentinel known-sentinel m {} 26379 {}", peer(2), peer_id(2));
     assert!(solo.lines.contains(&line), "the file still knows it, for whom it counted with");
-    // It is known again when it is heard of.
+    // A forgotten Sentinel is known again with its next hello.
     solo.hello(2, 0, 0, 0);
     assert_eq!(listed(&mut solo, "SENTINELS"), 3);
 }
@@ -376,7 +376,8 @@ fn the_lesser_part_of_a_partition_forgets_nobody() {
 
 #[test]
 fn no_more_are_forgotten_than_leave_any_two_elections_a_sentinel_in_common() {
-    // Of five with quorum 2, four elect with three and five with three: two are not enough to drop.
+    // With five Sentinels and quorum 2, an election needs three votes among four or five: one may be forgotten, but not
+    // two.
     let mut solo = Solo::new(1, 4, SLOW);
     solo.kill(&peer(3));
     solo.run(HOUR + 2_000);
@@ -384,7 +385,7 @@ fn no_more_are_forgotten_than_leave_any_two_elections_a_sentinel_in_common() {
     solo.kill(&peer(2));
     solo.run(3 * HOUR);
     assert_eq!(listed(&mut solo, "SENTINELS"), 3, "three elect with two, which five need not hear of");
-    // With a quorum of three they do.
+    // With a quorum of three, the second can be forgotten too.
     assert_eq!(solo.ask(&["SENTINEL", "SET", "m", "quorum", "3"]), Some(ok()));
     solo.run(2_000);
     assert_eq!(listed(&mut solo, "SENTINELS"), 2);
@@ -400,7 +401,7 @@ fn a_replica_that_is_gone_for_an_hour_is_forgotten() {
     solo.run(5_000);
     assert_eq!((listed(&mut solo, "REPLICAS"), solo.count("-slave")), (1, 1));
     assert!(!solo.lines.iter().any(|l| l.ends_with("known-replica m 10.0.0.2 6379")));
-    // It comes back: its master names it.
+    // The replica comes back: its master lists it.
     solo.up.insert(node(2));
     let named = "slave0:ip=10.0.0.2,port=6379,state=online,offset=1,lag=0\r\n";
     solo.infos.insert(node(0), master_info(0, 100) + named);
@@ -448,7 +449,7 @@ fn what_redis_s_sentinel_promotes_for_an_operator_is_not_demoted() {
     solo.epochs.insert(peer(0), (0, 0));
     solo.run(20_000);
     solo.infos.insert(node(1), master_info(1, 100));
-    // With its role a node ends its clients' connections, so that we look at it at once.
+    // A node closes its clients' connections when its role changes, so we check it at once.
     solo.reset(&node(1));
     solo.run(2_000);
     assert!(solo.sent_to(&node(1), "SLAVEOF").is_empty());

@@ -5,7 +5,7 @@ use redoubt_wire::resp::value::Value;
 use super::lone::Lone;
 use crate::core::ScriptEnd;
 
-/// A Sentinel with a notification script, which has been told of +monitor.
+/// A Sentinel with a notification script, which has been called for +monitor.
 fn notified() -> Lone {
     let never_down = "down-after-milliseconds m 1000000000";
     let mut lone =
@@ -17,7 +17,7 @@ fn notified() -> Lone {
     lone
 }
 
-/// Has an event call the script.
+/// Triggers an event that calls the script.
 fn call(lone: &mut Lone, quorum: usize) {
     lone.ask(&format!("SENTINEL SET m quorum {quorum}"));
 }
@@ -136,7 +136,7 @@ const RECONFIG: [&str; 3] = [
     "client-reconfig-script m /bin/reconfig",
 ];
 
-/// Word of a failover that another Sentinel led.
+/// Delivers the news of a failover that another Sentinel led.
 fn hear_of_failover(lone: &mut Lone, epoch: u64, node: usize) {
     let id = "2".repeat(40);
     lone.ask(&format!("PUBLISH __sentinel__:hello 10.0.1.1,0,{id},{epoch},m,10.0.0.{node},0,{epoch}"));
@@ -177,7 +177,7 @@ fn a_newer_failover_calls_off_what_older_calls_have_not_done() {
     let mut lone = Lone::new(&[&RECONFIG[..], &["notification-script m /bin/notify"]].concat(), &[]);
     lone.run_script(ScriptEnd::Exited(0));
     hear_of_failover(&mut lone, 5, 2);
-    // One of epoch 5 waits to be tried again, that of epoch 6 runs when 7 comes.
+    // The call of epoch 5 waits for a retry, and that of epoch 6 is running, when epoch 7 comes.
     while !lone.scripts.is_empty() {
         lone.run_script(ScriptEnd::Exited(1));
     }

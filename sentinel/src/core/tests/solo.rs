@@ -1,9 +1,9 @@
 //! One Sentinel alone on the stage: the test plays nodes and other Sentinels, message by message.
 //!
-//! Nodes live at `10.0.0.n:6379`, the first a master, other Sentinels at `10.0.1.n:26379`. Nothing takes time but
-//! what the test lets pass. Who is in `up` accepts connections, who is in `silent` accepts them and answers
-//! nothing. Other Sentinels see the master up unless the test says otherwise, and EXEC is answered only
-//! as the test lays it down; what has no answer stays open, and what follows it on that connection too.
+//! Nodes live at `10.0.0.n:6379`, the first a master, other Sentinels at `10.0.1.n:26379`. Nothing takes time but what
+//! the test lets pass. Hosts in `up` accept connections; hosts in `silent` accept them and answer nothing. Other
+//! Sentinels see the master up unless the test says otherwise, and EXEC is answered only as the test lays it down; a
+//! command without an answer stays pending, and so do later ones on that connection.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -36,19 +36,19 @@ pub(super) fn peer(n: usize) -> String {
 pub(super) struct Solo {
     pub(super) core: Core,
     pub(super) now: Ms,
-    /// Who accepts connections; the others refuse them.
+    /// The hosts that accept connections; the others refuse them.
     pub(super) up: BTreeSet<String>,
-    /// Whose attempts to connect hang.
+    /// The hosts to which connection attempts hang.
     pub(super) hung: BTreeSet<String>,
-    /// Who answers nothing any more.
+    /// The hosts that no longer answer.
     pub(super) silent: BTreeSet<String>,
-    /// What a node tells.
+    /// Each node's INFO.
     pub(super) infos: BTreeMap<String, String>,
-    /// What a Sentinel answers to a question about the master: down, leader, epoch.
+    /// Each peer's answer to IS-MASTER-DOWN-BY-ADDR: down, leader, epoch.
     pub(super) answers: BTreeMap<String, (i64, String, u64)>,
-    /// What a Sentinel answers to SENTINEL EPOCHS: its epoch and its config epoch. Others do not know the question.
+    /// Each peer's answer to SENTINEL EPOCHS: its epoch and its config epoch. Peers not listed do not know the command.
     pub(super) epochs: BTreeMap<String, (i64, i64)>,
-    /// What EXEC is answered with, where it is answered.
+    /// Each node's reply to EXEC; nodes not listed do not answer it.
     pub(super) execs: BTreeMap<String, Value>,
     /// Answers to other commands, by their first two words.
     pub(super) replies: BTreeMap<String, Value>,
@@ -57,7 +57,7 @@ pub(super) struct Solo {
     /// Everything that was sent: when, to whom, what.
     pub(super) sent: Vec<(Ms, String, String)>,
     pub(super) events: Vec<(Ms, String, String)>,
-    /// What was logged as a warning, events as well.
+    /// The logged warnings, including events.
     pub(super) warnings: Vec<String>,
     pub(super) connects: Vec<(Ms, String)>,
     pub(super) lookups: Vec<(Ms, String)>,
@@ -143,7 +143,7 @@ impl Solo {
         }
     }
 
-    /// Lets time pass until an event is published once more, 20 s at most; says when that was.
+    /// Lets time pass until an event is published once more, 20 s at most. Returns the time of the event.
     pub(super) fn run_to(&mut self, event: &str) -> Ms {
         let (before, start) = (self.count(event), self.now);
         while self.count(event) == before {
@@ -154,7 +154,7 @@ impl Solo {
         self.now
     }
 
-    /// Hands something in and lets all of it happen that needs no time.
+    /// Passes in an input, and runs everything that follows without time passing.
     pub(super) fn input(&mut self, input: Input) {
         self.core.handle(self.now, input);
         self.drain();
@@ -247,7 +247,7 @@ impl Solo {
         self.reset(ip);
     }
 
-    /// Answers what is open and has an answer now, in order.
+    /// Answers, in order, the pending commands that now have an answer.
     pub(super) fn answer_all(&mut self) {
         let all: Vec<ConnId> = self.open.keys().copied().collect();
         all.into_iter().for_each(|conn| self.answer(conn));
@@ -321,8 +321,8 @@ impl Solo {
         }
     }
 
-    /// A peer's hello, sent to us directly: its current epoch, the master's address and its config epoch. If asked, it
-    /// says so too.
+    /// Delivers a peer's direct hello: its current epoch, the master's address and its config epoch. The peer answers
+    /// SENTINEL EPOCHS accordingly.
     pub(super) fn hello(&mut self, n: usize, epoch: u64, master: usize, config_epoch: u64) {
         self.epochs.insert(peer(n), (epoch as i64, config_epoch as i64));
         self.late_hello(n, epoch, master, config_epoch);
@@ -347,7 +347,7 @@ impl Solo {
         self.input(Input::Reply { conn, value });
     }
 
-    /// A client's or peer's command; its reply if it has come.
+    /// Sends a client's or peer's command. Returns its reply if that has come.
     pub(super) fn ask(&mut self, words: &[&str]) -> Option<Value> {
         self.next += 1;
         let client = ClientId(self.next);
@@ -384,7 +384,7 @@ impl Solo {
         self.answer_all();
     }
 
-    /// Lets a node answer every PING as one that loads its dataset, or no longer.
+    /// Sets whether a node answers every PING with LOADING.
     pub(super) fn load(&mut self, n: usize, loads: bool) {
         let key = format!("{} PING", node(n));
         let _ = if loads { self.replies.insert(key, loading()) } else { self.replies.remove(&key) };
@@ -399,12 +399,12 @@ impl Solo {
         self.events.iter().filter(|(_, name, _)| name == event).count()
     }
 
-    /// The times at which a command that begins so was sent to `ip`.
+    /// The times at which a command that begins with `start` was sent to `ip`.
     pub(super) fn sent_to(&self, ip: &str, start: &str) -> Vec<Ms> {
         self.sent.iter().filter(|(_, to, text)| to == ip && text.starts_with(start)).map(|s| s.0).collect()
     }
 
-    /// The text of the last command to `ip` that begins so.
+    /// The text of the last command to `ip` that begins with `start`.
     pub(super) fn last_to(&self, ip: &str, start: &str) -> Option<String> {
         self.sent.iter().rev().find(|(_, to, text)| to == ip && text.starts_with(start)).map(|s| s.2.clone())
     }

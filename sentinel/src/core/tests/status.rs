@@ -1,4 +1,4 @@
-//! The line that tells an operator what the Sentinel is about.
+//! The Sentinel's status line for operators.
 
 use super::solo::{Solo, node};
 

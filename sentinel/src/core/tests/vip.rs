@@ -1,4 +1,4 @@
-//! Virtual IPs: nobody is entered under one.
+//! Virtual IPs: no instance is registered under one.
 
 use redoubt_wire::resp::value::Value;
 
@@ -89,7 +89,7 @@ fn who_was_entered_under_it_before_it_was_known_is_forgotten() {
     assert_eq!((solo.count("-slave"), solo.count("-sentinel")), (1, 1));
     assert!(!solo.lines.iter().any(|l| l.contains("known") && l.contains(&node(2))), "{:?}", solo.lines);
 
-    // What the file of an earlier run names.
+    // An instance that an earlier run's file lists under a virtual IP is not registered either.
     let mut solo = Solo::new(3, 1, &["vip m 10.0.0.2"]);
     assert_eq!(solo.field("num-slaves").unwrap(), "1");
 }

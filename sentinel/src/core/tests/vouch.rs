@@ -5,7 +5,8 @@ use redoubt_wire::resp::value::Value;
 use super::solo::{Solo, master_info, node, peer_id};
 use crate::core::timers::Ms;
 
-/// What it says about node `n`: the epoch, and the figure or the reason.
+/// The Sentinel's answer about node `n`: the epoch, and the time since it vouched for another or the reason for
+/// refusing.
 fn vouch(solo: &mut Solo, n: usize) -> (u64, Result<Ms, String>) {
     vouch_for(solo, &node(n))
 }
@@ -83,7 +84,7 @@ fn a_leader_vouches_for_nobody_between_its_order_and_the_proof() {
     let spoke_at = solo.now;
     solo.execs.insert(node(1), Value::Array(vec![Value::Simple("OK".into())]));
     solo.infos.insert(node(1), master_info(1, 100));
-    // The proof is there, and the disk takes its time.
+    // The promotion is proven, but the disk write is slow.
     solo.disk_works = false;
     solo.answer_all();
     solo.run(100);
@@ -140,7 +141,7 @@ fn a_name_that_is_watched_anew_remembers_nothing() {
     solo.ask(&["SENTINEL", "REMOVE", "m"]);
     solo.ask(&["SENTINEL", "MONITOR", "m", &node(1), "6379", "2"]);
     assert_eq!(vouch(&mut solo, 1).1, Ok(0));
-    // RESET keeps address and memory.
+    // RESET keeps the master's address and the memory of vouches.
     solo.run(500);
     solo.ask(&["SENTINEL", "RESET", "*"]);
     assert_eq!(vouch(&mut solo, 1).1, Ok(499));

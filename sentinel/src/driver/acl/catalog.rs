@@ -1,4 +1,4 @@
-//! The commands of a Sentinel as rules speak of them.
+//! The commands of a Sentinel as ACL rules refer to them.
 
 use std::sync::LazyLock;
 
@@ -6,7 +6,7 @@ use redoubt_wire::acl::Catalog;
 
 use super::super::command_table;
 
-/// The Sentinel's commands, as rules speak of them.
+/// The Sentinel's commands, as ACL rules refer to them.
 pub(super) static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
     let named: Vec<_> = command_table::all().map(|spec| (spec.full_name(), spec.categories())).collect();
     Catalog::new(named.iter().map(|(name, categories)| (name.as_ref(), *categories)), &[])

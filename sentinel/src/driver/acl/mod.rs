@@ -41,12 +41,12 @@ pub(crate) struct Acl {
     log_limit: usize,
 }
 
-/// What a thread that may block has done for ACL LOAD or SAVE.
+/// The result of ACL LOAD or SAVE from a blocking thread.
 #[derive(Debug)]
 pub(crate) enum FileDone {
-    /// The text of the ACL file was read for this client, or why not.
+    /// The text of the ACL file that was read for this client, or the error.
     Read(ClientId, Result<Vec<u8>, String>),
-    /// All users were written for this client, or why not.
+    /// The outcome of writing all users for this client.
     Saved(ClientId, Result<(), String>),
 }
 
@@ -54,13 +54,13 @@ impl Acl {
     /// The users that a Sentinel starts with.
     ///
     /// # Errors
-    /// The line or the file that can't be taken over, and why; or that there are both.
+    /// The line or the file that is invalid, and why; or that both `user` lines and a file are given.
     pub(crate) fn at_start(settings: &Settings, requirepass: Option<&str>) -> Result<Acl, String> {
         let requirepass = requirepass.map(str::as_bytes);
         let mut lines = settings.lines.clone();
         if requirepass.is_some() || settings.file.is_some() {
-            // Every rewritten file has that line. Who sets a password or names a file of users beside it later means
-            // that.
+            // Every rewritten file has the default user's line. A password or ACL file that was added later takes
+            // precedence over it.
             lines.retain(|line| line.args.join(&b' ') != USUAL_DEFAULT_USER.as_bytes());
         }
         let origin = Origin {
@@ -80,7 +80,7 @@ impl Acl {
         })
     }
 
-    /// The user that a new client is.
+    /// The user that a new client is logged in as.
     pub(super) fn default_user(&self) -> &Arc<User> {
         self.users.default_user()
     }
@@ -105,7 +105,7 @@ impl Acl {
             .collect()
     }
 
-    /// The lines of INFO.
+    /// The ACL lines of INFO.
     pub(super) fn info(&self) -> String {
         let Denials { auth, commands, keys, channels } = self.log.denials();
         format!(
@@ -114,7 +114,7 @@ impl Acl {
         )
     }
 
-    /// Holds a call against the rules of the client's user; what they deny is logged.
+    /// Checks a call against the rules of the client's user, and logs a denial.
     ///
     /// # Errors
     /// The error that the client gets.
@@ -299,7 +299,7 @@ impl Driver {
     }
 }
 
-/// Whether what the client listens to is all allowed by its user.
+/// Whether the client's user allows all of its subscriptions.
 fn may_go_on_listening(client: &Client) -> bool {
     client.channels.iter().all(|channel| client.user.may_listen(channel, false))
         && client.patterns.iter().all(|pattern| client.user.may_listen(pattern, true))

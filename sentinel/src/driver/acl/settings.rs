@@ -8,7 +8,7 @@ use redoubt_wire::directives::Directive;
 /// is written with `sanitize-payload`, even where it comes to the same.
 pub(in crate::driver) const USUAL_DEFAULT_USER: &str = "default on nopass ~* &* +@all";
 
-/// What the configuration says about users.
+/// The configuration's settings about users.
 #[derive(Debug)]
 pub struct Settings {
     /// `aclfile`: the file with all users, if that is where they are.
@@ -28,10 +28,10 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Takes one of these directives; whether it is one.
+    /// Applies a directive about users. Returns whether it is one.
     ///
     /// # Errors
-    /// What is wrong with its arguments.
+    /// A description of what is wrong with the directive's arguments.
     pub(in crate::driver) fn apply(&mut self, directive: &Directive) -> Result<bool, String> {
         let args: Vec<&[u8]> = directive.args.iter().map(Vec::as_slice).collect();
         match (directive.name.as_str(), args.as_slice()) {

@@ -20,14 +20,14 @@ use super::acl;
 use super::command_table::Renames;
 use crate::core::config::{Config, yes_no};
 
-/// How much may wait for a client before its connection is ended (`client-output-buffer-limit`).
+/// The limits of a client's output buffer, beyond which it is closed (`client-output-buffer-limit`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OutputLimit {
-    /// At once beyond so many bytes; 0: no limit.
+    /// The size in bytes beyond which the client is closed at once; 0: no limit.
     pub hard_bytes: usize,
-    /// Beyond so many bytes for longer than `soft_s`; 0: no limit.
+    /// The size in bytes that may not be exceeded for longer than `soft_s`; 0: no limit.
     pub soft_bytes: usize,
-    /// In seconds.
+    /// How long the soft limit may be exceeded, in seconds.
     pub soft_s: u64,
 }
 
@@ -50,7 +50,7 @@ pub struct Settings {
     pub protected_mode: bool,
     /// Path of the Unix socket to listen on.
     pub unixsocket: Option<PathBuf>,
-    /// Its mode; 0 leaves it to the umask.
+    /// The Unix socket's mode; 0 leaves it to the umask.
     pub unixsocketperm: u32,
     /// Log file; standard output if none.
     pub logfile: Option<PathBuf>,
@@ -64,7 +64,7 @@ pub struct Settings {
     pub pidfile: Option<PathBuf>,
     /// Run in the background.
     pub daemonize: bool,
-    /// Who watches the process.
+    /// The service manager that supervises the process.
     pub supervised: Supervision,
     /// Connections that may wait to be accepted.
     pub backlog: u32,
@@ -72,19 +72,19 @@ pub struct Settings {
     pub keepalive_s: u64,
     /// Seconds after which a client that asks nothing is dropped; 0: never.
     pub timeout_s: u64,
-    /// Connections accepted at a time.
+    /// The maximum number of connected clients.
     pub maxclients: usize,
-    /// The most bytes of a client that may wait to become a request.
+    /// The maximum size of a client's input buffer, in bytes.
     pub query_limit: usize,
-    /// What may wait for clients that read no events.
+    /// The output buffer limit of clients that do not subscribe.
     pub normal_limit: OutputLimit,
-    /// What may wait for subscribers.
+    /// The output buffer limit of subscribers.
     pub pubsub_limit: OutputLimit,
-    /// Who may log in, and what they may do.
+    /// The ACL users and their rights.
     pub acl: acl::Settings,
     /// Commands under other names.
     pub(super) renames: Renames,
-    /// Directives that were passed over.
+    /// The directives that were accepted but have no effect.
     pub without_effect: Vec<String>,
     /// Values that may not be what they look like.
     pub suspicions: Vec<String>,
@@ -145,7 +145,7 @@ const OWN: [&str; 21] = [
     "unixsocket",
     "unixsocketperm",
 ];
-/// Those that are read elsewhere.
+/// The directives that have an effect and are read elsewhere.
 const OTHERS: [&str; 9] = [
     "acl-pubsub-default",
     "aclfile",
@@ -158,12 +158,12 @@ const OTHERS: [&str; 9] = [
     "user",
 ];
 
-/// The error of a directive that there is not.
+/// The error for an unknown directive.
 fn unknown(name: &str) -> String {
     let why = "Bad directive or wrong number of arguments";
     let known = OWN.iter().chain(&OTHERS).chain(WITHOUT_EFFECT).copied();
     match meant(name, known) {
-        // It is the name itself where only a colon is too much, and the error says so.
+        // If the name only has an extra colon, the error already says so and needs no suggestion.
         Some(known) if !name.starts_with(known) => format!("{why}\nDid you mean '{known}'?"),
         _ => why.into(),
     }
@@ -187,7 +187,7 @@ impl Settings {
             let args: Vec<String> =
                 directive.args.iter().map(|a| String::from_utf8_lossy(a).into_owned()).collect();
             if directive.name == "sentinel" {
-                // A bare one asks a server for Sentinel mode, which this is.
+                // A bare `sentinel` asks a server for Sentinel mode, which this program is always in.
                 if !args.is_empty() {
                     sentinel.push((at, args));
                 }
@@ -225,7 +225,7 @@ impl Settings {
                 self.bind_source = Some(ip.parse().map_err(|_| format!("'{ip}' is not an IP address"))?);
             }
             ("protected-mode", &[v]) => self.protected_mode = flag(v)?,
-            // The program has changed to it before it came here.
+            // The program has already changed to this directory.
             ("dir", &[_]) => {}
             ("logfile", &[path]) => self.logfile = (!path.is_empty()).then(|| path.into()),
             ("loglevel", &[level]) => {
@@ -276,7 +276,7 @@ impl Settings {
 impl Settings {
     /// Groups of class, hard limit, soft limit and seconds.
     fn output_limits(&mut self, words: &[&str]) -> Result<(), String> {
-        // All of them may stand in one word, as on a command line.
+        // All groups may be in one argument, as on a command line.
         let words: Vec<&str> = words.iter().flat_map(|word| word.split_whitespace()).collect();
         if !words.len().is_multiple_of(4) {
             return Err("Wrong number of arguments in buffer limit configuration.".into());
@@ -292,7 +292,7 @@ impl Settings {
             match group[0].to_ascii_lowercase().as_str() {
                 "normal" => self.normal_limit = limit,
                 "pubsub" => self.pubsub_limit = limit,
-                // A Sentinel has none of those.
+                // A Sentinel has no replica clients.
                 "replica" | "slave" => {}
                 _ => return Err("Invalid client class specified in buffer limit configuration.".into()),
             }
@@ -302,7 +302,7 @@ impl Settings {
 }
 
 impl Syslog {
-    /// Whether the directive was one of these.
+    /// Applies a `syslog-…` directive. Returns whether it was one.
     fn apply(&mut self, name: &str, args: &[&str]) -> Result<bool, String> {
         match (name, args) {
             ("syslog-enabled", &[v]) => self.enabled = flag(v)?,

@@ -13,7 +13,8 @@ use super::Settings;
 use crate::core::StateLine;
 use crate::driver::acl::USUAL_DEFAULT_USER;
 
-/// The lines for the configuration file that was named `file`. What one of its included files says is left to that one.
+/// The usual lines for the configuration file named `file`. Directives in one of its included files are left to that
+/// file.
 pub(crate) fn usual_lines(settings: &Settings, directives: &[Directive], file: &Path) -> Vec<StateLine> {
     let included = |key: &str| {
         let says_it = |d: &Directive| match key.strip_prefix("user ") {
@@ -27,7 +28,8 @@ pub(crate) fn usual_lines(settings: &Settings, directives: &[Directive], file: &
         ("port", format!("port {}", settings.port)),
         ("protected-mode", format!("protected-mode {}", if settings.protected_mode { "yes" } else { "no" })),
     ];
-    // A relative one leads on from the folder that the file names, and would at the next start lead further.
+    // A relative `--dir` is resolved from the file's `dir`, so writing the result would move it further at the next
+    // start.
     let leads_on =
         |d: &Directive| d.name == "dir" && is_typed(d) && d.args.iter().any(|path| !path.starts_with(b"/"));
     if let Some(folder) = env::current_dir().ok().filter(|_| !directives.iter().any(leads_on)) {
@@ -42,7 +44,7 @@ pub(crate) fn usual_lines(settings: &Settings, directives: &[Directive], file: &
     lines.map(|(key, text)| StateLine { key: key.into(), text, only_if_present: false }).collect()
 }
 
-/// Whether a directive stands in no file, but was given with this start of the program.
+/// Whether a directive comes from no file, but was given with this start of the program.
 fn is_typed(directive: &Directive) -> bool {
     ["<command line>", "<stdin>"].iter().any(|source| *directive.origin.file == *Path::new(source))
 }

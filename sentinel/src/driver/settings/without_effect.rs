@@ -3,7 +3,7 @@
 //! redis-sentinel takes them in its file, as every server does, and nothing follows from them there
 //! either. They are named in the log at the start, so that nobody believes otherwise.
 
-/// Their names, in alphabetical order.
+/// The names of the directives without effect, in alphabetical order.
 pub(super) const WITHOUT_EFFECT: &[&str] = &[
     "active-defrag-cycle-max",
     "active-defrag-cycle-min",

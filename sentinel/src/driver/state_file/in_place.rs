@@ -14,7 +14,7 @@ const ROOM: i64 = 8192;
 /// Writes `text` over the file's in one call; on disk when this returns. Nothing has changed if there is no room.
 ///
 /// # Errors
-/// Whatever keeps the file from being written or flushed.
+/// Any error in writing or flushing the file.
 pub(super) fn write(path: &Path, text: &[u8]) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
     let old_len = file.metadata()?.len() as usize;
@@ -28,7 +28,7 @@ pub(super) fn write(path: &Path, text: &[u8]) -> io::Result<()> {
     padded.resize(text.len().max(old_len), b'\n');
     file.write_all_at(&padded, 0)?;
     file.set_len(text.len() as u64)?;
-    // Without it, a longer text has to find room then.
+    // If this reservation fails, a longer text has to find room when it is written.
     let _ = fallocate(&file, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, text.len() as i64 + ROOM);
     file.sync_all()
 }

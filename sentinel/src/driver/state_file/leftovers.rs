@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Removes temporary files of ours that nobody writes to; how many there were. Other programs rewrite their files in
+/// Removes our temporary files that nobody writes to, and returns their number. Other programs rewrite their files in
 /// the same folder, perhaps at this moment.
 pub(crate) fn clear_leftovers(folder: &Path) -> usize {
     let Ok(entries) = fs::read_dir(folder) else { return 0 };

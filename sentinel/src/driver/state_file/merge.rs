@@ -38,7 +38,7 @@ pub(super) fn rewritten(
     rewrite::rewritten(path, old, &wanted, &key_of)
 }
 
-/// Whether the line is a directive of this name.
+/// Whether the line is the directive `directive`.
 fn names(line: &[u8], directive: &str) -> bool {
     let first = line.trim_ascii_start().split(u8::is_ascii_whitespace).next();
     first.is_some_and(|word| word.eq_ignore_ascii_case(directive.as_bytes()))

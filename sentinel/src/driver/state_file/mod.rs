@@ -28,21 +28,21 @@ use crate::core::StateLine;
 #[derive(Clone, Debug)]
 pub(crate) struct StateFile {
     path: PathBuf,
-    /// What redis-sentinel adds to a file that does not say it.
+    /// The lines that redis-sentinel adds to a file that lacks them.
     usual: Arc<Vec<StateLine>>,
     writing: Arc<Mutex<()>>,
 }
 
-/// How the state came into the file.
+/// The way in which the state was written to the file.
 #[derive(Debug)]
 pub(crate) enum Saved {
-    /// As always: there is the old text or the new one whatever happens.
+    /// The file was replaced atomically, as usual: whatever happens, it has the old text or the new one.
     Whole,
-    /// The same, but in the room kept for a full disk.
+    /// The file was replaced atomically, using the room reserved for a full disk.
     FromReserve,
-    /// Over the old text, since this kept another file from taking its place, with a copy beside it meanwhile.
+    /// The file was overwritten in place, with a temporary copy beside it, since this error prevented replacing it.
     InPlace(io::Error),
-    /// The same without a copy, since this kept other files out of the folder.
+    /// The file was overwritten in place without a copy, since this error prevented creating files in the folder.
     Alone(io::Error),
 }
 
@@ -52,7 +52,7 @@ impl StateFile {
         StateFile { path, usual: Arc::new(usual), writing: Arc::default() }
     }
 
-    /// Where it is.
+    /// The file's path.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
@@ -60,7 +60,7 @@ impl StateFile {
     /// Merges `lines` into the file, on disk when this returns.
     ///
     /// # Errors
-    /// Whatever keeps the file from being read, understood, written, flushed or renamed.
+    /// Any error in reading, parsing, writing, flushing or renaming the file.
     pub(crate) fn save(&self, lines: &[StateLine]) -> io::Result<Saved> {
         let _turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let old = fs::read(&self.path)?;
@@ -68,14 +68,14 @@ impl StateFile {
         let new = rewritten(&self.path, &old, lines, &self.usual).map_err(invalid)?;
         let saved = put(&self.path, &new)?;
         if !reserve::is_whole(&self.path) {
-            // The text is safe. Whether there is room for the next one is looked at again and again.
+            // The text is saved, so a failure here is ignored. The room for the next one is checked periodically.
             drop(reserve::keep(&self.path));
         }
         Ok(saved)
     }
 
-    /// Writes beside the file, to find out whether the next state could be saved; whether the disk is full but for
-    /// the room kept on it.
+    /// Writes beside the file, to find out whether the next state could be saved. Returns whether the disk is full
+    /// except for the reserve.
     ///
     /// # Errors
     /// Why the state could not be saved.
@@ -98,7 +98,8 @@ fn put(path: &Path, text: &[u8]) -> io::Result<Saved> {
         Err(error) if keeps_others_out(&error) => in_place::write(path, text).map(|()| Saved::Alone(error)),
         Err(error) if reserve::says_full(&error) => {
             if reserve::replace(path, text).is_err() {
-                // Some file systems need new room to write over what is there, and some files stay under their name.
+                // Some file systems need new room even to overwrite, and some files cannot be renamed, so free the
+                // reserve instead.
                 reserve::give_up(path);
                 replace(path, text)?;
             }
@@ -124,7 +125,7 @@ fn sibling(path: &Path, purpose: &str) -> PathBuf {
     folder(path).join(parts.collect::<OsString>())
 }
 
-/// Why the state could not be merged into the file as it is, if so.
+/// Checks that the state can be merged into the file as it is.
 ///
 /// # Errors
 /// The file cannot be read, or is YAML of a form that is not rewritten.
@@ -147,7 +148,7 @@ mod tests {
 
     use super::*;
 
-    /// A word of those that are most likely to be taken for something else, or any other.
+    /// Generates a word: one that is likely to be misparsed, or any other.
     fn word() -> impl Strategy<Value = String> {
         let odd = "[-#:'\"{}\\[\\],&*!|>%@`~?= \\\\\\n\\t0-9a-zü]{1,12}";
         prop_oneof![odd.prop_map(String::from), any::<String>().prop_filter("not empty", |w| !w.is_empty())]

@@ -14,7 +14,7 @@ use nix::sys::statvfs::statvfs;
 use super::{folder, sibling};
 
 const HEAD: &str = "# Room that redoubt-sentinel keeps for its configuration, in case the disk is full. It may be removed.\n";
-/// Disks give room in blocks of this size, mostly.
+/// The usual block size of a disk.
 const BLOCK: u64 = 4096;
 
 /// Whether an error says that there is no room, rather than that something is broken.
@@ -24,12 +24,12 @@ pub(super) fn says_full(error: &io::Error) -> bool {
 
 /// Whether the disk has less room than a rewrite takes.
 pub(super) fn is_disk_full(path: &Path) -> bool {
-    // Without an answer, the next write tells.
+    // If the check fails, the next write will show.
     statvfs(folder(path)).is_ok_and(|disk| disk.blocks_available() * disk.fragment_size() < 2 * BLOCK)
 }
 
-/// Takes room for twice the text of the file at `path`, and writes into what is there: an error says that the
-/// next text may find none.
+/// Reserves room for twice the text of the file at `path`, and writes into the reserve. An error means that the next
+/// text may find no room.
 ///
 /// # Errors
 /// The disk is full and the room is less than the text needs, or the disk takes no writes.
@@ -45,7 +45,7 @@ pub(super) fn keep(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Whether the room is there, as far as its size tells: a vote does not wait for more than that.
+/// Whether the reserve is complete, judged by its size alone: a vote does not wait for a fuller check.
 pub(super) fn is_whole(path: &Path) -> bool {
     let len = |path: &Path| fs::metadata(path).map_or(0, |file| file.len());
     len(&reserve(path)) >= wanted(len(path))
@@ -72,7 +72,7 @@ fn fill(mut file: &File, len: u64) -> io::Result<()> {
 /// Replaces the text of the file at `path` without asking the disk for room; on disk when this returns.
 ///
 /// # Errors
-/// There is not enough room in reserve, or whatever keeps the files from being written or renamed.
+/// The reserve is too small, or writing or renaming the files failed.
 pub(super) fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
     let (reserve, former) = (reserve(path), sibling(path, "former"));
     let file = OpenOptions::new().write(true).open(&reserve)?;
@@ -98,7 +98,7 @@ pub(super) fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
 
 /// Gives the room back to the disk.
 pub(super) fn give_up(path: &Path) {
-    // It may not be there, or not be ours: what needs the room finds out.
+    // The reserve may be missing or not ours. The write that needs the room will report that.
     drop(fs::remove_file(reserve(path)));
 }
 

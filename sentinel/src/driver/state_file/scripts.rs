@@ -16,7 +16,7 @@ use crate::core::ScriptCall;
 
 const HEAD: &str = "# Scripts that redoubt-sentinel still has to run, one a line. It writes this file, and removes it when there are none.\n";
 
-/// The file. Clones write into the same one, in the order of their numbers.
+/// The file of pending script calls. Clones write to the same file, in the order of their write numbers.
 #[derive(Clone, Debug)]
 pub(crate) struct ScriptsFile {
     path: PathBuf,
@@ -24,17 +24,17 @@ pub(crate) struct ScriptsFile {
 }
 
 impl ScriptsFile {
-    /// The one beside this configuration.
+    /// The scripts file beside this configuration.
     pub(crate) fn beside(config: &Path) -> Self {
         let mut path = OsString::from(config);
         path.push(".scripts");
         ScriptsFile { path: path.into(), written: Arc::default() }
     }
 
-    /// What it holds, and what of it is no call of a script.
+    /// Reads the file. Returns the script calls, and the lines that are not calls.
     ///
     /// # Errors
-    /// It is there and cannot be read.
+    /// The file exists and cannot be read.
     pub(crate) fn load(&self) -> io::Result<(Vec<ScriptCall>, Vec<String>)> {
         let text = match replace::recover(&self.path).and_then(|_| fs::read(&self.path)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Default::default()),
@@ -51,11 +51,11 @@ impl ScriptsFile {
         Ok((calls, damaged))
     }
 
-    /// Puts these calls into it, on disk when this returns; none: removes it. A write with a lower number than
-    /// one that is done has come too late and does nothing.
+    /// Writes these calls to the file, on disk when this returns; with none, removes the file. A write with a lower
+    /// number than a completed one has come too late and does nothing.
     ///
     /// # Errors
-    /// Whatever keeps it from being written, flushed, renamed or removed.
+    /// Any error in writing, flushing, renaming or removing the file.
     pub(crate) fn save(&self, number: u64, lines: &[String]) -> io::Result<()> {
         let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
         if number < *written {

@@ -8,10 +8,10 @@ use redoubt_wire::resp::value::Value;
 
 use crate::core::types::{Answer, Hint, NodeRole};
 
-/// The longest text of a peer that is passed on.
+/// The maximum length of a peer's text that is passed on.
 const LONGEST_TEXT: usize = 200;
 
-/// The reply to ROLE.
+/// Parses the reply to ROLE.
 pub(crate) fn role(reply: &Value) -> NodeRole {
     if let Some(text) = reply.error_text() {
         return NodeRole::Unknown(printable(text));
@@ -32,7 +32,7 @@ pub(crate) fn set_state(reply: &Value) -> Option<State> {
     Some(Status::parse(&String::from_utf8_lossy(reply.as_bytes()?))?.state)
 }
 
-/// The role of a node that said `state` just before its reply to ROLE.
+/// The role of a node that reported `state` just before its reply to ROLE.
 pub(crate) fn role_in_set(reply: &Value, state: Option<State>) -> NodeRole {
     match (role(reply), state) {
         (NodeRole::Master, Some(State::Waiting | State::Following)) => NodeRole::Waiting,
@@ -41,19 +41,19 @@ pub(crate) fn role_in_set(reply: &Value, state: Option<State>) -> NodeRole {
     }
 }
 
-/// What came of SENTINEL VOUCH.
+/// The outcome of SENTINEL VOUCH.
 #[derive(Debug, PartialEq)]
 pub(in crate::agent) enum Vouch {
-    /// An answer.
+    /// The Sentinel's answer.
     Answer(Answer),
-    /// It does not know the subcommand.
+    /// The Sentinel does not know the subcommand.
     Classic,
 }
 
-/// The reply to SENTINEL VOUCH.
+/// Parses the reply to SENTINEL VOUCH.
 ///
-/// Only the error for an unknown subcommand makes a classic Sentinel: a redoubt-sentinel that were asked with the
-/// classic commands would not remember for whom it spoke.
+/// Only the error for an unknown subcommand marks a Sentinel as classic: a redoubt-sentinel that was asked with the
+/// classic commands would not remember whom it named.
 pub(in crate::agent) fn vouch(reply: &Value) -> Vouch {
     if let Some(text) = reply.error_text() {
         let lower = text.to_ascii_lowercase();
@@ -79,7 +79,7 @@ fn vouch_answer(reply: &Value) -> Option<Answer> {
     }
 }
 
-/// The reply to SENTINEL GET-MASTER-ADDR-BY-NAME.
+/// Parses the reply to SENTINEL GET-MASTER-ADDR-BY-NAME.
 pub(crate) fn address(reply: &Value) -> Result<SocketAddr, String> {
     match reply {
         Value::Error(text) => return Err(printable(text)),
@@ -121,7 +121,7 @@ pub(crate) fn epoch(reply: &Value) -> Result<u64, String> {
 pub(crate) const CHANNELS: [&str; 6] =
     ["+odown", "-odown", "+try-failover", "+promoted-slave", "+switch-master", "+reset-master"];
 
-/// A message of a subscription: the master's name and what it means.
+/// Parses a message of a subscription into the master's name and a hint.
 pub(in crate::agent) fn event(message: &Value) -> Option<(String, Hint)> {
     let [kind, channel, text] = message.as_slice()? else { return None };
     if kind.as_bytes()? != b"message" {

@@ -18,12 +18,12 @@ pub(super) const LIMITS: Limits = Limits {
     value_bytes: 256 << 10,
 };
 
-/// Why there is no connection.
+/// The reason why a connection could not be opened.
 #[derive(Debug)]
 pub(super) enum OpenError {
     /// Nobody listens.
     Refused,
-    /// Anything else; the text says what.
+    /// Any other failure, described by the text.
     Other(String),
 }
 
@@ -67,7 +67,8 @@ impl Connection {
         reply.error_text().map_or(Ok(()), |text| Err(format!("AUTH: {}", String::from_utf8_lossy(text))))
     }
 
-    /// Sends commands in one write. They are short: where the socket does not take them, the peer has not read for long.
+    /// Sends commands in one write. They are short, so if the socket does not take them, the peer has not read for
+    /// long.
     pub(super) async fn send(&mut self, commands: &[&[&str]]) -> Result<(), String> {
         let mut bytes = Vec::new();
         commands.iter().for_each(|command| encode_command(&mut bytes, command));

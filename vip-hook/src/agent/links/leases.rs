@@ -1,4 +1,4 @@
-//! Which leases the agents of a deployment count with, so that somebody can compare them.
+//! Which leases the agents of a deployment use, so that they can be compared.
 //!
 //! Each agent waits for the others' leases by its own figure, so all must have the same. An agent writes its figures into
 //! the name of its connection to each Sentinel. Every Sentinel shows these names in CLIENT LIST, also one that does not
@@ -20,8 +20,8 @@ pub(in crate::agent) fn connection_name<'a>(masters: impl Iterator<Item = (&'a s
     format!("{PROGRAM}{}", leases.join(","))
 }
 
-/// The leases in milliseconds with which the agents of other hosts count for a master, by a Sentinel's CLIENT LIST.
-/// Newer connections come later there, and the last one of a host counts.
+/// The leases in milliseconds that the agents of other hosts use for a master, from a Sentinel's CLIENT LIST. Newer
+/// connections come later there, and the last one of a host counts.
 pub(crate) fn by_host(client_list: &str, master: &str) -> BTreeMap<IpAddr, u64> {
     let of_client = |line: &str| {
         let field = |name: &str| line.split(' ').find_map(|field| field.strip_prefix(name));

@@ -1,6 +1,6 @@
 //! Connections to the local node and to the Sentinels.
 //!
-//! Each has a task of its own, which takes questions from a queue and sends what it hears to the agent's loop. A
+//! Each has a task of its own, which takes questions from a queue and sends what it receives to the agent's loop. A
 //! question is answered within its bound whatever happens to the connection; an answer that comes later is dropped.
 //! What a peer can make us hold is bounded: one reply at a time by [`connection::LIMITS`], events by the length of the
 //! loop's queue, behind which the peer has to wait, and unanswered questions by [`pipeline::LONGEST`].
@@ -22,7 +22,8 @@ use tokio::time::Instant;
 const CONNECT_LIMIT: Duration = Duration::from_millis(300);
 /// The pause after the first failed attempt to connect; it doubles with each.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
-/// The longest pause: after it, and one attempt, a Sentinel that came back must count within a second.
+/// The longest pause between attempts to connect: with one attempt added, a Sentinel that came back must count within a
+/// second.
 const LONGEST_PAUSE: Duration = Duration::from_millis(400);
 
 /// The pauses between attempts to connect.
@@ -44,7 +45,7 @@ impl BackOff {
     }
 }
 
-/// Waits for a moment, or for ever where there is none.
+/// Waits until `at`, or for ever if it is `None`.
 async fn sleep_until(at: Option<Instant>) {
     match at {
         Some(at) => tokio::time::sleep_until(at).await,

@@ -18,9 +18,10 @@ use crate::agent::{Event, Events, MasterId};
 use crate::config::{Endpoint, Login};
 use crate::core::types::{Hint, Input, NodeRole, QUESTION_LIMIT};
 
-/// A node that hangs is not asked over new connections all the time: each would wait in its queue.
+/// The timeout after which a silent connection to the node is given up. It is long, since each new connection to a hung
+/// node would wait in its queue.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// An attempt to connect has bounds of its own, but for the name service.
+/// The timeout while connecting. An attempt has timeouts of its own, except for the name lookup.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The link to a node; it ends when this is dropped.
@@ -45,7 +46,7 @@ impl NodeLink {
     /// Asks for the role; the answer comes as an event.
     pub(in crate::agent) fn ask(&self, round: u64) {
         let until = Instant::now() + QUESTION_LIMIT;
-        // The task ends only after this is dropped.
+        // Sending cannot fail: the task ends only after this link is dropped.
         drop(self.questions.send(Question { round, until }));
     }
 }
@@ -53,11 +54,12 @@ impl NodeLink {
 /// How a connection ended.
 struct Ended {
     why: String,
-    /// Whether it ever answered: a node that takes connections only to close them is not asked without a pause.
+    /// Whether the connection ever gave an answer. A node that accepts connections only to close them is not retried
+    /// without a pause.
     was_of_use: bool,
 }
 
-/// The question on one connection: ROLE, and before it INFO for as long as that tells of in-sync sets.
+/// The queries on one connection: ROLE, preceded by INFO for as long as that reports in-sync sets.
 #[derive(Default)]
 struct Talk {
     skips_info: bool,
@@ -73,7 +75,7 @@ impl Talk {
         connection.send(&[answers::ABOUT_SET, &["ROLE"]][from..]).await
     }
 
-    /// Takes in a reply if it is INFO's.
+    /// Consumes a reply if it is INFO's, and returns whether it was.
     fn took_info(&mut self, reply: &Value) -> bool {
         let is_info = self.is_info.pop_front() == Some(true);
         if is_info {
@@ -104,7 +106,7 @@ impl Task {
                         self.answer(question, NodeRole::Unknown(ended.why.clone())).await;
                     }
                     if ended.was_of_use {
-                        // Whether it still listens must be known now, not at the next turn.
+                        // Ask for a round at once, to find out whether the node still listens.
                         self.tell(Input::Hint(Hint::Other)).await;
                     } else if !self.wait_for_question(&mut waiting).await {
                         return;
@@ -126,7 +128,7 @@ impl Task {
         }
     }
 
-    /// The next attempt is made for the next question; false if there will be none.
+    /// Waits for the next question, which triggers the next attempt to connect. Returns false if none will come.
     async fn wait_for_question(&mut self, waiting: &mut Pipeline<u64>) -> bool {
         let question = self.queue.recv().await;
         question.map(|question| waiting.push(question.round, Some(question.until))).is_some()
@@ -150,13 +152,13 @@ impl Task {
         }
     }
 
-    /// Asks what is to be asked until the connection ends; why, or `None` when nobody asks any more.
+    /// Sends the questions until the connection ends. Returns the reason, or `None` when the link was dropped.
     async fn serve(&mut self, mut connection: Connection, waiting: &mut Pipeline<u64>) -> Option<Ended> {
         let mut asked = Pipeline::new(TIMEOUT);
         let mut was_of_use = false;
         let mut talk = Talk::default();
         while let Some((round, until)) = waiting.pop() {
-            // One whose time was over while the connection was made has had its answer.
+            // A question that timed out while the connection was being made has already been answered.
             if until.is_some() {
                 asked.push(round, until);
                 if let Err(why) = talk.ask(&mut connection).await {
@@ -217,7 +219,7 @@ impl Task {
     }
 
     async fn tell(&self, input: Input) {
-        // Nobody hears it only when the agent ends.
+        // Sending fails only when the agent is ending.
         drop(self.events.send(Event::Input { master: self.master, input }).await);
     }
 }

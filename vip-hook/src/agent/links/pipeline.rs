@@ -1,20 +1,20 @@
 //! What was asked over a connection and not yet answered, in order.
 //!
-//! A reply belongs to the oldest entry, also when that was given up: it stays in its place until its reply comes.
+//! A reply belongs to the oldest entry, also when that was given up: it keeps its position until its reply comes.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// More questions than this are not asked over a connection that answers none.
+/// The maximum number of unanswered questions on one connection.
 pub(super) const LONGEST: usize = 256;
 
 #[derive(Debug)]
 struct Entry<T> {
     what: T,
     since: Instant,
-    /// Until when its answer is waited for; `None`: nobody waits any more.
+    /// The deadline for the question's answer; `None` if nobody waits for it any more.
     until: Option<Instant>,
 }
 
@@ -22,7 +22,7 @@ struct Entry<T> {
 #[derive(Debug)]
 pub(super) struct Pipeline<T> {
     entries: VecDeque<Entry<T>>,
-    /// After how long without an answer the connection is given up.
+    /// The time without an answer after which the connection is given up.
     timeout: Duration,
 }
 
@@ -44,7 +44,7 @@ impl<T> Pipeline<T> {
         self.entries.is_empty()
     }
 
-    /// The question that a reply belongs to, and until when somebody waits for it.
+    /// Takes the question that a reply belongs to, with its deadline.
     pub(super) fn pop(&mut self) -> Option<(T, Option<Instant>)> {
         self.entries.pop_front().map(|entry| (entry.what, entry.until))
     }
@@ -54,13 +54,13 @@ impl<T> Pipeline<T> {
         self.entries.front_mut().map(|entry| &mut entry.what)
     }
 
-    /// When there is something to do without a reply.
+    /// The time of the next timeout.
     pub(super) fn due(&self) -> Option<Instant> {
         let oldest = self.entries.front().map(|entry| entry.since + self.timeout);
         self.entries.iter().filter_map(|entry| entry.until).chain(oldest).min()
     }
 
-    /// The questions for which nobody waits from now on, since their time is over.
+    /// The questions whose deadline has just passed; nobody waits for them from now on.
     pub(super) fn overdue(&mut self) -> impl Iterator<Item = &T> {
         let now = Instant::now();
         let over = move |entry: &&mut Entry<T>| entry.until.is_some_and(|until| until <= now);
@@ -75,7 +75,7 @@ impl<T> Pipeline<T> {
         self.entries.front().is_some_and(|entry| entry.since + self.timeout <= Instant::now())
     }
 
-    /// The questions for which somebody waits; none is under way any more.
+    /// Clears the pipeline, and returns the questions that are still awaited.
     pub(super) fn give_up(&mut self) -> impl Iterator<Item = T> + '_ {
         self.entries.drain(..).filter(|entry| entry.until.is_some()).map(|entry| entry.what)
     }

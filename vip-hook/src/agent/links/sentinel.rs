@@ -21,23 +21,24 @@ use crate::agent::{Event, Events, LinkId, MasterId};
 use crate::config::{Endpoint, Login};
 use crate::core::types::{Answer, Input, QUESTION_LIMIT};
 
-/// A connection that was silent for so long may have been cut, and its next packet be due in a minute.
+/// The timeout for a silent connection: it may have been cut, with its next retransmission a minute away.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a question is about, and for whom.
+/// A question to a Sentinel: its subject, and whom it is for.
 #[derive(Clone, Debug)]
 pub(in crate::agent) struct Question {
     pub(in crate::agent) master: MasterId,
     /// The Sentinel's index among those of the master.
     pub(in crate::agent) sentinel: usize,
     pub(in crate::agent) round: u64,
-    /// The master's.
+    /// The master's name.
     pub(in crate::agent) name: Arc<str>,
-    /// The node that it is to vouch for, if it is a redoubt-sentinel; `None`: only whom it names.
+    /// The node that a redoubt-sentinel is asked to vouch for. With `None`, the Sentinel is only asked which master it
+    /// names.
     pub(in crate::agent) vouch_for: Option<(IpAddr, u16)>,
 }
 
-/// Whose release is told.
+/// The master and the node that a release is about.
 #[derive(Clone, Debug)]
 pub(in crate::agent) struct Subject {
     pub(in crate::agent) name: Arc<str>,
@@ -51,12 +52,12 @@ enum Request {
     Name(String),
 }
 
-/// What a person may know of a link.
+/// The state of a link, for `status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::agent) struct LinkState {
-    /// Why there is no connection; `None` while there is one.
+    /// The reason why there is no connection; `None` while there is one.
     pub(in crate::agent) down: Option<String>,
-    /// Whether it is a classic Sentinel, once that is known.
+    /// Whether the Sentinel is a classic one, once that is known.
     pub(in crate::agent) classic: Option<bool>,
 }
 
@@ -90,12 +91,12 @@ impl SentinelLink {
         SentinelLink { requests, state, task: tokio::spawn(task.run()), subscription }
     }
 
-    /// Asks; the answer comes as an event.
+    /// Sends a question; the answer comes as an event.
     pub(in crate::agent) fn ask(&self, question: Question) {
         drop(self.requests.send(Request::Ask(question, Instant::now() + QUESTION_LIMIT)));
     }
 
-    /// Tells that this host holds no more, if there is a connection to a redoubt-sentinel.
+    /// Reports that this host no longer holds the addresses, if there is a connection to a redoubt-sentinel.
     pub(in crate::agent) fn tell_released(&self, subject: Subject) {
         drop(self.requests.send(Request::Release(subject)));
     }
@@ -109,7 +110,7 @@ impl SentinelLink {
         lock(&self.state).clone()
     }
 
-    /// Ends the link when all that was to be sent has been, and answered if that comes soon.
+    /// Closes the link once all queued requests are sent, and answered if that happens soon.
     pub(in crate::agent) async fn close(self) {
         drop(self.requests);
         self.subscription.abort();
@@ -119,20 +120,20 @@ impl SentinelLink {
     }
 }
 
-/// Nothing panics while it is held, and what it holds is whole at any time.
+/// Locks the state, ignoring poisoning: nothing panics under the lock, and the state is always consistent.
 fn lock(state: &Mutex<LinkState>) -> MutexGuard<'_, LinkState> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What was asked over the connection.
+/// A request that was sent over the connection.
 enum Asked {
     Vouch(Question),
-    /// Of a classic Sentinel, or where it is not to remember, first the address …
+    /// The query for the master's address, sent to a classic Sentinel or where the Sentinel must not remember it.
     Address,
-    /// … and then the epoch.
+    /// The query for the master's epoch, which follows that for its address.
     Epoch(Question, Result<SocketAddr, String>),
     Release,
-    /// Nothing depends on the reply: a user who may not name its connection stays without a name.
+    /// The request that names the connection. Its reply is ignored: a user without the right stays unnamed.
     Name,
 }
 
@@ -182,7 +183,8 @@ impl Task {
         }
     }
 
-    /// Answers that there is no connection, until the next attempt may begin; false if nobody asks any more.
+    /// Answers every question with "no connection" until the next attempt may begin. Returns false if the link was
+    /// dropped.
     async fn pause(&mut self, until: Instant, why: &str) -> bool {
         loop {
             tokio::select! {
@@ -196,7 +198,7 @@ impl Task {
         }
     }
 
-    /// Connects; what is asked meanwhile has no answer.
+    /// Connects; questions asked meanwhile get no answer from the Sentinel.
     async fn connect(&mut self, why: &str) -> Option<Result<Connection, OpenError>> {
         let (sentinel, login) = (self.sentinel.clone(), self.login.clone());
         let attempt = async move { Connection::open(&sentinel, &login).await };
@@ -219,7 +221,7 @@ impl Task {
         }
     }
 
-    /// Asks what is to be asked until the connection ends; why, or `None` when nobody asks any more.
+    /// Sends the questions until the connection ends. Returns the reason, or `None` when the link was dropped.
     async fn serve(&mut self, mut connection: Connection) -> Option<String> {
         if let Err(why) = self.tell_name(&mut connection).await {
             return Some(why);
@@ -395,7 +397,7 @@ impl Task {
     async fn answer(&self, question: Question, answer: Answer) {
         let Question { master, sentinel, round, .. } = question;
         let input = Input::Sentinel { round, sentinel, answer };
-        // Nobody hears it only when the agent ends.
+        // Sending fails only when the agent is ending.
         drop(self.events.send(Event::Input { master, input }).await);
     }
 }

@@ -1,4 +1,4 @@
-//! The connection that hears of failovers as soon as a Sentinel does.
+//! The connection that is notified of failovers as soon as a Sentinel knows of them.
 //!
 //! What it says is a hint and nothing more: it makes a round of questions due. So nothing is asked after a connection
 //! that was lost for a while.
@@ -14,9 +14,9 @@ use super::{BackOff, answers};
 use crate::agent::{Event, Events, LinkId};
 use crate::config::{Endpoint, Login};
 
-/// How often the other end is asked whether it is there.
+/// The interval of PINGs on the subscription.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
-/// After how long without a word the connection is made anew.
+/// The silence after which the connection is reopened.
 const TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// Subscribes, for as long as it is polled.
@@ -26,7 +26,7 @@ pub(super) async fn run(link: LinkId, sentinel: Endpoint, login: Login, events: 
     loop {
         if let Ok(mut connection) = Connection::open(&sentinel, &login).await {
             let mut heard = false;
-            // Why else it ended, the other connection tells.
+            // Only a refusal is logged here; the command connection reports other failures.
             let ended = listen(link, &mut connection, &events, &mut heard).await;
             if let Err(Ended::Refused(why)) = ended
                 && !std::mem::replace(&mut told, true)
@@ -45,7 +45,7 @@ pub(super) async fn run(link: LinkId, sentinel: Endpoint, login: Login, events: 
     }
 }
 
-/// Why nothing is heard any more.
+/// The reason why a subscription ended.
 enum Ended {
     Refused(String),
     Lost,

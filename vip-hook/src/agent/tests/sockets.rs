@@ -85,7 +85,7 @@ async fn the_socket_of_an_agent_that_is_no_more_is_replaced_but_no_file() {
     let mut stage = Stage::new(&REDOUBT).await;
     stage.until_on().await;
     stage.stop().await;
-    // What is bound and closed leaves its file, as a killed process does.
+    // A socket that is bound and closed leaves its file behind, as a killed process does.
     drop(UnixListener::bind(stage.socket()).unwrap());
     assert!(stage.socket().exists());
     stage.start_again();

@@ -1,4 +1,4 @@
-//! An agent with a played host, and a node and Sentinels on loopback that the test plays.
+//! An agent with a mock host, and a mock node and Sentinels on loopback.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -24,7 +24,7 @@ use crate::core::types::{Action, AddressState, Now, VirtualAddress};
 /// How long a test waits for what must happen.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Waits until something is so.
+/// Waits until a condition holds.
 pub(super) async fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
     let begun = clock::now();
     while !is_so() {
@@ -33,17 +33,17 @@ pub(super) async fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
     }
 }
 
-/// What was done to the played host.
+/// The record of the actions on the mock host.
 #[derive(Debug, Default)]
 pub(super) struct Hosted {
     /// Until when each address answers.
     pub(super) on: BTreeMap<IpAddr, Now>,
     /// The end of the longest lease that was ever asked for.
     pub(super) longest: Now,
-    /// Each action with its time, but for renewals.
+    /// Each action with its time, except renewals.
     pub(super) done: Vec<(Now, IpAddr, &'static str)>,
     pub(super) watched: BTreeSet<IpAddr>,
-    /// Why holding fails.
+    /// The error with which holding fails, if it does.
     pub(super) failing: Option<String>,
 }
 
@@ -117,40 +117,40 @@ impl Host for PlayedHost {
     }
 }
 
-/// What a played server is.
+/// The kind of a mock server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Node,
     /// A Sentinel that knows VOUCH.
     Redoubt,
-    /// One that does not.
+    /// A Sentinel that does not know VOUCH.
     Classic,
 }
 
-/// What a played server says.
+/// The behaviour of a mock server.
 #[derive(Debug)]
 pub(super) struct Plays {
     pub(super) kind: Kind,
-    /// Of a node: what it is.
+    /// For a node: whether it is a master.
     pub(super) is_master: bool,
-    /// `insync_state`, if it is a node.
+    /// For a node: its `insync_state`.
     pub(super) set_state: &'static str,
-    /// Of a Sentinel: the master that it names.
+    /// For a Sentinel: the master that it names.
     pub(super) names: SocketAddr,
     pub(super) epoch: u64,
-    /// How long ago it last vouched for another.
+    /// How long ago the Sentinel last vouched for another address.
     pub(super) other: Duration,
-    /// It takes requests and does not answer.
+    /// Whether the server takes requests without answering.
     pub(super) hangs: bool,
-    /// Its reply to everything, byte for byte.
+    /// A fixed reply to every request, byte for byte.
     pub(super) raw: Option<String>,
-    /// What a client must say first.
+    /// The password that clients must send first.
     pub(super) password: Option<String>,
-    /// What was asked, in order, as words.
+    /// The requests received, in order.
     pub(super) asked: Vec<String>,
 }
 
-/// A played node or Sentinel.
+/// A mock node or Sentinel.
 pub(super) struct Played {
     pub(super) addr: SocketAddr,
     plays: Arc<Mutex<Plays>>,
@@ -193,12 +193,12 @@ impl Played {
         self.published.receiver_count()
     }
 
-    /// How often something that begins so was asked.
+    /// The number of received requests that start with `beginning`.
     pub(super) fn count(&self, beginning: &str) -> usize {
         self.plays().asked.iter().filter(|asked| asked.starts_with(beginning)).count()
     }
 
-    /// Ends it: connections break, and new ones are refused.
+    /// Stops the server: connections break, and new ones are refused.
     pub(super) async fn end(&mut self) {
         self.task.abort();
         // The abort takes effect when the task is next polled; its sockets are then closed.
@@ -344,7 +344,7 @@ fn reply(plays: &mut Plays, words: &[String], allowed: &mut bool) -> Option<Stri
     })
 }
 
-/// The whole stage. The agent runs until the test ends or stops it.
+/// The whole test setup. The agent runs until the test ends or stops it.
 pub(super) struct Stage {
     dir: tempfile::TempDir,
     pub(super) node: Played,
@@ -374,7 +374,8 @@ impl Stage {
         Stage::with(sentinels, "", |_, _| ()).await
     }
 
-    /// With more lines of configuration at the top, and what is played changed before the agent starts.
+    /// Like `new`, with extra configuration lines at the top, and with `prepare` adjusting the mocks before the agent
+    /// starts.
     pub(super) async fn with(kinds: &[Kind], top: &str, prepare: impl FnOnce(&Played, &[Played])) -> Stage {
         let node = Played::start(Kind::Node, "127.0.0.1:1".parse().unwrap()).await;
         let mut sentinels = Vec::new();
@@ -417,7 +418,7 @@ impl Stage {
         self.dir.path().join("vip-hook.yaml")
     }
 
-    /// What the agent keeps of its master.
+    /// The agent's state file for its master.
     pub(super) fn state_file(&self) -> PathBuf {
         self.dir.path().join("state/mymaster.json")
     }
@@ -436,7 +437,7 @@ impl Stage {
         self.events.send(Event::Reload).await.unwrap();
     }
 
-    /// As by SIGTERM.
+    /// Stops the agent as SIGTERM would.
     pub(super) async fn stop(&mut self) {
         self.events.send(Event::Stop).await.unwrap();
         let agent = self.agent.take().unwrap();
@@ -444,7 +445,7 @@ impl Stage {
         self.served = None;
     }
 
-    /// As by SIGKILL: what is on the host stays there.
+    /// Kills the agent as SIGKILL would: its addresses stay on the host.
     pub(super) async fn kill(&mut self) {
         let agent = self.agent.take().unwrap();
         agent.abort();
@@ -460,7 +461,7 @@ impl Stage {
         (self.events, self.agent, self.served) = (events, Some(agent), Some(served));
     }
 
-    /// As a verb of the command line.
+    /// Sends a request as a subcommand of the command line would.
     pub(super) async fn call(&self, request: Request) -> Reply {
         let socket = self.socket();
         tokio::task::spawn_blocking(move || control::call(&socket, &request).unwrap()).await.unwrap()
@@ -473,7 +474,7 @@ impl Stage {
         }
     }
 
-    /// As a Sentinel's script, for a failover to this host or away from it.
+    /// Notifies the agent as a Sentinel's script would, of a failover to this host or away from it.
     pub(super) async fn notify(&self, to_us: bool, config_epoch: Option<u64>) -> Reply {
         self.call(Request::Notify(self.notification(to_us, config_epoch))).await
     }

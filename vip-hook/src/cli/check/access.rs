@@ -67,7 +67,7 @@ pub(super) fn may_write(user: &User, path: &Path) -> Result<(), String> {
 }
 
 fn may(user: &User, path: &Path, bit: u32, what: &str) -> Result<(), String> {
-    // To root all files are open, and every program that anybody may execute.
+    // Root may access all files, and execute every program that anybody may execute.
     if user.uid == 0 {
         return fs::metadata(path).map(drop).map_err(|e| e.to_string());
     }
@@ -117,7 +117,7 @@ mod tests {
         fs::write(&file, "").unwrap();
         let found = fs::metadata(&file).unwrap();
         let (uid, gid) = (found.uid(), found.gid());
-        // Of whom nobody runs these tests.
+        // These ids belong to no user that runs the tests.
         let stranger = User { uid: uid + 4242, gids: vec![gid + 4242] };
         let member = User { uid: uid + 4242, gids: vec![gid] };
         set(&file, 0o644);

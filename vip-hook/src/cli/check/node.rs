@@ -13,7 +13,8 @@ use crate::cli::ask::{self, LIMIT, Peer};
 use crate::config::{Endpoint, Login, Master};
 use crate::core::types::NodeRole;
 
-/// `own`: the addresses of this host, the virtual ones that it holds among them. Since when the node runs, if it says so.
+/// Checks the local node. `own` is this host's addresses, including the virtual ones that it holds. Returns the node's
+/// uptime, if it reports that.
 pub(super) fn check(master: &Master, own: &[IpAddr], findings: &mut Findings) -> Option<Duration> {
     check_node(master, own, findings);
     let info = Peer::connect(&master.node, &master.node_login).ok().and_then(|mut peer| ask::info(&mut peer));
@@ -56,7 +57,7 @@ fn check_node(master: &Master, own: &[IpAddr], findings: &mut Findings) {
         return;
     }
     let listening = listening(master.node.port);
-    // Whether it runs at all has been looked at; in another network namespace nothing of it is to be seen.
+    // Whether the node runs has been checked already; in another network namespace its sockets are not visible.
     if listening.is_empty() {
         return;
     }
@@ -76,7 +77,7 @@ fn check_node(master: &Master, own: &[IpAddr], findings: &mut Findings) {
             ),
         );
     }
-    // Where it is held elsewhere, this host is a client like any other.
+    // For an address that is held elsewhere, this host is a client like any other.
     for ip in served.iter().filter(|ip| !own.contains(ip)) {
         check_from_here(about, SocketAddr::new(*ip, master.node.port), findings);
     }
@@ -94,7 +95,7 @@ fn check_node(master: &Master, own: &[IpAddr], findings: &mut Findings) {
     }
 }
 
-/// Whether somebody serves clients at an address that is on another host, or on none.
+/// Checks whether clients are served at an address that is on another host, or on none.
 fn check_from_here(about: &str, at: SocketAddr, findings: &mut Findings) {
     match TcpStream::connect_timeout(&at, LIMIT) {
         Ok(_) => {}
@@ -117,7 +118,8 @@ fn listed(ips: impl Iterator<Item = IpAddr>) -> String {
     ips.map(|ip| ip.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// What `bind` should be: with a `-` what is not here at every start, the virtual addresses whoever holds them now.
+/// The recommended `bind` line. Addresses that are not here at every start get a `-`, as do the virtual ones, whichever
+/// host holds them now.
 fn bind_line(listening: &BTreeSet<IpAddr>, virtual_addresses: &[IpAddr], own: &[IpAddr]) -> String {
     let stays = |ip: &IpAddr| {
         !virtual_addresses.contains(ip) && (ip.is_loopback() || ip.is_unspecified() || own.contains(ip))
@@ -127,10 +129,10 @@ fn bind_line(listening: &BTreeSet<IpAddr>, virtual_addresses: &[IpAddr], own: &[
     all.map(|ip| if stays(ip) { ip.to_string() } else { format!("-{ip}") }).collect::<Vec<_>>().join(" ")
 }
 
-/// Whether somebody who listens on these addresses is reached at `ip`.
+/// Whether a server that listens on these addresses is reached at `ip`.
 fn covers(listening: &BTreeSet<IpAddr>, ip: IpAddr) -> bool {
     let any_v4 = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-    // Whether `::` takes IPv4 as well is not to be seen from outside; most programs leave it so.
+    // Whether `::` accepts IPv4 as well cannot be seen from outside; most programs leave it on.
     let any_v6 = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
     listening.contains(&ip) || listening.contains(&any_v6) || (ip.is_ipv4() && listening.contains(&any_v4))
 }
@@ -142,7 +144,7 @@ fn reachable(listening: &BTreeSet<IpAddr>, own: &[IpAddr], ip: IpAddr) -> Option
     if own.contains(&ip) { Some(ip) } else { own.iter().find(same).copied() }
 }
 
-/// What a client without a password is told at once, if it may not even ask.
+/// The error that a client without a password gets at once, if it may not even ask.
 fn turned_away(ip: IpAddr, port: u16) -> Option<String> {
     let mut peer = Peer::connect(&Endpoint { host: ip.to_string(), port }, &Login::default()).ok()?;
     let reply = peer.ask(&["PING"]).ok()?;
@@ -168,7 +170,7 @@ fn listeners(table: &str, port: u16) -> Vec<IpAddr> {
     table.lines().filter_map(one).collect()
 }
 
-/// An address as the kernel prints it there: in words of 32 bits, each as a number of this machine.
+/// Parses an address as /proc/net prints it: in 32-bit words, each in this machine's byte order.
 fn address(hex: &str) -> Option<IpAddr> {
     let word = |at: usize| -> Option<[u8; 4]> {
         Some(u32::from_str_radix(hex.get(at * 8..at * 8 + 8)?, 16).ok()?.to_ne_bytes())

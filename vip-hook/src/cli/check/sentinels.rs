@@ -12,7 +12,7 @@ use crate::config::{Config, Endpoint, Master};
 use crate::control;
 use crate::core::types::MARGIN;
 
-/// `own`: the addresses of this host. What each Sentinel said that answered.
+/// Checks the Sentinels. `own` is this host's addresses. Returns the report of each Sentinel that answered.
 pub(super) fn check(
     config: &Config,
     file: &Path,
@@ -40,7 +40,7 @@ pub(super) fn check(
                 continue;
             }
         };
-        // Of a Sentinel that may not say, nothing follows.
+        // If a Sentinel refuses to give its id, no conclusion is drawn.
         let id = peer.ask(&["SENTINEL", "MYID"]).ok().filter(|id| id.error_text().is_none());
         let id = id.and_then(|id| id.as_bytes().map(answers::printable));
         if let Some(first) = id.and_then(|id| ids.insert(id, sentinel)) {
@@ -107,7 +107,7 @@ pub(super) fn check_epoch(running: &control::Master, told: &[Told], findings: &m
     }
 }
 
-/// Whether all hosts count with the same lease. A host whose agent does not run, or may not name its connections, is not
+/// Checks that all hosts use the same lease. A host whose agent does not run, or may not name its connections, is not
 /// among `leases`.
 fn check_leases(master: &Master, leases: &BTreeMap<IpAddr, u64>, own: &[IpAddr], findings: &mut Findings) {
     let lease_ms = master.lease.as_millis() as u64;
@@ -182,7 +182,8 @@ fn check_virtual(
     }
 }
 
-/// Whether the agent may hear of failovers. The last question to a Sentinel: a subscriber can ask little.
+/// Checks that the agent may subscribe to failover events. This is the last question to a Sentinel: a subscriber can
+/// ask little.
 fn check_subscription(about: &str, sentinel: &Endpoint, peer: &mut Peer, findings: &mut Findings) {
     let mut subscribe = vec!["SUBSCRIBE"];
     subscribe.extend(answers::CHANNELS);
@@ -199,7 +200,7 @@ fn check_subscription(about: &str, sentinel: &Endpoint, peer: &mut Peer, finding
     }
 }
 
-/// What the Sentinels of a master should all have alike.
+/// Checks the settings that all Sentinels of a master should have alike.
 fn check_agreement(about: &str, answered: &[(&Endpoint, Told)], findings: &mut Findings) {
     let Some(((first, told), others)) = answered.split_first() else { return };
     for key in ["down-after-milliseconds", "quorum", "failover-timeout", "parallel-syncs"] {
@@ -239,7 +240,7 @@ fn check_settings(master: &Master, sentinel: &Endpoint, told: &Told, findings: &
     if let Some(others) = told.number("num-other-sentinels")
         && others + 1 != master.sentinels.len() as u64
     {
-        // One that is missing may not have been heard of yet.
+        // A missing Sentinel may not have been discovered yet.
         let missing = others + 1 < master.sentinels.len() as u64;
         let add: fn(&mut Findings, Severity, &str, String) =
             if missing { Findings::add_unless_new } else { Findings::add };
@@ -386,7 +387,7 @@ fn check_script(
                 config.socket.display()
             ),
         ),
-        // That there is no agent has been said.
+        // A missing agent has been reported already.
         Err(_) => {}
     }
 }

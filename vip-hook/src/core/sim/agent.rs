@@ -11,7 +11,7 @@ use crate::core::types::{Action, AddressState, Answer, Input, NodeRole, OnQuorum
 use redoubt_simkit::time::{MS, Us};
 
 impl World {
-    /// Something reaches the process of an agent, if it is still the one it was meant for.
+    /// Delivers an input to an agent's process, if it is still the run that the input was meant for.
     pub(super) fn deliver(&mut self, host: usize, boot: u64, input: Input) {
         if self.hosts[host].boot != boot {
             return;
@@ -23,7 +23,7 @@ impl World {
         }
     }
 
-    /// One turn of the driver's loop: an input or the timer, then what comes out, then the next timer.
+    /// One step of the driver's loop: an input or the timer, then the outputs, then the next timer.
     pub(super) fn run_agent(&mut self, host: usize, input: Option<Input>) {
         let it = &mut self.hosts[host];
         let now = it.clock.read(self.now);
@@ -121,14 +121,14 @@ impl World {
         }
     }
 
-    /// From now on it may be there by the agent's doing, also if the platform says that it failed.
+    /// Notes that the agent may have added an address, even if the platform reports a failure.
     fn note_adding(&mut self, host: usize, index: usize) {
         let Some(number) = self.number_of(host, index) else { return };
         let address = &mut self.hosts[host].kernel[number];
         address.may_be_removed |= !address.present || address.ours;
     }
 
-    /// Nothing is removed that was not added.
+    /// Checks that no address is removed that was not added.
     fn check_drop(&mut self, host: usize, index: usize) {
         let Some(number) = self.number_of(host, index) else { return };
         let address = self.hosts[host].kernel[number];
@@ -160,7 +160,7 @@ impl World {
             return;
         }
         if self.hosts[host].agent == Process::Hangs {
-            // It goes on when the process does.
+            // The platform resumes when the process does.
             self.hosts[host].platform_busy = false;
             return;
         }
@@ -205,7 +205,7 @@ impl World {
                 let address = &mut it.kernel[number];
                 let fires = clock.when(clock.read(now) + std::time::Duration::from_micros(remaining), now)
                     + granularity;
-                // Without a fence the valid lifetime of the address, whole seconds, is all there is.
+                // Without a fence, only the address's valid lifetime, in whole seconds, ends it.
                 address.live_until = if fence { fires } else { now + 2_000_000 };
                 self.say(|_| format!("host {host} holds {number} until {:.3} ms", fires as f64 / 1000.0));
                 self.check_exclusion(host, number);
@@ -232,7 +232,7 @@ impl World {
         Ok(())
     }
 
-    /// Never two hosts that answer for an address. It can begin to be so only when one begins, or goes on, to hold.
+    /// Checks that no two hosts answer for an address. That can begin only when one starts or renews a hold.
     fn check_exclusion(&mut self, host: usize, number: usize) {
         if self.plan.on_quorum_loss == OnQuorumLoss::Hold {
             return;
@@ -329,7 +329,7 @@ impl World {
         self.say(|_| format!("agent {host} goes on"));
         self.hosts[host].agent = Process::Runs;
         if self.random.random_bool(0.5) {
-            // The call that it was stopped before is made first.
+            // The system call that the agent was about to make when it was stopped comes first.
             self.go_on_with_platform(host);
         }
         while let Some(input) = self.hosts[host].inbox.pop_front() {

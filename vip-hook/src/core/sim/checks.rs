@@ -9,7 +9,7 @@ use redoubt_simkit::time::{MS, SECOND, Us};
 /// How soon an address must be held once nothing is in the way.
 const WITHIN: Us = SECOND;
 
-/// How often it is looked at.
+/// The interval at which availability is checked.
 const PERIOD: Us = 10 * MS;
 
 impl World {
@@ -30,7 +30,7 @@ impl World {
             } else {
                 self.hosts[host].fit_since = None;
             }
-            // Where a conflict keeps from taking, it is asked once a second whether it is over.
+            // If a conflict prevents taking, the agent checks only once a second whether it is over.
             let within =
                 if self.plan.on_conflict == OnConflict::Release { WITHIN + WITHIN / 4 } else { WITHIN };
             let fit = self.hosts[host].fit_since.is_some_and(|since| self.now - since > within);
@@ -56,8 +56,8 @@ impl World {
             && it.kernel[0].present == it.kernel[0].ours
     }
 
-    /// Whether a majority has named it for long enough, over connections that have stood for as long, in an epoch that
-    /// is not older than what its agent has seen.
+    /// Whether a majority has named the host for long enough, over connections that have been up as long, in an epoch
+    /// that is not older than what its agent has seen.
     fn is_named(&self, host: usize) -> bool {
         let highest = self.hosts[host].holder.epochs.highest();
         let names = |sentinel: &usize| {
@@ -90,7 +90,7 @@ impl World {
         }
     }
 
-    /// Something began or ended that may hold things up everywhere.
+    /// Restarts the availability deadlines, after a change that may hold things up everywhere.
     pub(super) fn begin_waiting_anew(&mut self) {
         for host in &mut self.hosts {
             host.fit_since = Some(self.now);

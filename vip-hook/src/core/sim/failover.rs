@@ -18,7 +18,7 @@ const DOWN_AFTER: Us = SECOND;
 pub(super) enum Failover {
     /// The leader has chosen; the replica becomes a master when this reaches it.
     Promote { leader: usize, chosen: usize },
-    /// The leader has seen that it did.
+    /// The leader has seen that the replica became a master.
     Promoted { leader: usize, chosen: usize },
 }
 
@@ -31,7 +31,7 @@ impl World {
         }
     }
 
-    /// Every Sentinel looks at its master, and stale masters are noticed.
+    /// Every Sentinel checks its master, and stale masters are noticed.
     pub(super) fn look(&mut self) {
         self.after(25 * MS, Event::Look);
         for sentinel in 0..self.sentinels.len() {
@@ -128,7 +128,7 @@ impl World {
                 let epoch = self.last_epoch;
                 self.learn(leader, chosen, epoch);
                 for other in (0..self.sentinels.len()).filter(|other| *other != leader).collect::<Vec<_>>() {
-                    // redoubt-sentinels greet at once; the original's next greeting is up to two seconds away.
+                    // redoubt-sentinels send their hello at once; redis-sentinel's next one is up to two seconds away.
                     let quick = !self.sentinels[leader].classic && !self.random.random_ratio(1, 10);
                     if quick && self.meet(leader, other) {
                         let span = self.random.random_range(200..5 * MS);
@@ -148,7 +148,7 @@ impl World {
         self.sentinels[leader].down_since = None;
     }
 
-    /// A Sentinel tells the others what it names.
+    /// A Sentinel tells the others which master it names.
     pub(super) fn greet(&mut self, sentinel: usize) {
         let span = self.random.random_range(self.plan.weather.greeting / 2..=self.plan.weather.greeting);
         self.after(span, Event::Greet { sentinel });
@@ -193,7 +193,7 @@ impl World {
         }
     }
 
-    /// How many Sentinels name another than this host.
+    /// The number of Sentinels that name a host other than this one.
     fn names_against(&self, host: usize) -> usize {
         let against = |sentinel: &usize| {
             let it = &self.sentinels[*sentinel];
@@ -208,7 +208,7 @@ impl World {
     pub(super) fn demote(&mut self, host: usize, epoch: u64) {
         self.demotion_due[host] = false;
         let still = self.names_against(host) > self.sentinels.len() / 2;
-        // Another failover may have made it the master rightly meanwhile.
+        // Another failover may meanwhile have made the node the rightful master.
         let settled = epoch == self.last_epoch && self.failover_under_way.is_none();
         if still && settled && self.hosts[host].node == Process::Runs {
             self.hosts[host].is_master = false;

@@ -226,7 +226,7 @@ impl World {
             Process::Hangs => {
                 self.sentinels[sentinel].process = Process::Runs;
                 let mut inbox = std::mem::take(&mut self.sentinels[sentinel].inbox);
-                // It may look at its connections in any order.
+                // A resumed Sentinel may read its connections in any order.
                 if self.random.random_bool(0.5) {
                     inbox.sort_by_key(|message| std::cmp::Reverse(message.connection));
                 }

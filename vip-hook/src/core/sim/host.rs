@@ -6,7 +6,7 @@ use crate::core::Holder;
 use crate::core::types::{Action, Input};
 use redoubt_simkit::time::{Clock, Us};
 
-/// What a process does.
+/// The state of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Process {
     Runs,
@@ -20,11 +20,11 @@ pub(super) struct Host {
     pub(super) clock: Clock,
     pub(super) node: Process,
     pub(super) is_master: bool,
-    /// Questions to the node that hang with it.
+    /// Questions that wait while the node hangs.
     pub(super) node_inbox: Vec<u64>,
     pub(super) agent: Process,
     pub(super) holder: Holder,
-    /// Which run of the agent this is; what belongs to an earlier one is lost.
+    /// The number of the agent's current run; events of an earlier one are lost.
     pub(super) boot: u64,
     pub(super) inbox: VecDeque<Input>,
     /// The one timer of the agent that counts.
@@ -32,7 +32,7 @@ pub(super) struct Host {
     pub(super) stored_epoch: Option<u64>,
     /// The connection to each Sentinel.
     pub(super) connections: Vec<Option<u64>>,
-    /// What the platform still has to do, in order.
+    /// The platform's pending actions, in order.
     pub(super) platform: VecDeque<(usize, Action)>,
     pub(super) platform_busy: bool,
     pub(super) platform_fails: bool,
@@ -40,9 +40,9 @@ pub(super) struct Host {
     pub(super) link_up: bool,
     pub(super) maintenance: bool,
     pub(super) released: bool,
-    /// Since when nothing on this host has kept it from holding, if it is the master.
+    /// The time since which nothing on this host has kept it from holding, if it is the master.
     pub(super) fit_since: Option<Us>,
-    /// The highest epoch that its agent had seen when that was looked at last.
+    /// The highest epoch that the host's agent had seen at the last check.
     pub(super) epoch_before: Option<u64>,
     /// For each Sentinel: over which connection it has been reachable, and since when.
     pub(super) reachable_since: Vec<Option<(u64, Us)>>,
@@ -51,13 +51,13 @@ pub(super) struct Host {
 /// One virtual address in the kernel.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Address {
-    /// On the interface.
+    /// Whether the address is on the interface.
     pub(super) present: bool,
-    /// Put there by an agent.
+    /// Whether an agent added the address.
     pub(super) ours: bool,
-    /// The kernel's lease.
+    /// The end of the kernel's lease.
     pub(super) live_until: Us,
-    /// The agent has told the platform at some time to hold it, or found it at its start.
+    /// Whether the agent has at some time told the platform to hold the address, or found it at its start.
     pub(super) may_be_removed: bool,
 }
 

@@ -5,8 +5,8 @@
 //! kernel's leases with their own granularity, and each machine's clock a little fast or slow. Wall time does not
 //! exist here, as nothing in the state machine reads it.
 //!
-//! A run takes everything random from its seed. Two promises are kept in view: no two hosts ever answer for an address
-//! (looked at whenever the kernel is told to let one answer, since it can begin at no other moment), and a master that
+//! A run takes everything random from its seed. Two promises are checked: no two hosts ever answer for an address
+//! (checked whenever the kernel is told to let one answer, since it can begin at no other moment), and a master that
 //! has been named for a second without hindrance holds its addresses. And it must notice each [`Flaw`].
 
 mod agent;
@@ -26,7 +26,7 @@ use super::mistakes::Mistake;
 /// Something wrong that is planted to see whether it is noticed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Flaw {
-    /// In the state machine.
+    /// A mistake in the state machine.
     Holder(Mistake),
     /// The kernel does not end a lease; only the lifetime of the address does.
     NoFence,
@@ -34,12 +34,12 @@ enum Flaw {
     ReleaseOverAnyConnection,
 }
 
-/// What came of a run.
+/// The outcome of a run.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Outcome {
     /// The first rule that was broken, and when.
     broken: Option<String>,
-    /// What happened in all.
+    /// The total number of events.
     events: u64,
     failovers: u64,
     /// How often a host took the addresses.
@@ -50,7 +50,7 @@ struct Outcome {
     turns_at_once: u64,
 }
 
-/// One run.
+/// Runs one seed.
 fn run(seed: u64, flaw: Option<Flaw>, trace: bool) -> Outcome {
     world::World::new(seed, flaw, trace).run()
 }

@@ -31,7 +31,7 @@ impl World {
         self.after(span, Event::ToSentinel(message));
     }
 
-    /// How long a message takes that does not overtake what was sent before it.
+    /// The delay of a message, such that it does not overtake earlier ones.
     fn in_order(&mut self, host: usize, connection: u64, there: bool) -> Us {
         let slow = self.plan.weather.slow_answer;
         let span = match there {
@@ -65,7 +65,7 @@ impl World {
             Process::Runs => {}
         }
         match what {
-            // What was sent before the Sentinel started anew was lost with its connection.
+            // Messages sent before the Sentinel restarted were lost with their connection.
             Said::Ask { .. } | Said::Look { .. } | Said::Release
                 if connection < self.sentinels[sentinel].first_connection => {}
             Said::Ask { round } | Said::Look { round } => {
@@ -175,7 +175,7 @@ impl World {
 }
 
 impl Event {
-    /// Over which connection it comes, and whether it is on its way to the Sentinel.
+    /// The event's connection, and whether the event is on its way to the Sentinel.
     fn connection(&self) -> Option<(u64, bool)> {
         match self {
             Event::ToSentinel(message) => Some((message.connection, true)),

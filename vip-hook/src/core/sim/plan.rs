@@ -1,4 +1,4 @@
-//! What a seed decides before a run: the deployment, its weather, and what goes wrong when.
+//! What a seed decides before a run: the deployment, its delays, and what goes wrong when.
 
 use rand::Rng;
 use rand_xoshiro::Xoshiro256PlusPlus;
@@ -6,7 +6,7 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use crate::core::types::{OnConflict, OnQuorumLoss};
 use redoubt_simkit::time::{MS, SECOND, Us};
 
-/// A deployment and its misfortunes.
+/// A deployment and its faults.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) hosts: usize,
@@ -27,26 +27,26 @@ pub(super) struct Plan {
 /// One Sentinel.
 #[derive(Clone, Debug)]
 pub(super) struct SentinelPlan {
-    /// The host it runs on; the others run elsewhere.
+    /// The host that the Sentinel runs on; `None` if it runs elsewhere.
     pub(super) host: Option<usize>,
-    /// It knows no VOUCH.
+    /// Whether the Sentinel does not know VOUCH.
     pub(super) classic: bool,
 }
 
-/// How long things take. All are upper bounds of what is drawn anew each time.
+/// The delays of a run. All are upper bounds of values that are drawn anew each time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Weather {
-    /// One way of a message, usually.
+    /// The usual one-way delay of a message.
     pub(super) usual: Us,
-    /// One way of a message, once in twenty times.
+    /// The one-way delay of one message in twenty.
     pub(super) slow: Us,
-    /// An answer of a Sentinel to the first host, once in three times, if that is not 0.
+    /// The delay of one in three Sentinel answers to the first host, unless it is 0.
     pub(super) slow_answer: Us,
-    /// How late a process looks at its clock, once in fifty times.
+    /// The lateness of a process's timer, one time in fifty.
     pub(super) lateness: Us,
     /// How long the platform takes, once in twenty times.
     pub(super) platform: Us,
-    /// Between two greetings of a Sentinel, by which the others learn of a switch.
+    /// The interval of a Sentinel's hellos, by which the others learn of a switch.
     pub(super) greeting: Us,
     /// Of a hundred events and script calls, how many are lost.
     pub(super) lost_hints: u32,
@@ -54,7 +54,7 @@ pub(super) struct Weather {
     pub(super) promises_holding: bool,
 }
 
-/// What goes wrong.
+/// A simulated fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     CutFromSentinels {
@@ -98,7 +98,8 @@ pub(super) enum Fault {
         host: usize,
         sentinel: usize,
     },
-    /// `SENTINEL REMOVE` and `MONITOR` of the same master at one, or at all: the epoch and the memory are gone.
+    /// `SENTINEL REMOVE` and `MONITOR` of the same master at one Sentinel, or at all: the epoch and the memory of
+    /// vouches are gone.
     MonitoredAnew {
         sentinel: Option<usize>,
     },
@@ -141,17 +142,17 @@ pub(super) enum Fault {
 /// Which kind of trouble a run concentrates on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Theme {
-    /// Anything at any time.
+    /// Any fault at any time.
     Mixed,
-    /// An agent dies or stops at the moment at which the address has to go.
+    /// An agent dies or stops at the moment at which the address has to be released.
     WorstMoment,
-    /// Manual failovers back and forth faster than a lease, told slowly.
+    /// Manual failovers back and forth faster than a lease, announced slowly.
     PingPong,
     /// Answers arrive long after they were given, and the holder dies with one just read.
     SlowAnswers,
-    /// The address goes just after a host is back from a cut, while what TCP held back still arrives.
+    /// The address moves just after a host is back from a cut, while packets that TCP held back still arrive.
     AfterTheCut,
-    /// Nothing but what operators do.
+    /// Only operators' actions, and no failures.
     Operator,
 }
 
@@ -280,12 +281,12 @@ fn draw_faults(
                     _ => Fault::ManualFailover { sentinel: random.random_range(0..sentinels) },
                 };
                 faults.push((at, away));
-                // One that is late with what it reads.
+                // Sometimes the old owner's agent hangs briefly, so that it reads its input late.
                 if random.random_bool(0.4) {
                     let lasts = random.random_range(20 * MS..100 * MS);
                     faults.push((at - random.random_range(0..200 * MS), Fault::AgentHangs { host, lasts }));
                 }
-                // One that the new owner cannot ask.
+                // Sometimes the old owner is cut off, so that the new owner cannot probe it.
                 if random.random_bool(0.4) {
                     faults.push((at.saturating_sub(MS), Fault::CutFromClients { host, lasts: 2 * SECOND }));
                 }

@@ -10,27 +10,27 @@ pub(super) struct Sentinel {
     pub(super) classic: bool,
     pub(super) process: Process,
     pub(super) clock: Clock,
-    /// What it names, and in which epoch.
+    /// The master that the Sentinel names, and its epoch.
     pub(super) master: usize,
     pub(super) epoch: u64,
-    /// It leads a failover and may have promoted another already.
+    /// Whether the Sentinel leads a failover and may already have promoted another node.
     pub(super) failing_over: bool,
     pub(super) started: Us,
-    /// For each host: when it last vouched for it, and over which connection.
+    /// For each host: when the Sentinel last vouched for it, and over which connection.
     pub(super) vouched: Vec<Option<(Us, u64)>>,
-    /// Connections that are older than its process lead nowhere.
+    /// The first connection of the Sentinel's current process; older ones are dead.
     pub(super) first_connection: u64,
-    /// Questions that hang with it.
+    /// Questions that wait while the Sentinel hangs.
     pub(super) inbox: Vec<ToSentinel>,
-    /// Since when its master has been out of its sight.
+    /// The time since which the Sentinel has not seen its master.
     pub(super) down_since: Option<Us>,
-    /// It voted, or led, and leaves the others time for the failover.
+    /// The time until which the Sentinel, having voted or led, leaves the others time for the failover.
     pub(super) waits_until: Us,
-    /// Since when it has named what it names.
+    /// The time since which the Sentinel has named its current master.
     pub(super) naming_since: Us,
 }
 
-/// What an agent sends.
+/// A message from an agent to a Sentinel.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ToSentinel {
     pub(super) host: usize,
@@ -49,7 +49,7 @@ pub(super) enum Said {
 }
 
 impl Sentinel {
-    /// The answer to questions that it does not remember.
+    /// The answer to classic questions, which the Sentinel does not remember.
     pub(super) fn named(&self) -> Answer {
         Answer::Names { address: super::world::node_address(self.master), epoch: self.epoch }
     }
@@ -100,7 +100,7 @@ impl Sentinel {
         self.process = Process::Runs;
     }
 
-    /// Names another from now on.
+    /// Makes the Sentinel name another master from now on.
     pub(super) fn adopt(&mut self, now: Us, master: usize, epoch: u64) {
         self.naming_since = now;
         if master != self.master {

@@ -16,7 +16,7 @@ fn both_hold_after_two_quick_failovers(planted: Planted) -> bool {
     let start = a.now;
     a.holder.planted = planted;
     a.says = vec![vouched(5, 60_000); 3];
-    // Its rounds begin every 100 ms, so that one begins at 0 ms.
+    // A's rounds begin every 100 ms, so that one begins at 0 ms.
     a.run(1000);
     let zero = start + ms(1000);
     a.says = vec![None; 3];
@@ -68,7 +68,7 @@ fn a_renewal_without_the_age_rule_is_noticed() {
     assert!(!both_hold_after_two_quick_failovers(Planted::default()));
 }
 
-/// The other side of that: being refused is no reason to forget the lease of before, nor to stretch it.
+/// A refusal is no reason to forget the earlier lease, nor to stretch it.
 #[test]
 fn refusals_without_another_name_let_the_lease_run_out() {
     let mut stage = Stage::new(settings(), None);

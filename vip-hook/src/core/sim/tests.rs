@@ -1,7 +1,7 @@
 //! Thousands of seeds, and the planted flaws that they must notice.
 //!
-//! A seed means something else as soon as the simulator or the state machine changes. What one found is a test of its
-//! own, in `core/tests/` or `stories.rs`.
+//! A seed means something else as soon as the simulator or the state machine changes. So a bug that a seed found
+//! becomes a test of its own, in `core/tests/` or `stories.rs`.
 
 use redoubt_simkit::seeds::{Seeds, replayed};
 
@@ -46,7 +46,7 @@ fn no_two_hosts_hold_and_one_does() {
     assert!(seeds.is_replay() || is_eventful, "{all:?}");
 }
 
-/// A flaw is noticed by two hosts that answer, within this many seeds.
+/// Asserts that a flaw makes two hosts answer within a bounded number of seeds.
 fn assert_noticed(flaw: Flaw) {
     let within = 10_000;
     let Some((seed, what)) = first_double(0..within, flaw) else {

@@ -19,16 +19,16 @@ use crate::core::mistakes::Planted;
 use crate::core::types::{Hint, Input, Settings, VirtualAddress};
 use redoubt_simkit::time::{Clock, MS, SECOND, Us};
 
-/// Something that will happen.
+/// A scheduled event.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
-    /// An agent's timer; of the run and number it was set in.
+    /// An agent's timer, tagged with the agent's run and the timer's number.
     Wake {
         host: usize,
         boot: u64,
         timer: u64,
     },
-    /// Something reaches an agent's process.
+    /// An input reaches an agent's process.
     Input {
         host: usize,
         boot: u64,
@@ -83,10 +83,10 @@ pub(super) enum Event {
     /// A fault ends.
     Heal(Fault),
     Calm,
-    /// The Sentinels look at their master.
+    /// The Sentinels check their master.
     Look,
     Failover(Failover),
-    /// A Sentinel greets the others.
+    /// A Sentinel sends its hello to the others.
     Greet {
         sentinel: usize,
     },
@@ -104,7 +104,7 @@ pub(super) enum Event {
     Check,
 }
 
-/// A run.
+/// The state of one run.
 pub(super) struct World {
     pub(super) plan: Plan,
     pub(super) random: Xoshiro256PlusPlus,
@@ -112,13 +112,13 @@ pub(super) struct World {
     pub(super) queue: Queue<Event>,
     pub(super) hosts: Vec<Host>,
     pub(super) sentinels: Vec<Sentinel>,
-    /// For each host how many faults keep it from what is elsewhere.
+    /// For each host, the number of active faults that cut it off from the Sentinels on other hosts.
     pub(super) cut_from_sentinels: Vec<usize>,
     pub(super) cut_from_clients: Vec<usize>,
     pub(super) next_connection: u64,
     /// For each connection and direction: nothing sent later arrives before this.
     pub(super) order: BTreeMap<(u64, bool), InOrder>,
-    /// What waits for a cut to heal.
+    /// The events that wait for a cut to heal.
     pub(super) stalled: Vec<Event>,
     pub(super) last_epoch: u64,
     pub(super) failover_under_way: Option<usize>,
@@ -130,7 +130,7 @@ pub(super) struct World {
     pub(super) trace: bool,
 }
 
-/// As what the Sentinels know a host's node.
+/// The address by which the Sentinels know a host's node.
 pub(super) fn node_address(host: usize) -> SocketAddr {
     SocketAddr::new(IpAddr::from([10, 0, 0, 1 + host as u8]), 6379)
 }
@@ -140,7 +140,7 @@ pub(super) fn virtual_address(number: usize) -> VirtualAddress {
     VirtualAddress { address, prefix_len: 32, interface: "eth0".into() }
 }
 
-/// The most virtual addresses there are.
+/// The maximum number of virtual addresses.
 pub(super) const ADDRESSES: usize = 2;
 
 impl World {
@@ -279,20 +279,20 @@ impl World {
         }
     }
 
-    /// A rule is broken.
+    /// Records that a rule is broken.
     pub(super) fn broken(&mut self, what: String) {
         self.say(|_| format!("BROKEN: {what}"));
         self.outcome.broken.get_or_insert(format!("at {:.3} ms: {what}", self.now as f64 / 1000.0));
     }
 
-    /// One way of a message.
+    /// Draws the one-way delay of a message.
     pub(super) fn delay(&mut self) -> Us {
         let weather = self.plan.weather;
         let most = if self.random.random_ratio(1, 20) { weather.slow } else { weather.usual };
         self.random.random_range(20..=most)
     }
 
-    /// Tells an agent of an event, late or not at all.
+    /// Notifies an agent of an event, late or not at all.
     pub(super) fn hint(&mut self, host: usize, hint: Hint) {
         if self.random.random_ratio(self.plan.weather.lost_hints, 100) {
             return;
@@ -332,7 +332,7 @@ impl Host {
     }
 }
 
-/// What an agent is configured with.
+/// An agent's settings.
 pub(super) fn settings(plan: &Plan, host: usize, addresses: usize) -> Settings {
     Settings {
         master: "mymaster".into(),
@@ -348,7 +348,7 @@ pub(super) fn settings(plan: &Plan, host: usize, addresses: usize) -> Settings {
 }
 
 impl World {
-    /// A fresh process of the agent.
+    /// Starts a fresh agent process.
     pub(super) fn boot(&mut self, host: usize) {
         let settings = settings(&self.plan, host, self.plan.addresses);
         let flaw = self.flaw;

@@ -1,4 +1,4 @@
-//! What one holder does, by the word of its node, its Sentinels and its platform; `stage` plays these.
+//! What one holder does, given the answers of its node, its Sentinels and its platform; `stage` mocks these.
 
 mod stage;
 
@@ -167,7 +167,7 @@ fn a_classic_sentinel_counts_from_its_first_answer_in_one_epoch_over_one_connect
     assert!(!stage.holds());
     stage.run(2);
     assert!(stage.holds());
-    // Another was master between two answers, though neither names it.
+    // Another host was master between two answers, though neither names it.
     stage.says = vec![names(1, 5), names(1, 5), None];
     stage.run(430);
     assert!(!stage.holds());
@@ -186,7 +186,7 @@ fn a_classic_sentinel_that_takes_anothers_place_begins_its_own_series() {
     stage.says = vec![names(1, 3), None, None];
     stage.run(1);
     let asked = stage.holder.rounds.current().expect("two have not answered").id;
-    // The list changes while an answer of the one that goes is under way.
+    // The list of Sentinels changes while an answer of the removed one is in flight.
     stage.holder.reload(stage.now, settings(), &[Some(0), None, Some(2)]);
     stage.settle();
     stage.give(Input::Sentinel { round: asked, sentinel: 1, answer: names(1, 3).unwrap() });
@@ -249,7 +249,7 @@ fn hints_without_end_do_not_keep_a_round_from_its_end() {
     for _ in 0..400 {
         stage.give(Input::Hint(Hint::Other));
         stage.run(1);
-        // The Sentinels take 60 ms, longer than a round is left that a hint cuts short.
+        // The Sentinels take 60 ms, longer than a round lasts when a hint cuts it short.
         let late = stage.now - ms(60);
         let asked = stage.holder.rounds.current();
         if let Some(round) = asked.filter(|round| round.began <= late) {
@@ -293,7 +293,7 @@ fn what_was_let_go_of_meanwhile_is_not_announced() {
     assert!(next(&mut stage, &hold(0)));
     stage.holder.handle(stage.now, Input::Done { index: 0, what });
     assert!(next(&mut stage, &hold(1)));
-    // The kernel takes longer for the second than the lease lasts.
+    // The kernel takes longer for the second address than the lease lasts.
     stage.now += ms(500);
     stage.holder.handle(stage.now, Input::Done { index: 1, what });
     stage.settle();
@@ -448,7 +448,7 @@ fn maintenance_and_release_let_go_and_ask_no_sentinel() {
     stage.out.clear();
     stage.run(2000);
     assert_eq!(stage.count(|output| matches!(output, Output::AskSentinel { .. })), 0);
-    // Another was master in between.
+    // Another host was master in between.
     stage.role = Some(NodeRole::Replica);
     stage.run(300);
     stage.role = Some(NodeRole::Master);
@@ -518,13 +518,13 @@ fn what_classic_sentinels_said_outlasts_a_change_of_the_hosts_addresses_and_of_t
     stage.holder.reload(stage.now, more.clone(), &ALL);
     stage.run(1000);
     assert!(stage.holds() && !dropped(&stage), "an address more says nothing against the others");
-    // Another comes first in the list.
+    // A new Sentinel comes first in the list.
     let four = Settings { sentinels: 4, ..more };
     stage.holder.reload(stage.now, four, &[None, Some(0), Some(1), Some(2)]);
     stage.says = vec![None, names(1, 3), names(1, 3), names(1, 3)];
     stage.run(1000);
     assert!(stage.holds() && !dropped(&stage), "three of four have named this host without a break");
-    // What they name is another host's address now.
+    // The address that the Sentinels name now belongs to another host.
     let other = Settings { host_addresses: vec![IpAddr::from([192, 168, 0, 1])], sentinels: 4, ..settings() };
     stage.holder.reload(stage.now, other, &[Some(0), Some(1), Some(2), Some(3)]);
     stage.run(10);

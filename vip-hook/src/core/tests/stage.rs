@@ -1,4 +1,4 @@
-//! One holder on a stage: the test plays its node, its Sentinels, its platform and the clock.
+//! One holder under test: the test mocks its node, its Sentinels, its platform and the clock.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -6,18 +6,18 @@ use std::time::Duration;
 use super::super::Holder;
 use super::super::types::*;
 
-/// What surrounds one holder. Its host is 10.0.0.1:6379, there are three Sentinels, and the platform does at once
-/// what it is told.
+/// The mock environment of one holder. Its host is 10.0.0.1:6379, there are three Sentinels, and the platform does at
+/// once what it is told.
 pub(in crate::core) struct Stage {
     pub(in crate::core) holder: Holder,
     pub(in crate::core) now: Now,
-    /// What came out, but for what the stage answered by itself.
+    /// The holder's outputs, except those that the stage answered itself.
     pub(in crate::core) out: Vec<Output>,
-    /// Answers to the node's questions.
+    /// The node's answer to every question.
     pub(in crate::core) role: Option<NodeRole>,
-    /// Answers to the Sentinels' questions.
+    /// Each Sentinel's answer to every question.
     pub(in crate::core) says: Vec<Option<Answer>>,
-    /// Why the platform fails.
+    /// The error with which the platform fails, if it does.
     pub(in crate::core) failure: Option<String>,
 }
 

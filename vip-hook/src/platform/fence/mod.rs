@@ -62,20 +62,20 @@ pub const TABLE: &str = "redoubt_vip";
 pub const SHORTEST: Duration = Duration::from_millis(20);
 /// By how much an element may outlive its proof because time went by while it was set.
 const TOLERANCE: Duration = Duration::from_millis(5);
-/// How often an element is shortened before the fence is closed instead.
+/// The number of times an element is shortened before the fence is closed instead.
 const ATTEMPTS: usize = 3;
 
-/// For so long TCP to an address that was let go is reset.
+/// How long TCP to a released address is reset.
 const RESET_FOR: Duration = Duration::from_secs(2);
 
-/// What the kernel does for an agent that no longer renews.
+/// The protection that the kernel gives when an agent no longer renews its lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fence {
-    /// It ends the traffic to the millisecond that the proof permits, rounded down to its tick.
+    /// The kernel ends the traffic at the millisecond that the proof permits, rounded down to its tick.
     Kernel,
-    /// It cannot: the address of an agent that died stays until its lifetime is over.
+    /// The kernel cannot end the traffic: the address of an agent that died stays until its lifetime is over.
     Unavailable {
-        /// Why, with what would help.
+        /// The reason, with what would help.
         reason: String,
         /// For how long a dead agent's address may go on answering, in seconds.
         worst_case_s: u32,
@@ -109,8 +109,8 @@ pub struct Kernel {
     egress: bool,
     /// The tables beside that of netdev which the kernel can have.
     others: Vec<TableFamily>,
-    /// Until when each address's element lives that was set here. A transaction that fails costs the kernel some
-    /// milliseconds, so what has ended is not renewed in vain.
+    /// The expiry of each address's element that this process set. A failed transaction costs the kernel some
+    /// milliseconds, so an expired element is not renewed in vain.
     live: HashMap<IpAddr, Now>,
 }
 
@@ -120,7 +120,8 @@ impl Kernel {
         let connection = Connection::open(Family::Netfilter, 0)
             .map_err(|errno| format!("no netlink socket for netfilter: {errno}"))?;
         let mut kernel = Kernel { connection, egress: false, others: Vec::new(), live: HashMap::new() };
-        // On lo, which is there in every network namespace, in a table of its own that goes in the same transaction.
+        // Test on lo, which exists in every network namespace, in a separate table that is deleted in the same
+        // transaction.
         let ingress = |batch: &mut Batch<'_>| batch.chain("lo", false);
         let egress = |batch: &mut Batch<'_>| batch.chain("lo", true);
         let everything: [Chain<'_>; 4] = [
@@ -129,7 +130,8 @@ impl Kernel {
             (TableFamily::Arp, &|batch| batch.host_chain(TableFamily::Arp)),
             (TableFamily::Inet, &|batch| batch.host_chain(TableFamily::Inet)),
         ];
-        // Most kernels have all of it; taking a chain away again takes the kernel some milliseconds.
+        // Try all chains at once first: most kernels have them all, and removing a chain takes the kernel some
+        // milliseconds.
         if kernel.probe(&everything).is_ok() {
             kernel.egress = true;
             kernel.others = vec![TableFamily::Arp, TableFamily::Inet];
@@ -213,7 +215,7 @@ impl Kernel {
         for interface in interfaces {
             let mut batch = Batch::new(TABLE);
             batch.resets(interface);
-            // A kernel that cannot reset drops.
+            // If the kernel cannot reset connections, it drops their packets instead.
             let _ = self.connection.batch(batch.finish());
         }
         Ok(())
@@ -224,7 +226,7 @@ impl Kernel {
         for egress in [false, true] {
             let mut batch = Batch::new(TABLE);
             batch.delete_chain(interface, egress);
-            // ENOENT: there was none.
+            // The error is ignored: ENOENT means that there was no chain.
             let _ = self.connection.batch(batch.finish());
         }
     }
@@ -248,14 +250,14 @@ impl Kernel {
         self.live.get(&address).is_some_and(|&ends| ends > clock::now())
     }
 
-    /// Sets the element in `live`, by renewal if it is there; returns for how long.
+    /// Sets the element in `live`, by renewal if it is there. Returns its timeout.
     fn set(&mut self, address: IpAddr, until: Now) -> Result<Duration> {
         if self.is_open(address)
             && let Some(left) = self.carry_out(self.renewal(address, until)?)?
         {
             return Ok(left);
         }
-        // It has just ended, or somebody flushed the rules, or it was never there.
+        // The element has just expired, or somebody flushed the rules, or it was never there.
         self.permit(address, until)?;
         self.carry_out(self.entry(address, until)?)?.ok_or_else(|| too_late(address))
     }
@@ -278,7 +280,7 @@ impl Kernel {
     }
 
     /// An opening whose condition is the address's element in a set. Its deletion must be the first message: by that
-    /// place [`Kernel::carry_out`] knows a condition that had expired.
+    /// position [`Kernel::carry_out`] recognises a condition that had expired.
     fn opening(&self, condition: Set, address: IpAddr, until: Now) -> Result<Opening> {
         let left = left(address, until)?;
         let mut batch = Batch::new(TABLE);
@@ -291,7 +293,7 @@ impl Kernel {
         Ok(Opening { address, left, batch: batch.finish() })
     }
 
-    /// Lets the kernel carry out an opening; returns for how long, or `None` if its condition had expired.
+    /// Has the kernel carry out an opening. Returns how long the fence is open, or `None` if its condition had expired.
     pub fn carry_out(&mut self, opening: Opening) -> Result<Option<Duration>> {
         match self.connection.batch(opening.batch) {
             Ok(()) => Ok(Some(opening.left)),
@@ -300,13 +302,13 @@ impl Kernel {
         }
     }
 
-    /// Ends what an address was permitted, at once; nothing happens if it was not.
+    /// Closes the fence for an address at once; nothing happens if it was not open.
     pub fn close(&mut self, address: IpAddr) -> Result<()> {
         // After a lease that has run out the address may well come back, and its connections with it.
         if self.is_open(address) {
             let mut batch = Batch::new(TABLE);
             batch.put(TableFamily::Netdev, Set::Left, address, Some(RESET_FOR));
-            // By itself, so that its failure cannot keep the fence open.
+            // Send this in a separate transaction, so that its failure cannot keep the fence open.
             let _ = self.connection.batch(batch.finish());
         }
         let mut batch = Batch::new(TABLE);
@@ -326,7 +328,7 @@ impl Kernel {
         }
     }
 
-    /// Removes the tables with everything in them, for who removes the product from a host. Whether there were any.
+    /// Removes the tables with everything in them, for uninstalling. Returns whether there were any.
     pub fn uninstall(&mut self) -> Result<bool> {
         let mut any = false;
         for family in [TableFamily::Netdev, TableFamily::Arp, TableFamily::Inet] {
@@ -348,7 +350,8 @@ impl Kernel {
     }
 }
 
-/// A transaction that lets an address answer, as it was decided upon; what time has made of it since, the kernel sees.
+/// A prepared transaction that lets an address answer. The kernel checks whether it is still valid when it is carried
+/// out.
 #[derive(Debug)]
 pub struct Opening {
     address: IpAddr,
@@ -356,7 +359,7 @@ pub struct Opening {
     batch: Builder,
 }
 
-/// What is left of a proof, if that is enough to open for.
+/// The time left of a proof, if that is enough to open the fence for.
 fn left(address: IpAddr, until: Now) -> Result<Duration> {
     let left = until.saturating_sub(clock::now());
     if left < SHORTEST { Err(too_late(address)) } else { Ok(left) }

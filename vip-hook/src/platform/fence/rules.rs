@@ -31,21 +31,21 @@ const NF_DROP: u32 = 0;
 const NF_ACCEPT: u32 = 1;
 const REGISTER: u32 = 1;
 
-/// Ingress of netdev, input of ARP, prerouting of inet.
+/// The number of the hook: ingress of netdev, input of ARP, prerouting of inet.
 const HOOK_FIRST: u32 = 0;
 const HOOK_EGRESS: u32 = 1;
-/// Before every other chain that is likely there: the fence is the first word.
+/// The chains' priority: before every other chain that is likely there, so that the fence decides first.
 const PRIORITY: i32 = -500;
 const SET_TIMEOUT: u32 = 0x10;
 
 /// The tables of the fence: one name, three families, each with sets of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TableFamily {
-    /// At the interfaces of the addresses.
+    /// The table at the interfaces of the addresses.
     Netdev,
-    /// Where the host takes ARP, from whichever interface.
+    /// The table for incoming ARP, from any interface.
     Arp,
-    /// Where the host takes packets, from whichever interface, itself included.
+    /// The table for incoming packets, from any interface, the host itself included.
     Inet,
 }
 
@@ -62,13 +62,13 @@ impl TableFamily {
 /// The sets, each once for IPv4 and once for IPv6.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Set {
-    /// The addresses that the fence is about.
+    /// The addresses that the fence guards.
     Guarded,
-    /// Those that may answer now.
+    /// The addresses that may answer now.
     Live,
-    /// Those for which a proof waits to be used; opens nothing.
+    /// The addresses for which a proof waits to be used; this set opens nothing.
     Permit,
-    /// Those that this host has just let go.
+    /// The addresses that this host has just released.
     Left,
 }
 
@@ -93,7 +93,7 @@ impl Kind {
         }
     }
 
-    /// By which `nft list` knows how to print the elements.
+    /// The type by which `nft list` knows how to print the elements.
     fn printed_as(self) -> u32 {
         match self {
             Kind::V4 => 7,
@@ -138,7 +138,7 @@ impl<'a> Batch<'a> {
         self.builder
     }
 
-    /// The table, if it is not there.
+    /// Creates the table if it is not there.
     pub(super) fn table(&mut self, family: TableFamily) {
         let table = self.table;
         self.push(family, NEWTABLE, NLM_F_CREATE, |a| {
@@ -152,7 +152,7 @@ impl<'a> Batch<'a> {
         self.push(family, DELTABLE, 0, |a| a.text(1, table));
     }
 
-    /// The sets, if they are not there.
+    /// Creates the sets if they are not there.
     pub(super) fn sets(&mut self, family: TableFamily) {
         let table = self.table;
         let all = SETS.iter().flat_map(|&set| [(set, Kind::V4), (set, Kind::V6)]);
@@ -168,7 +168,7 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// A chain at an interface with its rules, in place of what was in it.
+    /// Creates a chain at an interface, replacing any rules that it had.
     pub(super) fn chain(&mut self, interface: &str, egress: bool) {
         let (hook, rules): (u32, &[Rule]) =
             if egress { (HOOK_EGRESS, &EGRESS) } else { (HOOK_FIRST, &INGRESS) };
@@ -335,7 +335,7 @@ const NEIGHBOUR_SOLICITATION: u8 = 135;
 const NEIGHBOUR_ADVERTISEMENT: u8 = 136;
 const ARP_REQUEST: [u8; 2] = [0, 1];
 
-/// Where a payload expression counts from.
+/// The header that a payload expression's offset counts from.
 #[derive(Clone, Copy)]
 enum Header {
     Network = 1,
@@ -345,7 +345,7 @@ enum Header {
 /// Adds a rule's expressions.
 type Rule = fn(&mut Attributes<'_>);
 
-/// What would make this host answer for an address, at its interface.
+/// The rules for frames at an address's interface that would make this host answer for it.
 const INGRESS: [Rule; 4] = [
     |a| {
         ethertype(a, ETHERTYPE_ARP);
@@ -364,10 +364,10 @@ const INGRESS: [Rule; 4] = [
     |a| neighbour_discovery(a, NEIGHBOUR_SOLICITATION),
 ];
 
-/// The same, for ARP from any interface.
+/// The rule for ARP requests from any interface.
 const ARP_INPUT: [Rule; 1] = [who_has];
 
-/// The same, for packets from any interface that are for this host itself; what it forwards to the holder passes.
+/// The rules for packets from any interface that are for this host itself; packets that it forwards to the holder pass.
 const PREROUTING: [Rule; 2] = [
     |a| {
         meta_is(a, META_NFPROTO, &[NFPROTO_IPV4]);
@@ -383,11 +383,11 @@ const PREROUTING: [Rule; 2] = [
     },
 ];
 
-/// TCP for an address that has left.
+/// The rules that reset TCP to a released address.
 const RESETS: [Rule; 2] =
     [|a| reset_if_left(a, ETHERTYPE_IPV4, 16, Kind::V4), |a| reset_if_left(a, ETHERTYPE_IPV6, 24, Kind::V6)];
 
-/// What would tell others that this host has an address.
+/// The rules for outgoing frames that would tell others that this host has an address.
 const EGRESS: [Rule; 2] = [
     |a| {
         ethertype(a, ETHERTYPE_ARP);
@@ -407,7 +407,7 @@ fn who_has(a: &mut Attributes<'_>) {
 fn destination_is_local(a: &mut Attributes<'_>) {
     const RESULT_ADDRTYPE: u32 = 3;
     const FLAG_DADDR: u32 = 2;
-    /// In the host's order.
+    /// The route type of local addresses, in the host's byte order.
     const RTN_LOCAL: u32 = 2;
     expression(a, "fib", |a| {
         a.be32(1, REGISTER);
@@ -421,7 +421,7 @@ fn neighbour_discovery(a: &mut Attributes<'_>, kind: u8) {
     ethertype(a, ETHERTYPE_IPV6);
     meta_is(a, META_L4PROTO, &[IPPROTO_ICMPV6]);
     payload_is(a, Header::Transport, 0, &[kind]);
-    // The target.
+    // Load the message's target address.
     payload(a, Header::Transport, 8, 16);
     drop_unless_live(a, Kind::V6);
 }

@@ -9,24 +9,24 @@ use std::net::IpAddr;
 /// A link-layer address.
 pub type Mac = [u8; 6];
 
-/// Everybody.
+/// The broadcast address.
 pub const BROADCAST: Mac = [0xff; 6];
 
 /// A frame without its link-layer header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// To whom.
+    /// The destination's link-layer address.
     pub to: Mac,
     /// The bytes after the link-layer header.
     pub bytes: Vec<u8>,
 }
 
-/// Somebody says that an address is his.
+/// A host's claim that an address is its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// The address.
     pub address: IpAddr,
-    /// The link-layer address that it is said to be at.
+    /// The link-layer address that the claim gives for the address.
     pub by: Mac,
 }
 

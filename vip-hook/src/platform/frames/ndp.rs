@@ -5,15 +5,15 @@ use std::net::{IpAddr, Ipv6Addr};
 use super::{Claim, Frame, Mac};
 
 const HEADER_BYTES: usize = 40;
-/// Type, code, checksum, flags, target.
+/// The size of a message: type, code, checksum, flags, target.
 const MESSAGE_BYTES: usize = 24;
 const OPTION_BYTES: usize = 8;
 const ICMPV6: u8 = 58;
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
-/// Receivers discard what may have crossed a router.
+/// The required hop limit: receivers discard what may have crossed a router.
 const HOP_LIMIT: u8 = 255;
-/// The receiver shall replace what it has.
+/// The flag that makes the receiver replace its neighbour entry.
 const FLAG_OVERRIDE: u8 = 0x20;
 const OPTION_SOURCE_MAC: u8 = 1;
 const OPTION_TARGET_MAC: u8 = 2;
@@ -24,18 +24,18 @@ pub fn announcement(address: Ipv6Addr, mac: Mac) -> Frame {
     packet(address, ALL_NODES, ADVERTISEMENT, FLAG_OVERRIDE, address, &option(OPTION_TARGET_MAC, mac))
 }
 
-/// A solicitation from the unspecified address: who has the address answers to all nodes.
+/// A solicitation from the unspecified address: a host that has the address answers to all nodes.
 pub fn probe(address: Ipv6Addr) -> Frame {
     packet(Ipv6Addr::UNSPECIFIED, solicited_node(address), SOLICITATION, 0, address, &[])
 }
 
-/// A solicitation from a host's own address: who has `address` answers to that host alone, so that nobody else's table
-/// changes. It is for observers.
+/// A solicitation from a host's own address: the holder of `address` answers to that host alone, so that nobody else's
+/// table changes. It is for observers.
 pub fn question(address: Ipv6Addr, from: Ipv6Addr, mac: Mac) -> Frame {
     packet(from, solicited_node(address), SOLICITATION, 0, address, &option(OPTION_SOURCE_MAC, mac))
 }
 
-/// The group that whoever has the address listens to (RFC 4291, 2.7.1).
+/// The multicast group that the holder of the address listens to (RFC 4291, 2.7.1).
 fn solicited_node(address: Ipv6Addr) -> Ipv6Addr {
     let [.., a, b, c] = address.octets();
     Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00 | u16::from(a), u16::from_be_bytes([b, c]))

@@ -30,14 +30,14 @@ const HEADER_BYTES: usize = 16;
 const ATTRIBUTE_BYTES: usize = 4;
 /// The attribute contains attributes.
 const NLA_F_NESTED: u16 = 0x8000;
-/// Without the bits for "nested" and "network byte order".
+/// The mask of an attribute's type, without the bits for "nested" and "network byte order".
 const NLA_TYPE_MASK: u16 = 0x3fff;
 
 /// One or more messages under construction.
 #[derive(Debug, Default)]
 pub struct Builder {
     bytes: Vec<u8>,
-    /// Where each message begins.
+    /// The offset at which each message begins.
     starts: Vec<usize>,
 }
 
@@ -96,7 +96,7 @@ impl Builder {
     }
 }
 
-/// The place where attributes are appended.
+/// A writer that appends attributes to a message.
 #[derive(Debug)]
 pub struct Attributes<'a> {
     bytes: &'a mut Vec<u8>,
@@ -150,7 +150,7 @@ fn pad(bytes: &mut Vec<u8>) {
 /// One received message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Message<'a> {
-    /// What it is.
+    /// The message's type.
     pub kind: u16,
     /// The number of the request that it answers; 0 for events.
     pub sequence: u32,

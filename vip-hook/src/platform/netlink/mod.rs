@@ -20,7 +20,7 @@ use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recvfrom, send, socket,
 };
 
-/// How long an answer is waited for that should be there already.
+/// The timeout for an answer that should already be there.
 const ANSWER_LIMIT: Duration = Duration::from_millis(200);
 /// The kernel fills a dump's datagrams up to this size if the reader has room for it.
 const BUFFER_BYTES: usize = 32 * 1024;
@@ -44,7 +44,7 @@ pub struct Connection {
     buffer: Box<[u8]>,
 }
 
-/// Why a batch was not carried out.
+/// The reason why a batch was not carried out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchError {
     /// The message that failed, counted from 0, the opening of the batch; 0 also stands for the batch as a whole.
@@ -73,7 +73,7 @@ impl Connection {
         self.batch(request).map_err(|error| error.errno)
     }
 
-    /// Sends messages that stand or fall together; the last but one must ask for an acknowledgement (one message:
+    /// Sends messages that succeed or fail together; the last but one must ask for an acknowledgement (one message:
     /// that one). Returns the first failure.
     pub fn batch(&mut self, mut request: Builder) -> Result<(), BatchError> {
         let first = self.sequence.wrapping_add(1);
@@ -88,7 +88,7 @@ impl Connection {
             let length = self.receive_until(deadline).map_err(|errno| failure.unwrap_or(whole(errno)))?;
             let mut complete = false;
             for answer in messages(&self.buffer[..length]) {
-                // What an earlier request left unread has a number outside of ours.
+                // Unread answers to an earlier request have sequence numbers outside of ours.
                 let number = answer.sequence.wrapping_sub(first);
                 if number >= count || answer.kind != NLMSG_ERROR {
                     continue;

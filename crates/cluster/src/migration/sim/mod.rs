@@ -29,31 +29,31 @@ use super::Phase;
 use crate::Ms;
 use crate::mistakes::Mistake;
 
-/// What goes wrong with a master.
+/// A fault that is injected into a master.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
-    /// It is killed, and started again after so long with all its data (`appendfsync always`). What it had sent and has not
-    /// arrived is lost.
+    /// The master is killed, and restarts after this delay with all its data (`appendfsync always`). Its messages in
+    /// flight are lost.
     Crash(Ms),
-    /// The same, but it returns with what it has saved last.
+    /// Like `Crash`, but the master returns with only what it last saved.
     OldSnapshot(Ms),
-    /// Its syncs fail from now on.
+    /// The master's disk syncs fail from now on.
     FailedSync,
-    /// It stands still.
+    /// The master's process is suspended for this long.
     Freeze(Ms),
-    /// What it sends on a channel is late.
+    /// The master's messages on a channel are delayed.
     Delay(Channel, Ms),
-    /// Its migration's connection breaks.
+    /// The master's migration connection breaks.
     Break,
-    /// It takes a new epoch, well above the others.
+    /// The master takes a new epoch, well above the others.
     Bump,
-    /// An operator has its replica take over.
+    /// An operator makes the master's replica take over.
     Failover,
     /// An operator cancels the migration.
     Cancel,
 }
 
-/// A fault strikes a host so long after a job has reached a phase.
+/// A scheduled fault: it strikes a host with the given delay after a job has reached a phase.
 type Blow = (Phase, Ms, usize, Fault);
 
 const OFFERING: Phase = Phase::Offering(0);

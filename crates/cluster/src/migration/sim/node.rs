@@ -12,7 +12,7 @@ use crate::{Cluster, Ms, Now};
 /// The slot that moves.
 pub const SLOT: u16 = 7;
 
-/// What replication and the disk carry.
+/// The data that are replicated and saved to disk.
 #[derive(Clone, Debug, Default)]
 pub struct Dataset {
     /// The numbers of the writes to the slot.
@@ -24,10 +24,10 @@ pub struct Dataset {
 #[derive(Debug, Default)]
 pub struct Store {
     pub dataset: Dataset,
-    /// The host that it follows.
+    /// The host that this node replicates.
     pub master: Option<usize>,
     pub paused: bool,
-    /// What its replica was sent, and has acknowledged.
+    /// The offsets that were sent to the node's replica, and that it has acknowledged.
     pub sent: Option<Mark>,
     pub acknowledged: Mark,
 }
@@ -58,21 +58,21 @@ pub struct Node {
     pub migrations: Migrations,
     pub store: Store,
     pub map: Option<Arc<SlotMap>>,
-    /// Its `nodes.conf`.
+    /// The contents of the node's `nodes.conf`.
     pub file: String,
     /// The dataset of the node's last save.
     pub snapshot: Dataset,
-    /// Its disk loses what it is asked to sync, and says so.
+    /// The node's disk loses what it is asked to sync, and reports the error.
     pub fails_to_sync: bool,
-    /// The dataset is on its way to the disk.
+    /// The dataset is being written to disk.
     pub is_saving: bool,
-    /// Its master has returned with less, so it takes nothing from it.
+    /// This replica's master has returned with less data, so the replica accepts nothing from it.
     pub holds_back: bool,
     pub is_up: bool,
     pub frozen_until: Ms,
-    /// The request that its job waits for: number, verb, and when the wait ends.
+    /// The request whose answer the node's job awaits: number, verb, and deadline.
     pub asked: Option<(u64, Verb, Ms)>,
-    /// The requests of others: host, number, request.
+    /// Unanswered requests from other nodes: host, number, request.
     pub pending: Vec<(usize, u64, Pending)>,
     /// Writes that wait for the replica.
     pub unconfirmed: Vec<(Mark, u32)>,

@@ -17,23 +17,23 @@ use crate::nodes_conf::NodesConf;
 use crate::sim::plan::{Plan, id, ip};
 use crate::{Cluster, Command, ConnId, Input, Ms, Now, Output, Takeover};
 
-/// The first masters of the two shards.
+/// The initial masters of the source and target shards.
 pub const SOURCE: usize = 0;
 pub const TARGET: usize = 1;
-/// The other three are a majority, so that both masters can be replaced at once.
+/// The three shards besides source and target are a majority, so both of those masters can be replaced at once.
 const SHARDS: usize = 5;
-/// Masters serve two seconds after their start.
+/// The time at which the migration begins. Masters serve only two seconds after their start.
 const BEGIN_MS: Ms = 2100;
 const END_MS: Ms = 40_000;
 
-/// A way out of a host, on which all arrives in order.
+/// An outgoing channel of a host. Messages on one channel arrive in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Channel {
     Bus,
     Stream,
     /// The connection that carries the keys.
     Keys,
-    /// Connections made for one question.
+    /// Connections that are opened for a single request.
     Questions,
     Disk,
 }
@@ -44,7 +44,7 @@ enum Event {
     Saved(Name, Dataset),
     Stream(Dataset),
     Ack(Mark),
-    /// With its number, and the writes that stand before it on its connection.
+    /// A request, with its number and the writes that precede it on its connection.
     Request(u64, Request, BTreeSet<u32>),
     Answer(u64, Answer),
     Fault(Fault),
@@ -53,7 +53,7 @@ enum Event {
 
 pub struct World {
     pub traces: bool,
-    /// The longest virtual time in which nobody served the slot, since the migration began.
+    /// The longest virtual time in which no node served the slot, since the migration began.
     pub longest_outage_ms: Ms,
     served_at: Ms,
     rng: Xoshiro256PlusPlus,
@@ -67,7 +67,7 @@ pub struct World {
     /// The other end of each connection of the bus.
     ends: BTreeMap<(usize, ConnId), (usize, ConnId)>,
     blows: Vec<Blow>,
-    /// Until then a fault is at work.
+    /// The time until which a fault is in effect.
     troubled_until: Ms,
     waits_for_replicas: bool,
     /// A master without a replica may return with an older snapshot.
@@ -104,7 +104,7 @@ impl World {
         world
     }
 
-    /// The target's shard is new: it has no slots yet.
+    /// Makes the target a new shard that has no slots yet.
     pub fn with_new_target(mut self) -> World {
         for host in 0..self.nodes.len() {
             let mut conf = NodesConf::parse(&self.nodes[host].file, false).unwrap();
@@ -180,7 +180,7 @@ impl World {
         };
         self.longest_outage_ms = self.longest_outage_ms.max(self.now.ms.saturating_sub(self.served_at));
         self.served_at = self.now.ms;
-        // Often around the handover, seldom later.
+        // Write often around the handover, and seldom at other times.
         if self.now.ms.abs_diff(BEGIN_MS + 40) > 60 && !self.now.ms.is_multiple_of(25) {
             return Ok(());
         }
@@ -322,7 +322,7 @@ impl World {
         self.aim(host);
     }
 
-    /// Sets off the faults that wait for the phase of this host's job.
+    /// Triggers the faults that wait for the current phase of this host's job.
     fn aim(&mut self, host: usize) {
         let Some(phase) = self.nodes[host].migrations.jobs().first().map(|job| job.phase) else { return };
         let is_due = |blow: &mut Blow| discriminant::<Phase>(&blow.0) == discriminant(&phase);
@@ -354,7 +354,8 @@ impl World {
                 self.channels.entry((host, channel)).or_default().delay_until(now.ms + ms)
             }
             Fault::Break => self.answered(host, Answer::Refused("the connection broke".into())),
-            // By a new epoch a master that is being replaced would undo its own failover, with or without a migration.
+            // Skip the bump on a master that is being replaced: a new epoch would undo its own failover, with or
+            // without a migration.
             Fault::Bump
                 if node.store.paused
                     || node.store.master.is_some()
@@ -374,7 +375,7 @@ impl World {
         }
     }
 
-    /// One turn of a node's timers, its answers, its job and its replication.
+    /// Runs one step of a node's timers, answers, job and replication.
     fn drive(&mut self, host: usize) {
         let now = self.now;
         if self.nodes[host].bus.poll_timeout() <= now.ms {
@@ -445,7 +446,7 @@ impl World {
         }
     }
 
-    /// Does what the membership asks for.
+    /// Performs the outputs of the membership state machine.
     fn carry_out(&mut self, host: usize) {
         while let Some(output) = self.nodes[host].bus.poll_output() {
             let node = &mut self.nodes[host];

@@ -1,4 +1,4 @@
-//! Tests of ACL, of the gate, and of what becomes of clients whose users change.
+//! Tests of ACL, of its gate, and of what happens to clients whose users change.
 
 use proptest::prelude::*;
 use redoubt_wire::acl::answers;
@@ -12,7 +12,7 @@ use crate::request::{Output, Unblock};
 use crate::session::ClientId;
 use crate::testing::Harness;
 
-/// A harness, and a client that is logged in as `u`, who was made by these rules.
+/// A harness, and a client that is logged in as the user `u`, created with these rules.
 fn with_user(rules: &str) -> (Harness, ClientId) {
     let mut h = Harness::new();
     assert_eq!(h.run(&format!("ACL SETUSER u on nopass {rules}")), "+OK\r\n");
@@ -25,7 +25,7 @@ fn denied_key() -> &'static str {
     "-NOPERM No permissions to access a key\r\n"
 }
 
-/// Whom the outputs close at once.
+/// The clients that the engine's outputs close at once.
 fn closed(h: &mut Harness) -> Vec<ClientId> {
     let outputs = h.engine.take_outputs();
     outputs
@@ -224,7 +224,7 @@ fn requirepass_and_the_default_users_password_are_one() {
     assert_eq!(h.engine.user_lines().len(), 1, "requirepass does not say it all");
     h.run("CONFIG SET requirepass ''");
     assert!(h.run("AUTH p").starts_with("-ERR AUTH <password> called without any password"));
-    // What the outside could not follow is taken back as a whole.
+    // A CONFIG SET that the driver could not apply is rolled back as a whole.
     h.run("CONFIG SET requirepass p dir .");
     let Task::ConfigApply { previous, .. } = h.engine.take_holes().remove(0).task else { panic!() };
     assert!(!h.engine.clients.acl.users().default_user().is_open());
@@ -307,8 +307,8 @@ fn forms_and_categories() {
     assert!(matches!(h.engine.take_holes()[0].task, Task::Genpass { digits: 3 }));
 }
 
-/// The rows whose calls are tried. Left out is what concerns the whole node by its nature (FLUSHALL,
-/// KEYS, DEBUG, …), what changes which connection or user it is, and SELECT, which leads away from the data.
+/// The commands whose calls are tried. Excluded are those that concern the whole node by nature (FLUSHALL, KEYS, DEBUG,
+/// …), those that change the connection or its user, and SELECT, which leaves the test data.
 fn tried() -> Vec<&'static Command> {
     let left_out = [
         "acl",
@@ -338,7 +338,7 @@ fn tried() -> Vec<&'static Command> {
     COMMANDS.rows().iter().filter(stays).filter(|row| row.spec.subcommands.is_empty()).collect()
 }
 
-/// Words of calls: keys that are denied, keys that are allowed, numbers, options.
+/// Arguments for calls: denied keys, allowed keys, numbers, options.
 fn words() -> impl Strategy<Value = Vec<&'static str>> {
     let denied = prop::sample::select(&["b", "b1", "bset", "blist", "b*"][..]);
     let allowed = prop::sample::select(&["a", "a1", "a2", "anew"][..]);
@@ -354,7 +354,7 @@ fn words() -> impl Strategy<Value = Vec<&'static str>> {
     (first, prop::collection::vec(other, 8)).prop_map(|(first, others)| [vec![first], others].concat())
 }
 
-/// A call with as many words as the command takes, and `more` where it may have more.
+/// A call with as many arguments as the command needs, plus `more` if it takes more.
 fn call(row: &Command, words: &[&'static str], more: usize) -> Vec<&'static [u8]> {
     let names = row.spec.parent.into_iter().chain([row.spec.name]);
     let least = usize::from(row.spec.arity.unsigned_abs()) - names.clone().count();
@@ -362,7 +362,7 @@ fn call(row: &Command, words: &[&'static str], more: usize) -> Vec<&'static [u8]
     names.chain(words.iter().copied().cycle().take(count)).map(str::as_bytes).collect()
 }
 
-/// Runs a call, and forgets what it asked of the outside.
+/// Runs a call, and discards its requests to the driver.
 fn run(h: &mut Harness, client: ClientId, call: &[&[u8]]) -> Vec<u8> {
     let mut reply = Reply::new(Protocol::Resp2);
     let mut batch = h.engine.begin(client, h.now_ms).expect("the client is connected");
@@ -401,7 +401,7 @@ proptest! {
         some_data(&mut h);
         h.run_as(u, "HELLO 3");
         let user = h.engine.clients.acl.users().get(b"u").unwrap().clone();
-        // Other gates come first, and what ends a transaction would leave none.
+        // Skip commands that other gates refuse first, and those that would end the transaction.
         let runs = |row: &Command| !row.has(Flags::NO_MULTI) && !["multi", "exec", "discard"].contains(&row.spec.name);
         for row in tried().into_iter().filter(|row| runs(row)) {
             let call = call(row, &words, more);
@@ -424,8 +424,8 @@ proptest! {
         }
     }
 
-    /// Whatever is called, values at keys that the user may not touch are neither told nor changed.
-    /// This asks no key spec, so it holds the specs themselves to account.
+    /// No call reveals or changes values at keys that the user may not touch. This test uses no key spec, so it checks
+    /// the specs themselves.
     #[test]
     fn keys_out_of_reach_stay_so(words in words(), more in 0..4usize) {
         let (mut h, u) = with_user("+@all ~a*");

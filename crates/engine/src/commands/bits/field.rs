@@ -18,7 +18,7 @@ struct Width {
 }
 
 impl Width {
-    /// Unsigned ones have 63 bits at most, since the protocol has no unsigned 64-bit integers.
+    /// Parses a field's type. Unsigned fields have at most 63 bits, since the protocol has no unsigned 64-bit integers.
     fn parse(arg: &[u8]) -> Result<Width, CommandError> {
         let (signed, limit) = match arg.first() {
             Some(b'i') => (true, 64),
@@ -33,7 +33,7 @@ impl Width {
         })
     }
 
-    /// The least and the greatest value.
+    /// The minimum and maximum value of a field of this type.
     fn limits(self) -> (i128, i128) {
         match self.signed {
             true => (-(1 << (self.bits - 1)), (1 << (self.bits - 1)) - 1),
@@ -41,8 +41,9 @@ impl Width {
         }
     }
 
-    /// The number that SET is to store. A negative one is a great one to an unsigned field. So it is to a signed field where
-    /// its distance from the greatest value needs more than 63 bits: Redis has it so, and its replicas must have the same bits.
+    /// The number that SET is to store. An unsigned field reads a negative number as a large positive one. So does a
+    /// signed field if the number's distance from the maximum needs more than 63 bits: Redis does this, and replicas
+    /// must have the same bits.
     fn to_set(self, number: i64) -> i128 {
         let (_, greatest) = self.limits();
         let overflows = self.bits < 64 && greatest - i128::from(number) > i128::from(i64::MAX);
@@ -60,7 +61,7 @@ impl Width {
     }
 }
 
-/// What becomes of a value that does not fit.
+/// How BITFIELD handles a value that does not fit its field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Overflow {
     Wrap,
@@ -69,7 +70,7 @@ enum Overflow {
 }
 
 impl Overflow {
-    /// The value as the field takes it; `None` if the operation fails.
+    /// The value to store in the field under this overflow mode; `None` if the operation fails.
     fn fit(self, value: i128, width: Width) -> Option<i128> {
         let (least, greatest) = width.limits();
         match self {
@@ -142,7 +143,7 @@ fn parse(cx: &Cx<'_>, words: &[&[u8]]) -> Result<Vec<Operation>, CommandError> {
 struct Window {
     start: usize,
     bytes: [u8; 16],
-    /// How far the field's last bit is from the end of `bytes`.
+    /// The distance in bits from the field's last bit to the end of `bytes`.
     shift: u32,
 }
 
@@ -207,19 +208,20 @@ pub fn bitfield(cx: &mut Cx<'_>, args: &[&[u8]], read_only: bool, reply: &mut Re
         cx.commit(key, KeyspaceEvents::STRING, "setbit");
         cx.effect(args);
     } else if grows {
-        // All that was to be stored failed. Redis tells nobody of the zeros; its replicas do not get them.
+        // Every write failed, but the string grew. Redis publishes no event for the added zeros, and its replicas do
+        // not get them.
         cx.commit_unseen();
         cx.effect(args);
     }
     Ok(())
 }
 
-/// What became of the operations that store something.
+/// The outcome of the write operations of a BITFIELD.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Outcome {
-    /// None has stored anything.
+    /// No operation has stored anything.
     Failed,
-    /// What was stored was there before.
+    /// The stored values equal the old ones.
     Stored,
     /// A field has another value now.
     Changed,
@@ -228,7 +230,7 @@ enum Outcome {
 /// Carries the operations out on a string that is long enough.
 fn execute(object: &mut Object, operations: &[Operation], reply: &mut Reply) -> Outcome {
     let mut outcome = Outcome::Failed;
-    // Whatever it holds is called `raw` from now on, as in Redis.
+    // Whatever the string holds, its encoding is `raw` from now on, as in Redis.
     overwrite(object, 0, b"");
     reply.array(operations.len());
     for &Operation { width, offset, action } in operations {

@@ -36,7 +36,7 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// The same bytes, whatever becomes of the object. Long strings are shared, not copied.
+    /// A copy of the bytes that is independent of the object. Long strings are shared, not copied.
     pub fn into_owned(self) -> Text<'static> {
         match self {
             Text::Short(bytes) => Text::Short(Cow::Owned(bytes.into_owned())),
@@ -52,7 +52,7 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// The byte at an offset; zero behind the end.
+    /// The byte at an offset; zero past the end.
     pub fn get(&self, offset: usize) -> u8 {
         let byte = match self {
             Text::Short(bytes) => bytes.get(offset).copied(),
@@ -61,7 +61,7 @@ impl<'a> Text<'a> {
         byte.unwrap_or(0)
     }
 
-    /// The bytes of a range in order, in pieces. The range is cut to the string.
+    /// The bytes of a range in order, in pieces. The range is clamped to the string.
     pub fn pieces(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
         let (short, long) = match self {
             Text::Short(bytes) => {
@@ -73,14 +73,14 @@ impl<'a> Text<'a> {
         short.into_iter().chain(long.into_iter().flatten())
     }
 
-    /// How many of the bits of a range, which lies within the string, are set.
+    /// The number of set bits in a range, which must lie within the string.
     pub fn count_ones(&self, bits: Range<u64>) -> u64 {
         if bits.is_empty() {
             return 0;
         }
         let (first, last) = ((bits.start >> 3) as usize, ((bits.end - 1) >> 3) as usize);
         let all: u64 = self.pieces(first..last + 1).map(count_ones).sum();
-        // The bits of the first byte before the range, and those of the last one behind it.
+        // The bits of the first byte before the range, and those of the last byte after it.
         let before = self.get(first) & !(0xFF >> (bits.start & 7));
         let behind = self.get(last) & (0x7F >> ((bits.end - 1) & 7));
         all - u64::from(before.count_ones() + behind.count_ones())
@@ -109,14 +109,14 @@ impl<'a> Text<'a> {
     }
 }
 
-/// How many bits are set.
+/// The number of set bits in `bytes`.
 fn count_ones(bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<8>();
     let in_words: u64 = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum();
     in_words + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
 }
 
-/// Where the first byte is that differs from `byte`.
+/// The offset of the first byte that differs from `byte`.
 fn first_unlike(bytes: &[u8], byte: u8) -> Option<usize> {
     const STRIDE: usize = 64;
     let alike = |stride: &[u8]| stride.iter().fold(0, |seen, other| seen | (other ^ byte)) == 0;
@@ -124,7 +124,7 @@ fn first_unlike(bytes: &[u8], byte: u8) -> Option<usize> {
     bytes[skipped..].iter().position(|other| *other != byte).map(|index| skipped + index)
 }
 
-/// Writes over bytes that are there.
+/// Overwrites existing bytes of a string value.
 pub fn overwrite(object: &mut Object, offset: usize, bytes: &[u8]) {
     if let ValueMut::Int(n) = object.value_mut() {
         object.set_raw_string(itoa::Buffer::new().format(n).as_bytes());
@@ -135,7 +135,7 @@ pub fn overwrite(object: &mut Object, offset: usize, bytes: &[u8]) {
     }
 }
 
-/// Adds zeros to a string until it has `len` bytes, which is more than it has. It stays beside its key while it is short.
+/// Pads a string with zeros to `len` bytes, which must exceed its length. A short string stays in its key's allocation.
 pub fn grow(object: &mut Object, len: usize) {
     if len > EMBEDDED_MAX {
         return object.promote_to_blob().write_at(len - 1, &[0]);

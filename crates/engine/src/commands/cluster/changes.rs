@@ -11,7 +11,7 @@ use crate::commands::{Cx, args};
 use crate::error::{Handled, SYNTAX, wrong_arity};
 use crate::request::Task;
 
-/// Has the state machine carry `command` out.
+/// Makes the cluster's state machine carry out `command`.
 pub(super) fn order(cx: &mut Cx<'_>, command: Command, reply: &mut Reply) -> Handled {
     let answer = match cx.with_cluster(|cluster, now| cluster.command(now, command))?.map_err(refusal)? {
         Done::Ok => "OK".into(),
@@ -42,7 +42,7 @@ pub(super) fn add_or_delete(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) 
         return order(cx, Command::AddSlots(slots), reply);
     }
     let map = &cx.member()?.map;
-    // What others own is not worth a wait for the disk: their next heartbeat claims it again.
+    // Deleting other nodes' slots need not wait for the disk: their next heartbeat claims them again.
     let carry_out = if slots.iter().any(|slot| map.is_mine(slot)) { order } else { order_without_waiting };
     carry_out(cx, Command::DelSlots(slots), reply)
 }
@@ -131,7 +131,8 @@ pub(super) fn set_slot(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Ha
     if imports || matches!(change, SlotChange::Node { owner, .. } if Some(owner) == me) {
         return order(cx, command, reply);
     }
-    // A resharding sends these for thousands of slots. Only what the target does has to be on disk before the next step.
+    // A resharding sends SETSLOT for thousands of slots. Only the target's changes have to be on disk before the next
+    // step.
     order_without_waiting(cx, command, reply)
 }
 

@@ -1,5 +1,5 @@
-//! The two faces of atomic slot migration: Valkey's subcommands for the source, and Redis's CLUSTER MIGRATION for the target.
-//! Both show the same jobs. CLUSTER HANDOVER is what the two nodes say to each other.
+//! The two interfaces of atomic slot migration: Valkey's subcommands for the source, and Redis's CLUSTER MIGRATION for
+//! the target. Both show the same jobs. CLUSTER HANDOVER carries the messages between the two nodes.
 
 use redoubt_cluster::id::NodeId;
 use redoubt_cluster::migration::{Job, Name, Outcome, Phase, Progress, Request, Side, ranges_text};
@@ -52,7 +52,7 @@ pub(super) fn migrate_slots(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) 
     Ok(())
 }
 
-/// The slots of pairs of first and last.
+/// Parses pairs of first and last slot into a set of slots.
 fn ranges(words: &[&[u8]]) -> Result<SlotSet, CommandError> {
     let (mut slots, mut earlier) = (SlotSet::default(), Vec::new());
     for pair in words.chunks(2) {
@@ -75,7 +75,7 @@ fn ranges(words: &[&[u8]]) -> Result<SlotSet, CommandError> {
     if slots.is_empty() { Err(refusal("No slot ranges specified")) } else { Ok(slots) }
 }
 
-/// CANCELSLOTMIGRATIONS: all that leave this node.
+/// CANCELSLOTMIGRATIONS: cancels all migrations away from this node.
 pub(super) fn cancel_exports(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     let cancelled = cx.with_migrations(|all, host| {
         all.history_mut()
@@ -147,7 +147,7 @@ pub(super) fn handover(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Ha
     Ok(())
 }
 
-/// Refuses to move a slot key by key while a migration moves it, or has keys of it to delete.
+/// Refuses to move a slot key by key while an atomic migration moves it, or still has keys of it to delete.
 pub(super) fn check_unmoved(cx: &Cx<'_>, slot: u16) -> Handled {
     let keys = cx.keyspace().table(0);
     let is_busy = |job: &&Job| {
@@ -175,7 +175,8 @@ fn number(value: u64) -> Field {
     Field::Number(value as i64)
 }
 
-/// Lists jobs, newest first. `face` is given the source and the target; the figures of progress follow its fields.
+/// Lists migration jobs, newest first. `face` is given the source and the target; the progress figures follow its
+/// fields.
 fn show(
     cx: &Cx<'_>,
     is_chosen: impl Fn(&Job) -> bool,
@@ -220,7 +221,7 @@ fn as_valkey(job: &Job, [source, target]: [NodeId; 2]) -> Fields {
         ("last_ack_time", number(job.heard.unix_ms / 1000)),
         ("state", text(states(job).0)),
         ("message", text(&job.message)),
-        // Nothing forks.
+        // The node never forks, so there is no copy-on-write memory.
         ("cow_size", number(0)),
     ]
 }
@@ -242,7 +243,7 @@ fn as_redis(job: &Job, [source, target]: [NodeId; 2]) -> Fields {
     ]
 }
 
-/// The state of a job in Valkey's word, and in Redis's. Neither has `paused` or `in-doubt`.
+/// The state of a job as Valkey names it, and as Redis does. Neither has `paused` or `in-doubt`.
 fn states(job: &Job) -> (&'static str, &'static str) {
     match job.phase {
         _ if job.progress.paused => ("paused", "paused"),

@@ -1,4 +1,5 @@
-//! CLUSTER, ASKING, READONLY and READWRITE. The handlers read arguments; the rules are the state machine's (`cluster/`).
+//! CLUSTER, ASKING, READONLY and READWRITE. The handlers parse arguments; the rules are in the state machine
+//! (`crates/cluster`).
 
 mod changes;
 mod migrations;

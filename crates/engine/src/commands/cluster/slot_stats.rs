@@ -9,7 +9,7 @@ use crate::commands::help::unknown_form;
 use crate::commands::{Cx, args};
 use crate::error::{CommandError, Handled, SYNTAX};
 
-/// All but the first need `cluster-slot-stats-enabled`.
+/// The metrics of SLOT-STATS. All but the first need `cluster-slot-stats-enabled`.
 const METRICS: [&str; 4] = ["key-count", "cpu-usec", "network-bytes-in", "network-bytes-out"];
 
 /// SLOT-STATS (SLOTSRANGE first last | ORDERBY metric [LIMIT count] [ASC | DESC]).
@@ -53,7 +53,7 @@ pub(super) fn slot_stats(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> 
     Ok(())
 }
 
-/// How many slots are wanted, and whether the least come first.
+/// Parses the options of ORDERBY: the number of slots wanted, and whether the order is ascending.
 fn read_order(options: &[&[u8]]) -> Result<(usize, bool), CommandError> {
     let (mut limit, mut ascending) = (None, None);
     let mut words = options.iter();

@@ -21,7 +21,7 @@ impl Cx<'_> {
         }
     }
 
-    /// Marks the transactions of those whose watched keys changed.
+    /// Marks the transactions of clients whose watched keys changed.
     pub(crate) fn tell_watchers(&mut self) {
         self.engine.clients.tell_watchers(self.session);
     }
@@ -31,7 +31,7 @@ impl Cx<'_> {
         self.engine.watched_key_expired(self.session)
     }
 
-    /// The session watches nothing any more.
+    /// Removes all of the session's watches.
     pub(crate) fn unwatch_all(&mut self) {
         self.engine.clients.unwatch_all(self.session);
     }
@@ -75,17 +75,17 @@ impl Cx<'_> {
         &mut self.engine.clients.shard_pubsub
     }
 
-    /// Delivers a message to all who listen to `channel`; returns how many did.
+    /// Delivers a message to all subscribers of `channel`; returns how many there were.
     pub(crate) fn publish(&mut self, channel: &[u8], message: &[u8]) -> usize {
         self.engine.publish(channel, message)
     }
 
-    /// Delivers a message to all who listen to the shard channel `channel`; returns how many do.
+    /// Delivers a message to all subscribers of the shard channel `channel`; returns their number.
     pub(crate) fn publish_in_shard(&mut self, channel: &[u8], message: &[u8]) -> usize {
         self.engine.publish_in_shard(channel, message)
     }
 
-    /// Forgets a session's subscriptions without telling it.
+    /// Removes a session's subscriptions without notifying it.
     pub(crate) fn unsubscribe_all(&mut self) {
         self.engine.clients.unsubscribe_all(self.session);
     }
@@ -100,7 +100,7 @@ impl Cx<'_> {
         self.engine.show_to_monitors(self.session, self.command, args);
     }
 
-    /// The session is again what it was before its client logged in.
+    /// Returns the session to its state before the client logged in.
     pub(crate) fn log_out(&mut self) {
         self.engine.clients.log_out(self.session);
     }

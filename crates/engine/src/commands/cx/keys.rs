@@ -28,7 +28,7 @@ impl Cx<'_> {
         self.engine.read(self.session.db, key, Access::Inspect)
     }
 
-    /// The live object at `key`; leaves no trace.
+    /// The live object at `key`; changes neither the statistics nor the access field.
     pub fn peek(&mut self, key: &[u8]) -> Option<&Object> {
         self.engine.read(self.session.db, key, Access::Peek)
     }
@@ -54,22 +54,22 @@ impl Cx<'_> {
         self.engine.delete(self.session.db, key)
     }
 
-    /// `key` has really changed.
+    /// Records a real change of `key`.
     pub fn commit(&mut self, key: &[u8], class: KeyspaceEvents, event: &str) {
         self.engine.commit(self.session.db, key, class, event);
     }
 
-    /// So many `elements` of `key` have really changed, one at least.
+    /// Records a real change of a number of `elements` of `key`, at least one.
     pub fn commit_many(&mut self, key: &[u8], class: KeyspaceEvents, event: &str, elements: usize) {
         self.engine.commit_many(self.session.db, key, class, event, elements);
     }
 
-    /// A second key has changed with the one that is committed: the two count as one change.
+    /// Commits a second key that changed together with an already committed one: the two count as one change.
     pub fn commit_with(&mut self, key: &[u8], class: KeyspaceEvents, event: &str) {
         self.engine.commit_with(self.session.db, key, class, event);
     }
 
-    /// One more event of a change that was committed.
+    /// Publishes a further keyspace event for a change that was already committed.
     pub fn note(&mut self, key: &[u8], class: KeyspaceEvents, event: &str) {
         self.engine.notify_event(self.session.db, key, class, event);
     }
@@ -84,7 +84,7 @@ impl Cx<'_> {
         self.engine.commit_quietly(self.session.db, key);
     }
 
-    /// Counts a change that neither WATCH nor an event tells of: what consumer groups remember of their reading.
+    /// Counts a change that triggers neither WATCH nor an event, such as the read state of consumer groups.
     pub(crate) fn commit_unseen(&mut self) {
         self.engine.commit_unseen();
     }
@@ -95,12 +95,12 @@ impl Cx<'_> {
         self.engine.set_string(self.session.db, key, value, expiry_ms, keep_ttl);
     }
 
-    /// Sets or takes away the expiry of the live object at `key`.
+    /// Sets or removes the expiry of the live object at `key`.
     pub(crate) fn set_expiry(&mut self, key: &[u8], expiry_ms: Option<i64>) -> bool {
         self.engine.set_expiry(self.session.db, key, expiry_ms)
     }
 
-    /// Takes the live object at `key` out.
+    /// Removes the live object at `key` and returns it.
     pub(crate) fn take(&mut self, key: &[u8]) -> Option<Object> {
         self.engine.take(self.session.db, key)
     }
@@ -144,7 +144,7 @@ impl Cx<'_> {
         &self.engine.dataset.keyspace
     }
 
-    /// Starts loading the objects at `keys`, which this command will look up next.
+    /// Prefetches the objects at `keys`, which this command will look up next.
     pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
         self.engine.dataset.keyspace.prefetch(self.session.db, keys);
     }
@@ -170,12 +170,12 @@ impl Cx<'_> {
         self.engine.dataset.keyspace.discard(object);
     }
 
-    /// The running command takes a field for expired if its time lies before this one.
+    /// The running command treats a field as expired if its expiry lies before this time.
     pub(crate) fn field_clock_ms(&self) -> i64 {
         self.engine.running.field_clock_ms()
     }
 
-    /// Deletes the expired ones among `fields` of the hash at `key`, and the key with its last field.
+    /// Deletes those of `fields` of the hash at `key` that have expired, and the key with its last field.
     pub(crate) fn expire_fields(&mut self, key: &[u8], fields: &[impl AsRef<[u8]>]) {
         self.engine.expire_fields(self.session.db, key, fields);
     }
@@ -200,8 +200,8 @@ impl Cx<'_> {
         self.engine.figures.stats.payloads_checked += 1;
     }
 
-    /// Has the client wait for keys; the command then writes no reply and runs again, with `args`, when one of them has changed.
-    /// Returns false where the caller may not wait: the command answers as if its time were over.
+    /// Blocks the client on keys; the command then writes no reply and runs again, with `args`, when one of them has
+    /// changed. Returns false if the caller may not block: the command answers as if it had timed out.
     #[must_use = "who may not wait has to be answered"]
     pub fn wait_for_keys(&mut self, wait: &WaitForKeys<'_>, args: &[&[u8]]) -> bool {
         if self.in_exec {

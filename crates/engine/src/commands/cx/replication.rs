@@ -55,12 +55,12 @@ impl Cx<'_> {
         self.engine.is_master()
     }
 
-    /// Monotonic time in ms: what replication counts in.
+    /// Monotonic time in ms, the clock of replication.
     pub(crate) fn monotonic_ms(&self) -> u64 {
         self.engine.monotonic_ms()
     }
 
-    /// Follows a master from now on.
+    /// Makes this node a replica of the given master.
     pub(crate) fn follow(&mut self, host: String, port: u16) {
         self.engine.follow(host, port);
     }
@@ -70,7 +70,7 @@ impl Cx<'_> {
         self.engine.promote()
     }
 
-    /// The replication state machine has made this node a master.
+    /// Updates the engine after the replication state machine has made this node a master.
     pub(crate) fn promoted(&mut self) {
         self.engine.promoted();
     }
@@ -90,7 +90,7 @@ impl Cx<'_> {
         self.engine.abort_failover()
     }
 
-    /// Fails where only the Sentinels may make a master.
+    /// Fails if only the Sentinels may make a master.
     pub(crate) fn not_in_sync_mode(&self) -> Handled {
         self.engine.not_in_sync_mode()
     }
@@ -105,7 +105,7 @@ impl Cx<'_> {
         self.engine.lacks_successor()
     }
 
-    /// Asks the Sentinels for a coordinated failover, for so many ms or no longer.
+    /// Asks the Sentinels for a coordinated failover for `for_ms` ms; `None` withdraws the request.
     pub(crate) fn ask_for_successor(&mut self, for_ms: Option<u64>) {
         self.engine.ask_for_successor(for_ms);
     }
@@ -133,7 +133,7 @@ impl Cx<'_> {
         self.engine.with_cluster(act)
     }
 
-    /// Calls `act` with the state machine of migrations, and has routing follow.
+    /// Calls `act` with the state machine of migrations, then updates routing.
     pub(crate) fn with_migrations<R>(
         &mut self,
         act: impl FnOnce(&mut Migrations, &mut Host<'_>) -> R,
@@ -141,7 +141,7 @@ impl Cx<'_> {
         self.engine.with_migrations(act)
     }
 
-    /// Takes the records out of a command of our master's stream or of the append-only file, if it carries them.
+    /// Extracts migration records from a command of our master's stream or of the append-only file, if it carries them.
     pub(crate) fn take_records(&mut self, args: &[&[u8]]) {
         self.engine.take_records(args);
     }
@@ -166,7 +166,7 @@ impl Cx<'_> {
         self.engine.clients.hold_keys(self.session.id, keys);
     }
 
-    /// Deletes the keys that have arrived.
+    /// Deletes the keys that the target has confirmed.
     pub(crate) fn take_receipt(&mut self, parcel: &Parcel, receipt: Receipt) -> Handled {
         self.engine.take_receipt(parcel, receipt)
     }

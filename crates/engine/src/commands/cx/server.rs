@@ -71,12 +71,12 @@ impl Cx<'_> {
         self.engine.running.lru_clock()
     }
 
-    /// What INFO tells of clients that wait for keys or cache them.
+    /// INFO's figures on clients that wait for keys or cache them.
     pub(crate) fn key_figures(&self) -> KeyFigures {
         self.engine.clients.key_figures()
     }
 
-    /// The section of replication.
+    /// The data of INFO's replication section.
     pub(crate) fn replication_info(&self) -> ReplicationInfo {
         self.engine.replication_info()
     }
@@ -91,7 +91,7 @@ impl Cx<'_> {
         self.engine.not_counted_for_evict()
     }
 
-    /// Asks the outside for something.
+    /// Queues a request to the driver.
     pub(crate) fn output(&mut self, output: Output) {
         self.engine.output(output);
     }
@@ -151,7 +151,7 @@ impl Cx<'_> {
         self.engine.add_libraries(sources, policy)
     }
 
-    /// Runs `code` for a call of EVAL or FCALL that names so many keys.
+    /// Runs `code` for a call of EVAL or FCALL with the given number of keys.
     pub(crate) fn run_script(
         &mut self,
         name: &[u8],

@@ -1,15 +1,15 @@
 //! Positions on the earth, and the cells of a grid that cover an area.
 //!
-//! Longitude and latitude are halved again and again; which half a position lies in gives one bit each. The bits in turn,
-//! longitude first, are its geohash. What shares the first bits lies in one cell of a grid, and its scores, whole
-//! geohashes of 52 bits, lie side by side in the sorted set. So a search reads the cell of its centre and those
-//! around it, at a size of cells that covers the area.
+//! Longitude and latitude are halved again and again; which half a position lies in gives one bit each. The bits
+//! interleaved, longitude first, are its geohash. Positions that share the first bits lie in one cell of a grid, and
+//! their scores, whole geohashes of 52 bits, are adjacent in the sorted set. So a search reads the cell of its centre
+//! and those around it, at a cell size that covers the area.
 //!
 //! All numbers equal Redis's to the last bit: the ranges, the radius of the earth, and the order of operations.
 
 use std::ops::Range;
 
-/// Halvings of each axis in a score.
+/// The bits per axis in a score.
 const MOST_BITS: u32 = 26;
 
 /// The mean radius of the earth, in metres.
@@ -26,23 +26,23 @@ struct Axis {
 }
 
 const LONGITUDE: Axis = Axis { min: -180.0, max: 180.0 };
-/// As far as the Mercator projection is a square.
+/// The latitude range within which the Mercator projection is a square.
 const LATITUDE: Axis = Axis { min: -85.05112878, max: 85.05112878 };
-/// The latitudes of geohashes as text.
+/// The latitude range of textual geohashes.
 const FULL_LATITUDE: Axis = Axis { min: -90.0, max: 90.0 };
 
 impl Axis {
-    /// The number of the part that holds a value, of 2^`bits`.
+    /// The index of the part that holds a value, when the axis is split into 2^`bits` parts.
     fn part(self, value: f64, bits: u32) -> u32 {
         ((value - self.min) / (self.max - self.min) * (1u64 << bits) as f64) as u32
     }
 
-    /// Where a part begins.
+    /// The coordinate at which a part of the axis begins.
     fn edge(self, part: u32, bits: u32) -> f64 {
         self.min + f64::from(part) / (1u64 << bits) as f64 * (self.max - self.min)
     }
 
-    /// The middle of a part of a score.
+    /// The coordinate of the middle of a part, at the resolution of a score.
     fn middle(self, part: u32) -> f64 {
         let middle = (self.edge(part, MOST_BITS) + self.edge(part.wrapping_add(1), MOST_BITS)) / 2.0;
         middle.clamp(self.min, self.max)
@@ -63,7 +63,7 @@ impl Position {
         within(self.longitude, LONGITUDE) && within(self.latitude, LATITUDE)
     }
 
-    /// The score under which the position stands in a sorted set.
+    /// The position's score in a sorted set.
     pub(super) fn score(self) -> u64 {
         Cell::of(self, MOST_BITS).scores().start
     }
@@ -144,7 +144,7 @@ impl Cell {
         hash << rest..(hash + 1) << rest
     }
 
-    /// A neighbour, so many columns to the east and rows to the north, around the earth.
+    /// The cell that lies `east` columns to the east and `north` rows to the north, wrapping around the earth.
     fn neighbour(self, east: i32, north: i32) -> Self {
         let moved = |from: u32, by: i32| match by {
             0 => from,
@@ -169,8 +169,8 @@ impl Cell {
         LATITUDE.edge(self.row + 1, self.bits)
     }
 
-    /// The geohash of a position as others write it: eleven characters over all latitudes. A score has bits for ten of
-    /// them, and the last is always `0`.
+    /// The standard geohash of a position: eleven characters over all latitudes. A score has bits for ten of them, and
+    /// the last is always `0`.
     pub(super) fn geohash(position: Position) -> [u8; 11] {
         const ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
         let column = LONGITUDE.part(position.longitude, MOST_BITS);
@@ -221,8 +221,8 @@ impl Area {
         }
     }
 
-    /// The cells that cover the area, in the order in which Redis looks at them, since that is the order of results that
-    /// are not sorted.
+    /// The cells that cover the area, in the order in which Redis visits them, since that is the order of unsorted
+    /// results.
     pub(super) fn cells(&self) -> Vec<Cell> {
         let bounds = self.bounds();
         let mut centre = Cell::of(self.centre, self.bits());
@@ -235,7 +235,8 @@ impl Area {
         if centre.bits > 1 && !covers(centre) {
             centre = Cell::of(self.centre, centre.bits - 1);
         }
-        // A side on which the centre's cell reaches beyond the area needs no neighbours. Very large cells are their own.
+        // A side on which the centre's cell reaches beyond the area needs no neighbours. Very large cells are their own
+        // neighbours.
         let needed = |east: i32, north: i32| {
             centre.bits < 2
                 || !(north < 0 && centre.south() < bounds.south

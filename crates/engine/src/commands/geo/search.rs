@@ -11,32 +11,32 @@ use super::{float, position, reply_distance, reply_position, unit};
 use crate::error::{CommandError, Handled, SYNTAX};
 use crate::typed::as_sorted_set;
 
-/// What the name of a command says of its arguments.
+/// The argument syntax of a geo search, which the command's name determines.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
     /// GEORADIUS: `longitude latitude radius unit` after the key.
     Position,
     /// GEORADIUSBYMEMBER: `member radius unit` after the key.
     Member,
-    /// GEOSEARCH: all by options.
+    /// GEOSEARCH: centre and shape are given by options.
     Search,
-    /// GEOSEARCHSTORE: as GEOSEARCH, behind the destination.
+    /// GEOSEARCHSTORE: like GEOSEARCH, after the destination key.
     SearchStore,
 }
 
-/// A search as it was asked for.
+/// The parsed arguments of a geo search.
 #[derive(Default)]
 struct Query<'a> {
     centre: Option<Position>,
     /// FROMMEMBER or FROMLONLAT was given; without a source the member's position stays unknown.
     has_centre: bool,
     shape: Option<Shape>,
-    /// Metres of the unit that lengths are given in.
+    /// The unit of the query's lengths, in metres.
     unit: f64,
     with_distance: bool,
     with_hash: bool,
     with_position: bool,
-    /// 0 for all.
+    /// The maximum number of results; 0 for all.
     count: usize,
     /// Any `count` members in the area will do.
     any: bool,
@@ -51,7 +51,7 @@ struct Found<'a> {
     member: Entry<'a>,
     score: f64,
     position: Position,
-    /// In metres.
+    /// The distance from the centre, in metres.
     distance: f64,
 }
 
@@ -92,7 +92,7 @@ impl<'a> Query<'a> {
         Ok(())
     }
 
-    /// Reads the options that all commands have, and those of their form. `set` is the source, if it is there.
+    /// Parses the options common to all geo searches, and those of this form. `set` is the source, if it exists.
     fn read_options(
         &mut self,
         words: &[&'a [u8]],
@@ -147,7 +147,7 @@ impl<'a> Query<'a> {
         Ok(())
     }
 
-    /// Refuses options that do not go together, or are missing. `name` is what the client called.
+    /// Refuses conflicting or missing options. `name` is the command name that the client used.
     fn check(&self, name: &[u8], form: Form) -> Handled {
         let name = String::from_utf8_lossy(name);
         if self.store.is_some() && (self.with_distance || self.with_hash || self.with_position) {
@@ -188,7 +188,7 @@ impl<'a> Query<'a> {
                 }
             }
         }
-        // Who wants a number of members wants the nearest.
+        // COUNT without ANY implies ascending order, to return the nearest members.
         let descending = self.descending.or((self.count > 0 && !self.any).then_some(false));
         match descending {
             Some(false) => found.sort_by(|a, b| a.distance.total_cmp(&b.distance)),

@@ -18,7 +18,7 @@ use crate::typed::as_hash;
 /// The latest expiry that a command may give, as in Redis: in the year 4199.
 const LATEST_MS: i64 = (1 << 46) - 1;
 
-// What a reply says of each field.
+// The codes that a reply gives for each field.
 const NO_FIELD: i64 = -2;
 const NO_EXPIRY: i64 = -1;
 const NOT_ALLOWED: i64 = 0;
@@ -29,7 +29,7 @@ const BAD_COUNT: &str = "ERR Number of fields must be a positive integer";
 
 type Words<'a> = &'a [&'a [u8]];
 
-/// Reads `FIELDS count field …`. `bad_count` is the error for a count that is no positive number.
+/// Parses `FIELDS count field …`. `bad_count` is the error for a count that is not a positive number.
 fn fields<'a>(words: Words<'a>, bad_count: &'static str) -> Result<Words<'a>, CommandError> {
     match words {
         [word, count, fields @ ..] if is(word, "fields") => match args::int(count) {
@@ -53,7 +53,7 @@ fn time(cx: &Cx<'_>, arg: &[u8], unit: Expire) -> Result<i64, CommandError> {
     at_ms.ok_or_else(|| invalid_expire(&cx.command.full_name))
 }
 
-/// Fails if `key` holds another type, which is told before any fault of the arguments.
+/// Fails if `key` holds another type, which is reported before any error in the arguments.
 fn expect_hash(cx: &Cx<'_>, key: &[u8]) -> Handled {
     match cx.live_kind(key) {
         None | Some(Kind::Hash) => Ok(()),
@@ -67,7 +67,7 @@ fn effect_on_fields(cx: &mut Cx<'_>, head: &[&[u8]], fields: &[&[u8]]) {
     cx.effect(&[head, &[b"FIELDS", count.as_bytes()], fields].concat());
 }
 
-/// Appends the effect of a value that was set while its field kept `expiry_ms`, which HSET alone would take away.
+/// Appends the effect of a value that was set while its field kept `expiry_ms`, which HSET alone would clear.
 pub(super) fn effect_of_update(
     cx: &mut Cx<'_>,
     key: &[u8],
@@ -81,8 +81,8 @@ pub(super) fn effect_of_update(
     }
 }
 
-/// Lets `fields` expire at `at_ms` if the `condition` (no word or one) allows; a time that is over deletes them. `tell` is
-/// given the outcome for each field.
+/// Makes `fields` expire at `at_ms` if the `condition` (zero or one argument) allows; a time in the past deletes them.
+/// `tell` is given the outcome for each field.
 fn set_expiry(
     cx: &mut Cx<'_>,
     key: &[u8],
@@ -128,7 +128,7 @@ fn set_expiry(
     Ok(())
 }
 
-/// Takes the expiry of `fields` away. `tell` is given the outcome for each field.
+/// Removes the expiry of `fields`. `tell` is given the outcome for each field.
 fn persist(cx: &mut Cx<'_>, key: &[u8], fields: &[&[u8]], mut tell: impl FnMut(i64)) -> Handled {
     let mut changed = Vec::new();
     change(cx, key, |hash, _| {
@@ -232,10 +232,10 @@ pub(super) fn hgetex(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Hand
     }
 }
 
-/// What HSETEX is asked for.
+/// The options of HSETEX.
 #[derive(Default)]
 struct SetOptions<'a> {
-    /// FXX and FNX: all fields must be there, or none.
+    /// FXX: all fields must exist. FNX: none may.
     must_exist: Option<bool>,
     at_ms: Option<i64>,
     keeps_expiry: bool,
@@ -313,7 +313,7 @@ pub(super) fn hsetex(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Hand
 mod tests {
     use crate::testing::Harness;
 
-    /// The hash `h`, whose field `a` has expired, whose `b` will, and whose `c` stays.
+    /// A harness with the hash `h`, whose field `a` has expired, `b` will expire, and `c` has no expiry.
     fn aged() -> Harness {
         let mut h = Harness::new();
         h.run("HSET h a 1 b 2 c 3");

@@ -2,7 +2,7 @@
 
 use crate::testing::Harness;
 
-/// The commands that `line` puts in the stream, without the choice of the database.
+/// The commands that `line` puts in the stream, without SELECT.
 fn effects(h: &mut Harness, line: &str) -> String {
     h.engine.effects.set_wanted(true);
     let before = h.engine.effects.bytes().len();

@@ -6,7 +6,7 @@ use super::sketch::{HASH_BITS, REGISTERS};
 /// The constant 1 / (2 ln 2).
 const ALPHA: f64 = 0.721_347_520_444_481_7;
 
-/// How many distinct elements the registers tell of. The steps and their order are the paper's, so that the
+/// Estimates the number of distinct elements from the registers. The steps and their order are the paper's, so that the
 /// rounding is Redis's as well.
 pub fn estimate(registers: &[u8; REGISTERS]) -> u64 {
     let mut with_value = [0u32; 64];
@@ -21,7 +21,7 @@ pub fn estimate(registers: &[u8; REGISTERS]) -> u64 {
     (ALPHA * m * m / z).round() as u64
 }
 
-/// The share of registers that no element has touched, as it counts in the sum.
+/// The paper's sigma function: the sum's term for the share of registers that are still zero.
 fn sigma(mut x: f64) -> f64 {
     if x == 1.0 {
         return f64::INFINITY;
@@ -38,7 +38,7 @@ fn sigma(mut x: f64) -> f64 {
     }
 }
 
-/// The share of registers that are full, as it counts in the sum.
+/// The paper's tau function: the sum's term for the share of registers that are full.
 fn tau(mut x: f64) -> f64 {
     if x == 0.0 || x == 1.0 {
         return 0.0;

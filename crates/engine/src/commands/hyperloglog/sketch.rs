@@ -4,9 +4,10 @@
 //! "HYLL" | encoding | 3 zero bytes | estimate, 8 bytes LE, its highest bit set if not known | registers
 //! ```
 //!
-//! Each of the 16384 registers holds the length of the longest run of zeros, its final one included, that the hash of an
-//! element had behind the 14 bits that name the register. The dense encoding has six bits a register, the lowest of a byte first;
-//! the sparse one has runs of equal registers ([`super::sparse`]) and becomes dense for good where it gets too long.
+//! Each of the 16384 registers holds the length of the longest run of zeros, its final one included, that the hash of
+//! an element had after the 14 bits that select the register. The dense encoding has six bits a register, the lowest of
+//! a byte first; the sparse one has runs of equal registers ([`super::sparse`]) and becomes dense for good when it gets
+//! too long.
 
 use super::sparse;
 
@@ -22,13 +23,13 @@ const WIDTH: usize = 6;
 /// How the registers are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
-    /// Six bits each.
+    /// Six bits per register.
     Dense = 0,
-    /// Runs of equal ones.
+    /// Runs of equal registers.
     Sparse = 1,
 }
 
-/// The runs of a sparse sketch do not make up its registers.
+/// The runs of a sparse sketch do not add up to the number of registers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Corrupt;
 
@@ -47,11 +48,11 @@ impl Default for Sketch {
 impl Sketch {
     /// Bytes before the registers.
     pub const HEADER: usize = 16;
-    /// Where the estimate stands.
+    /// The offset of the cached estimate in the header.
     pub const ESTIMATE_AT: usize = 8;
     /// Bytes of a dense sketch.
     pub const DENSE_BYTES: usize = Self::HEADER + REGISTERS * WIDTH / 8;
-    /// More bytes than any sound sketch has: two for each register.
+    /// An upper bound on the size of a valid sketch: two bytes for each register.
     pub const MAX_BYTES: usize = Self::HEADER + 2 * REGISTERS;
 
     /// A sketch without elements, in the sparse encoding.
@@ -61,7 +62,7 @@ impl Sketch {
         Sketch { bytes }
     }
 
-    /// Takes over a string if it begins as a sketch does; whether its runs are sound shows when they are read.
+    /// Wraps a string if it has a sketch's header; its runs are validated only when they are read.
     pub fn from_bytes(bytes: Vec<u8>) -> Option<Sketch> {
         let encoding = Self::encoding_of(&bytes)?;
         (encoding == Encoding::Sparse || bytes.len() == Self::DENSE_BYTES).then_some(Sketch { bytes })
@@ -77,7 +78,7 @@ impl Sketch {
         }
     }
 
-    /// The string.
+    /// The sketch's bytes, as stored in the string value.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -87,7 +88,7 @@ impl Sketch {
         if self.bytes[4] == Encoding::Dense as u8 { Encoding::Dense } else { Encoding::Sparse }
     }
 
-    /// Marks the estimate as not known.
+    /// Invalidates the cached estimate.
     pub fn forget_estimate(&mut self) {
         forget_estimate(&mut self.bytes);
     }
@@ -151,8 +152,8 @@ impl Sketch {
         }
     }
 
-    /// The runs of a sparse sketch as PFDEBUG DECODE tells them: `z:` and `Z:` for zeros in one and two bytes, `v:` for a
-    /// value and how often it stands.
+    /// The runs of a sparse sketch as PFDEBUG DECODE prints them: `z:` and `Z:` for zeros in one and two bytes, `v:`
+    /// for a value and its run length.
     pub fn describe_runs(&self) -> String {
         let runs = sparse::runs(&self.bytes[Self::HEADER..]).map_while(Result::ok);
         let words: Vec<String> = runs
@@ -166,14 +167,14 @@ impl Sketch {
     }
 }
 
-/// The estimate in a header, if it is known.
+/// The cached estimate in a header, if it is valid.
 pub fn known_estimate(header: &[u8; Sketch::HEADER]) -> Option<u64> {
     let &[.., a, b, c, d, e, f, g, h] = header;
     let estimate = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
     (estimate >> 63 == 0).then_some(estimate)
 }
 
-/// Marks the estimate in a sketch's bytes as not known.
+/// Invalidates the cached estimate in a sketch's bytes.
 pub fn forget_estimate(bytes: &mut [u8]) {
     bytes[Sketch::HEADER - 1] |= 0x80;
 }
@@ -199,7 +200,7 @@ pub fn raise_dense(bytes: &mut [u8], index: usize, count: u8) -> bool {
 pub fn pattern_of(element: &[u8]) -> (usize, u8) {
     let hash = murmur_hash_64a(element, 0xadc8_3b19);
     let index = hash as usize & (REGISTERS - 1);
-    // A one behind the last bit ends the run of zeros in any case.
+    // A one after the last bit ends the run of zeros in any case.
     let rest = hash >> INDEX_BITS | 1 << HASH_BITS;
     (index, rest.trailing_zeros() as u8 + 1)
 }

@@ -6,8 +6,8 @@
 //! | `01nnnnnn nnnnnnnn` | 1 to 16384 registers of 0 |
 //! | `1vvvvvnn` | 1 to 4 registers of 1 to 32 |
 //!
-//! Every number is stored less one. A register is raised by cutting its run into up to three; then neighbours of one value are
-//! joined, within reach of the change only, as Redis does it: the bytes have to be the same.
+//! Every number is stored minus one. A register is raised by splitting its run into up to three; then neighbours of one
+//! value are joined, near the change only, as Redis does it: the bytes have to be the same.
 
 use super::sketch::{Corrupt, REGISTERS, Sketch};
 
@@ -17,10 +17,10 @@ const SHORT_ZEROS: usize = 64;
 const MAX_VALUE: u8 = 32;
 /// The longest run of a value.
 const MAX_VALUES: usize = 4;
-/// How many runs are looked at for neighbours to join.
+/// The number of runs that are checked for neighbours to join.
 const JOIN_STEPS: usize = 5;
 
-/// Registers of one value.
+/// A run of registers with the same value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
     pub value: u8,
@@ -46,7 +46,7 @@ impl Run {
     }
 }
 
-/// All runs.
+/// All runs in the bytes of a sparse sketch.
 pub fn runs(mut bytes: &[u8]) -> impl Iterator<Item = Result<Run, Corrupt>> {
     std::iter::from_fn(move || {
         if bytes.is_empty() {
@@ -76,11 +76,11 @@ fn push_run(bytes: &mut Vec<u8>, value: u8, len: usize) {
     }
 }
 
-/// What became of the wish to raise a register.
+/// The outcome of an attempt to raise a register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Raised {
     Yes,
-    /// It is as high already.
+    /// The register is already at least as high.
     No,
     /// This encoding cannot hold the result.
     NoRoom,
@@ -118,7 +118,7 @@ pub fn raise(bytes: &mut Vec<u8>, index: usize, count: u8, max_bytes: usize) -> 
     Ok(Raised::Yes)
 }
 
-/// Joins runs of one value where they are neighbours and fit in one, looking at a few runs from `at` on.
+/// Joins adjacent runs of the same value if they fit in one, checking a few runs from `at` on.
 fn join_neighbours(bytes: &mut Vec<u8>, mut at: usize) {
     for _ in 0..JOIN_STEPS {
         let Ok(run) = Run::read(&bytes[at..]) else { return };

@@ -3,7 +3,7 @@
 use super::range;
 use crate::testing::Harness;
 
-/// A reply with a blank for each line end.
+/// Runs a command, and returns its reply with a blank for each line end.
 fn run(h: &mut Harness, line: &str) -> String {
     h.run(line).replace("\r\n", " ")
 }

@@ -1,7 +1,7 @@
-//! SUNION, SINTER and SDIFF, and what stores or counts their results.
+//! SUNION, SINTER and SDIFF, and their variants that store or count the result.
 //!
-//! The sets are frozen first: a clone shares what is large. So a result that takes long to find is found without the
-//! engine, unless it is to be stored.
+//! The sets are frozen first: a clone shares the large parts. So a slow result is computed without the engine's lock,
+//! unless it is to be stored.
 
 use redoubt_keyspace::object::{Object, Value};
 use redoubt_values::{Entry, Set, SetLimits};
@@ -23,12 +23,12 @@ fn sets(cx: &mut Cx<'_>, keys: &[&[u8]]) -> Result<Sets, CommandError> {
     keys.iter().map(|key| Ok(cx.read(key).map(as_set).transpose()?.cloned())).collect()
 }
 
-/// How many members a search looks at.
+/// The number of members that a set operation has to visit.
 fn members(sets: &Sets) -> usize {
     sets.iter().flatten().map(Set::len).sum()
 }
 
-/// An empty set that takes integers first.
+/// An empty set that starts in the encoding for integers.
 fn nothing(limits: &SetLimits) -> Set {
     Set::for_loading(0, limits)
 }
@@ -45,7 +45,7 @@ fn difference(sets: &Sets, limits: &SetLimits) -> Set {
     let mut result = nothing(limits);
     let Some((Some(first), others)) = sets.split_first() else { return result };
     let mut others: Vec<&Set> = others.iter().flatten().collect();
-    // A large set is more likely to have a member.
+    // Check large sets first: they are more likely to contain a member.
     others.sort_by_key(|set| std::cmp::Reverse(set.len()));
     for member in first.iter() {
         member.with_bytes(|member| {
@@ -69,7 +69,7 @@ fn intersect(sets: &Sets, mut visit: impl FnMut(Entry<'_>) -> bool) {
     }
 }
 
-/// The members that all sets have, in the form that SINTERSTORE leaves them in.
+/// The members that all sets have, in the encoding that SINTERSTORE stores.
 fn intersection(sets: &Sets, limits: &SetLimits) -> Set {
     let smallest = sets.iter().flatten().min_by_key(|set| set.len());
     let mut result = match smallest {
@@ -84,7 +84,7 @@ fn intersection(sets: &Sets, limits: &SetLimits) -> Set {
     result
 }
 
-/// Answers with what `find` finds in the sets at the keys that are named.
+/// Replies with the result of `find` on the sets at the command's keys.
 fn answer(
     cx: &mut Cx<'_>,
     args: &[&[u8]],
@@ -160,7 +160,7 @@ pub(super) fn sintercard(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> 
     answer(cx, &args[2..keys + 2], find, reply)
 }
 
-/// Puts `result` at `key` in place of what is there; nothing leaves no key.
+/// Stores `result` at `key`, replacing any old value; an empty result deletes the key.
 fn store(cx: &mut Cx<'_>, args: &[&[u8]], result: Set, event: &str, reply: &mut Reply) -> Handled {
     let key = args[1];
     reply.integer(result.len() as i64);

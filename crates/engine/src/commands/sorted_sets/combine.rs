@@ -13,7 +13,7 @@ use super::super::args::{self, is};
 use super::{float, reply_members};
 use crate::error::{CommandError, Handled, SYNTAX, WRONG_TYPE};
 
-/// What becomes of several sets.
+/// The operation that combines several sets.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operation {
     Union,
@@ -21,7 +21,7 @@ enum Operation {
     Difference,
 }
 
-/// How the scores of a member that several sets have become one.
+/// How the scores of a member that is in several sets are combined.
 #[derive(Clone, Copy)]
 enum Aggregate {
     Sum,
@@ -32,7 +32,7 @@ enum Aggregate {
 impl Aggregate {
     fn join(self, a: f64, b: f64) -> f64 {
         match self {
-            // Infinity less infinity counts as 0.
+            // Infinity minus infinity counts as 0.
             Aggregate::Sum => not_nan(a + b),
             Aggregate::Min => {
                 if b < a {
@@ -56,7 +56,7 @@ fn not_nan(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
 
-/// One of the sets, with its weight.
+/// One input set, with its weight.
 #[derive(Clone, Copy)]
 struct Source<'a> {
     members: Members<'a>,
@@ -187,7 +187,7 @@ fn combine<'a>(operation: Operation, members: Vec<Members<'a>>, options: &Option
     let mut sources: Vec<Source<'a>> =
         sources.map(|(members, weight)| Source { members, weight: *weight }).collect();
     if operation != Operation::Difference {
-        // The smallest first, as in Redis: the order in which scores are added decides on their last digit.
+        // Sort the smallest set first, as in Redis: the order in which scores are added determines their last digit.
         sources.sort_by_key(|source| source.members.len());
     }
     let first = sources[0];

@@ -1,4 +1,4 @@
-//! ZPOPMIN, ZPOPMAX and ZMPOP, and what the blocking commands on sorted sets are made of.
+//! ZPOPMIN, ZPOPMAX and ZMPOP, and the building blocks of the blocking sorted set commands.
 //!
 //! A command that waits for members calls [`Engine::pop_members`] with the key that has some, and answers with
 //! [`Popped::reply_flat`] (BZPOPMIN, BZPOPMAX) or [`Popped::reply_nested`] (BZMPOP). Events and effects are then those
@@ -39,7 +39,7 @@ impl End {
     }
 }
 
-/// Members that were taken out, in the order in which they left.
+/// Popped members, in the order in which they were removed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Popped(pub Vec<(Vec<u8>, f64)>);
 
@@ -72,8 +72,8 @@ impl Popped {
 }
 
 impl Engine {
-    /// Takes up to `count` members (`None`: one) from an end of the sorted set at `key`, with events and effect; an emptied
-    /// set vanishes. `None` if there is no such key, an error if it holds another type.
+    /// Takes up to `count` members (`None`: one) from an end of the sorted set at `key`, with events and effect; an
+    /// emptied set is deleted. `None` if there is no such key, an error if it holds another type.
     pub fn pop_members(
         &mut self,
         db: usize,

@@ -48,7 +48,7 @@ pub(super) fn zrandmember(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) ->
                 reply_members(set.random_distinct(count, &mut rng), count, with_scores, reply)
             }
             Draws::Repeated(_) => {
-                // The head of the array alone.
+                // Write only the array's header here.
                 reply_members(std::iter::empty(), count, with_scores, reply);
                 repeat(count, start, reply, |reply| {
                     set.random(&mut rng)
@@ -74,7 +74,7 @@ pub(super) fn zscan(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handl
     Scan::parse(&args[3..])?.answer(reply, |scan, reply| {
         set.scan(cursor, scan.count, |member, score| {
             let mut visit = |text: &str| scan.visit(member, &[Entry::Str(text.as_bytes())], reply);
-            // Redis shows what stands in a listpack, and 17 digits of any other score.
+            // Redis prints a score as it is stored in a listpack, and any other score with 17 digits.
             match set.as_listpack() {
                 Some(_) => visit(DoubleText::new(score).as_str()),
                 None => visit(&seventeen_digits(score)),

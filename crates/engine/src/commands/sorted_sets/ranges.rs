@@ -1,6 +1,6 @@
 //! Ranges of ranks, of scores and of strings: ZRANGE and its older relatives, counting and removing.
 //!
-//! Whatever a range is given in, it becomes a range of ranks first, which takes two descents in a large set. An offset of
+//! Every kind of range is converted to a range of ranks first, which takes two descents in a large set. An offset of
 //! LIMIT then costs nothing.
 
 use std::ops::Range;
@@ -16,7 +16,7 @@ use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled, SYNTAX};
 use crate::typed::{as_sorted_set, as_sorted_set_mut};
 
-/// What the ends of a range are.
+/// The kind of a range's bounds: ranks, scores or strings.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum By {
     Rank,
@@ -28,7 +28,7 @@ enum By {
 enum Span<'a> {
     /// First and last rank, counted from the end if negative.
     Ranks(i64, i64),
-    /// All between two places.
+    /// All members between two bounds.
     Places(Bound<'a>, Bound<'a>),
 }
 
@@ -69,7 +69,7 @@ impl<'a> Span<'a> {
     }
 }
 
-/// The places around a range of scores.
+/// Parses the two bounds of a range of scores.
 fn scores<'a>(min: &[u8], max: &[u8]) -> Result<(Bound<'a>, Bound<'a>), CommandError> {
     let place = |item: &[u8], is_max: bool| {
         let (exclusive, number) = match item {
@@ -82,8 +82,8 @@ fn scores<'a>(min: &[u8], max: &[u8]) -> Result<(Bound<'a>, Bound<'a>), CommandE
     Ok((place(min, false)?, place(max, true)?))
 }
 
-/// Reads the end of a range of scores as strtod does: blanks before it are skipped, nothing is 0, and what is too large
-/// is infinite.
+/// Parses a bound of a range of scores as strtod does: leading blanks are skipped, an empty text is 0, and a number
+/// that is too large is infinite.
 fn bound_value(text: &[u8]) -> Option<f64> {
     let text = text.trim_ascii_start();
     if text.is_empty() {
@@ -93,7 +93,7 @@ fn bound_value(text: &[u8]) -> Option<f64> {
     plain.or_else(|| float(text).ok()).filter(|value| !value.is_nan())
 }
 
-/// The place that an end of a lexicographical range means.
+/// Parses a bound of a lexicographical range.
 fn lex_place(item: &[u8], is_max: bool) -> Option<Bound<'_>> {
     match item {
         b"-" => Some(Bound::START),
@@ -104,19 +104,19 @@ fn lex_place(item: &[u8], is_max: bool) -> Option<Bound<'_>> {
     }
 }
 
-/// What a command of the ZRANGE family is asked for.
+/// The parsed arguments of a command of the ZRANGE family.
 struct Query<'a> {
     span: Span<'a>,
     reverse: bool,
     with_scores: bool,
     offset: i64,
-    /// Negative for no limit.
+    /// The count of LIMIT; negative for no limit.
     limit: i64,
 }
 
 impl<'a> Query<'a> {
-    /// Reads `min max` and the options that follow. `fixed` is for the commands whose names say what the range is given in,
-    /// and which way it is read; `stores` for ZRANGESTORE, which takes no WITHSCORES.
+    /// Parses `min max` and the options that follow. `fixed` is for the commands whose names determine the kind of
+    /// range and its direction; `stores` for ZRANGESTORE, which takes no WITHSCORES.
     fn read(words: &[&'a [u8]], fixed: Option<(By, bool)>, stores: bool) -> Result<Self, CommandError> {
         let (mut by, mut reverse) = (fixed.map(|(by, _)| by), fixed.map(|(_, reverse)| reverse));
         let (mut with_scores, mut offset, mut limit) = (false, 0, -1);
@@ -233,7 +233,7 @@ pub(super) fn zrangestore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) ->
     Ok(())
 }
 
-/// Counts the members between two places.
+/// Counts the members between two bounds.
 fn count(cx: &mut Cx<'_>, args: &[&[u8]], by: By, reply: &mut Reply) -> Handled {
     let span = Span::read(by, args[2], args[3])?;
     let set = cx.read(args[1]).map(as_sorted_set).transpose()?;
@@ -262,7 +262,7 @@ fn remove(cx: &mut Cx<'_>, args: &[&[u8]], by: By, reply: &mut Reply) -> Handled
     let set = as_sorted_set_mut(&mut object)?;
     let ranks = span.ranks(set, false);
     let removed = ranks.len();
-    // A set that loses all is dropped as a whole, which may take long and then happens elsewhere.
+    // A set that loses all members is deleted as a whole, so that slow freeing happens in the background.
     let emptied = removed == set.len();
     if !emptied {
         set.remove_range(ranks);

@@ -12,7 +12,7 @@ fn check(h: &mut Harness, exchanges: &[(&str, &str)]) {
     }
 }
 
-/// What a command gives to replicas.
+/// The effects that a command sends to replicas.
 fn effects(h: &mut Harness, command: &str) -> String {
     h.engine.effects.set_wanted(true);
     h.engine.effects.clear();
@@ -117,7 +117,7 @@ fn scores_and_ranks() {
 #[test]
 fn ranges_of_every_kind() {
     let mut h = Harness::new();
-    // The same in both forms.
+    // The results must be the same in both encodings.
     for limit in ["128", "0"] {
         h.run("FLUSHALL");
         h.run(&format!("CONFIG SET zset-max-listpack-entries {limit}"));

@@ -1,4 +1,4 @@
-//! XADD, and what takes away again: XDEL, XTRIM. XSETID, for replication.
+//! XADD; XDEL and XTRIM, which remove entries; and XSETID, for replication.
 
 use redoubt_keyspace::object::{Object, Value};
 use redoubt_values::Stream;
@@ -15,7 +15,7 @@ use crate::parts::Settings;
 use crate::typed::as_stream_mut;
 
 impl Settings {
-    /// The directives that shape streams.
+    /// The configured limits of stream nodes.
     pub(crate) fn stream_limits(&self) -> NodeLimits {
         NodeLimits { bytes: self.config.stream_node_max_bytes, entries: self.config.stream_node_max_entries }
     }
@@ -24,11 +24,11 @@ impl Settings {
 /// The ID that XADD is given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NewId {
-    /// `*`: the time, or one more than the last.
+    /// `*`: the current time, or one more than the last ID.
     Auto,
-    /// `<ms>-*`: the next one of this millisecond.
+    /// `<ms>-*`: the next ID in this millisecond.
     Within(u64),
-    /// This one.
+    /// An explicit ID.
     Given(StreamId),
 }
 
@@ -41,7 +41,7 @@ impl NewId {
         }
     }
 
-    /// The ID that the next entry of a stream gets, if that is greater than all before it.
+    /// The ID that the next entry of a stream gets, if that is greater than all earlier IDs.
     fn resolve(self, log: &Log, now_ms: i64) -> Option<StreamId> {
         let id = match self {
             NewId::Auto => log.next_id(now_ms)?,
@@ -59,9 +59,9 @@ impl NewId {
 #[derive(Clone, Copy, Debug)]
 struct TrimOption {
     trim: Trim,
-    /// Where in the call the length or the ID stands.
+    /// The index of the length or ID argument in the call.
     at: usize,
-    /// Where LIMIT does.
+    /// The index of LIMIT in the call.
     limit_at: Option<usize>,
 }
 
@@ -72,7 +72,7 @@ struct Options {
     must_exist: bool,
     /// The ID that XADD's options end with.
     id: Option<NewId>,
-    /// Where they end: at that ID.
+    /// The index at which the options end: that of XADD's ID.
     end: usize,
 }
 
@@ -125,7 +125,7 @@ impl Options {
         Ok(options)
     }
 
-    /// Checks LIMIT and puts its default in its place: a trim by nodes takes no more than so many entries at a time.
+    /// Checks LIMIT and fills in its default: a trim by whole nodes removes at most that many entries at a time.
     fn limit(&mut self, cx: &Cx<'_>, limit: Option<(u64, usize)>, adds: bool) -> Handled {
         let Some(option) = &mut self.trim else {
             return match limit {
@@ -139,7 +139,7 @@ impl Options {
                 _ => Ok(()),
             };
         };
-        // Our master's stream says what its trims have left.
+        // Trims in our master's stream state their exact result, so they get no limit.
         if cx.is_replayed() {
             return Ok(());
         }
@@ -162,12 +162,13 @@ const LIMIT_WITHOUT_TILDE: CommandError = CommandError(std::borrow::Cow::Borrowe
     "ERR syntax error, LIMIT cannot be used without the special ~ option",
 ));
 
-/// What a trim has done.
+/// The result of a trim.
 struct Trimmed {
     count: usize,
-    /// Takes the place of the length or the ID in the effect, since replicas may have other nodes.
+    /// The exact length or ID that replaces the requested one in the effect, since replicas may split the stream into
+    /// other nodes.
     outcome: Option<Vec<u8>>,
-    /// The nodes that went, to be dropped without haste.
+    /// The removed nodes, to be freed later.
     removed: Log,
 }
 
@@ -180,7 +181,7 @@ fn trim(log: &mut Log, trim: &Trim) -> Trimmed {
     Trimmed { count, outcome, removed }
 }
 
-/// Lets go of entries that were cut off; many of them are freed elsewhere.
+/// Frees trimmed entries; many of them in the background.
 fn discard(cx: &mut Cx<'_>, removed: Log) {
     if !removed.is_empty() {
         let stream = Stream::from(removed);
@@ -188,7 +189,7 @@ fn discard(cx: &mut Cx<'_>, removed: Log) {
     }
 }
 
-/// Replicates the call with the ID that was given out, and with what its trim has left in the place of what it was asked for.
+/// Replicates the call with the assigned ID, and with the trim's exact result instead of the requested threshold.
 #[inline(always)]
 fn effect(
     cx: &mut Cx<'_>,
@@ -296,7 +297,7 @@ pub fn xdel(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         return Ok(());
     };
     let log = &mut as_stream_mut(&mut object)?.log;
-    // None goes if one of them is no ID.
+    // Parse all IDs first: nothing is deleted if one of them is invalid.
     let ids: Vec<StreamId> = args[2..].iter().map(|id| parse_id(id)).collect::<Result<_, _>>()?;
     let count = ids.into_iter().filter(|id| log.delete(*id)).count();
     drop(object);
@@ -331,7 +332,7 @@ pub fn xsetid(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             _ => return Err(SYNTAX),
         }
     }
-    // A master before Redis 7.2 lets the last ID go back over deleted entries.
+    // A master before Redis 7.2 lets the last ID move back over deleted entries.
     let may_go_back = cx.is_replayed();
     let mut object = cx.open(key).ok_or(NO_SUCH_KEY)?;
     let log = &mut as_stream_mut(&mut object)?.log;

@@ -1,4 +1,4 @@
-//! XCLAIM and XAUTOCLAIM: pending entries change hands.
+//! XCLAIM and XAUTOCLAIM: transfer pending entries to another consumer.
 
 use redoubt_values::stream::{Group, Log, Pending, StreamId};
 use redoubt_wire::resp::number::parse_integer;
@@ -12,12 +12,12 @@ use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled, SYNTAX};
 use crate::typed::{as_stream, as_stream_mut};
 
-/// Reads an integer, or fails with these words.
+/// Parses an integer, or fails with the text `error`.
 fn int_or(arg: &[u8], error: &'static str) -> Result<i64, CommandError> {
     parse_integer(arg).ok_or(CommandError(std::borrow::Cow::Borrowed(error)))
 }
 
-/// Fails unless the group is there.
+/// Fails unless the group exists.
 fn expect_group(cx: &mut Cx<'_>, key: &[u8], name: &[u8]) -> Handled {
     let stream = cx.read(key).map(as_stream).transpose()?;
     stream.and_then(|stream| stream.group(name)).map(|_| ()).ok_or_else(|| no_group(key, name, ""))
@@ -28,14 +28,14 @@ struct Options {
     min_idle_ms: i64,
     delivered_ms: i64,
     deliveries: Option<u64>,
-    /// Makes pending what is not.
+    /// FORCE: makes an entry pending even if it is not.
     force: bool,
     just_id: bool,
     last_id: StreamId,
 }
 
 impl Options {
-    /// Reads what follows the IDs.
+    /// Parses the options after the IDs.
     fn parse(min_idle_ms: i64, words: &[&[u8]], now_ms: i64) -> Result<Options, CommandError> {
         let mut options = Options {
             min_idle_ms,
@@ -82,13 +82,13 @@ impl Options {
                 _ => return Err(unknown()),
             }
         }
-        // The clock of a client may be ahead.
+        // A client's clock may be ahead, so a time in the future counts as now.
         options.delivered_ms = delivered_ms.filter(|at| (0..=now_ms).contains(at)).unwrap_or(now_ms);
         Ok(options)
     }
 }
 
-/// Drops what is pending of an entry that the stream has no longer.
+/// Removes an entry from the pending list because the stream no longer has it.
 fn drop_pending(group: &mut Group, id: StreamId, changes: &mut GroupChanges) -> bool {
     let dropped = group.acknowledge(id);
     let was_pending = dropped.is_some();
@@ -96,7 +96,7 @@ fn drop_pending(group: &mut Group, id: StreamId, changes: &mut GroupChanges) -> 
     was_pending
 }
 
-/// Makes an entry pending with the consumer and writes it, or its ID alone.
+/// Assigns a pending entry to the consumer, and writes the entry or only its ID.
 fn hand_over(
     (log, group): (&Log, &mut Group),
     pending: (StreamId, i64, u64),
@@ -131,7 +131,8 @@ pub fn xclaim(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     };
     let mut changes = GroupChanges::default();
     if options.last_id > group.last_id {
-        // This is all that a Redis before 7.4 tells of what the group has read, so that it counts here as it did there.
+        // A Redis master before 7.4 replicates a group's reads only by this XCLAIM, so count the entries as read, as
+        // the master did.
         for id in ids.iter().filter(|_| replicated && options.force) {
             if (group.last_id..=options.last_id).contains(id) && *id != group.last_id {
                 group.entries_read = log.entries_read_after(group, *id);
@@ -179,10 +180,10 @@ pub fn xclaim(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]: where to go on, the entries, and the IDs of those that
-/// the stream has no longer.
+/// XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]: replies with the next cursor, the entries,
+/// and the IDs of those that the stream no longer has.
 pub fn xautoclaim(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    /// So many pending entries are looked at for each one that is wanted.
+    /// The number of pending entries that are checked for each one requested.
     const ATTEMPTS: u64 = 10;
     let (key, name, consumer) = (args[1], args[2], args[3]);
     let min_idle_ms = int_or(args[4], "ERR Invalid min-idle-time argument for XAUTOCLAIM")?;
@@ -241,7 +242,7 @@ pub fn xautoclaim(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled
         group.active(consumer, now_ms);
     }
     reply.set_array_len(at, claimed);
-    // Where to go on is known last and told first.
+    // The cursor is known last, but comes first in the reply.
     let (end, entries_end) = (next_pending(group, next).map(|pending| pending.id), reply.buf.len());
     reply.bulk(&end.unwrap_or_default().text());
     let id_len = reply.buf.len() - entries_end;

@@ -6,36 +6,36 @@
 //!        XGROUP SETID s g 6-0 ENTRIESREAD 6
 //! ```
 //!
-//! FORCE makes the entries pending wherever they are not, and LASTID moves the group on. Entries that share consumer, time and
-//! number of deliveries stand in one XCLAIM; Redis writes one for each, with the same outcome.
+//! FORCE makes the entries pending wherever they are not, and LASTID advances the group. Entries that share consumer,
+//! time and number of deliveries go into one XCLAIM; Redis writes one for each, with the same outcome.
 
 use redoubt_values::stream::{Group, Pending, StreamId};
 
 use super::super::Cx;
 
-/// What a command has changed in a group.
+/// The changes that a command has made to a consumer group.
 #[derive(Debug, Default)]
 pub struct GroupChanges {
     /// Entries as they are pending now, or were before they were dropped.
     claimed: Vec<Pending>,
-    /// A consumer that the command has created.
+    /// The command has created a consumer.
     pub created: bool,
-    /// The group has moved on.
+    /// The group's last delivered ID has advanced.
     pub moved: bool,
 }
 
 impl GroupChanges {
-    /// No change but for a consumer that may be new.
+    /// An empty set of changes, except that the consumer may be new.
     pub fn new(created: bool) -> GroupChanges {
         GroupChanges { created, ..GroupChanges::default() }
     }
 
-    /// An entry has become pending, or is so no more because the stream does not have it.
+    /// Records that an entry has become pending, or is no longer pending because the stream does not have it.
     pub fn claim(&mut self, pending: Pending) {
         self.claimed.push(pending);
     }
 
-    /// Whether the stream of effects has to hear of anything.
+    /// Whether there is no change to replicate.
     pub fn is_empty(&self) -> bool {
         self.claimed.is_empty() && !self.created && !self.moved
     }

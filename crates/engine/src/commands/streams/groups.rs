@@ -14,7 +14,7 @@ use crate::error::{CommandError, Handled};
 use crate::session::Class;
 use crate::typed::{as_stream, as_stream_mut};
 
-/// What XGROUP HELP says.
+/// The text of XGROUP HELP.
 pub const HELP: &[&str] = &[
     "CREATE <key> <groupname> <id|$> [MKSTREAM] [ENTRIESREAD <count>]",
     "    Create a group that reads what comes behind an ID ($: behind the last one). MKSTREAM creates a missing stream.",
@@ -32,7 +32,7 @@ const NO_STREAM: CommandError = CommandError(std::borrow::Cow::Borrowed(
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option to create an empty stream automatically.",
 ));
 
-/// The error of a group that is not there, as XGROUP and XINFO have it.
+/// The error of XGROUP and XINFO for a group that does not exist.
 pub fn no_such_group(key: &[u8], group: &[u8]) -> CommandError {
     let (key, group) = (String::from_utf8_lossy(key), String::from_utf8_lossy(group));
     CommandError::new(format!("NOGROUP No such consumer group '{group}' for key name '{key}'"))
@@ -43,7 +43,7 @@ pub fn no_such_group(key: &[u8], group: &[u8]) -> CommandError {
 struct Options {
     make_stream: bool,
     entries_read: Option<u64>,
-    /// The place of that count among the arguments.
+    /// The index of the ENTRIESREAD count among the arguments.
     entries_read_at: usize,
 }
 
@@ -71,8 +71,8 @@ impl Options {
         Ok(options)
     }
 
-    /// Holds a client's ENTRIESREAD to the entries that were ever added to the stream. A master's stream and the append-only
-    /// file are taken as they are, since a rewrite sets the stream's count last.
+    /// Caps a client's ENTRIESREAD at the number of entries ever added to the stream. A master's stream and the
+    /// append-only file are taken as they are, since a rewrite sets the stream's count last.
     fn limit_entries_read(&mut self, cx: &mut Cx<'_>, key: &[u8]) {
         if let Some(read) = self.entries_read.filter(|_| cx.session.class != Class::Master) {
             let stream = cx.peek(key).and_then(|object| as_stream(object).ok());
@@ -80,7 +80,7 @@ impl Options {
         }
     }
 
-    /// The call with the ENTRIESREAD that counts, written into `digits`.
+    /// The call to replicate, with the effective ENTRIESREAD, which is written into `digits`.
     fn effect<'a>(&self, args: &[&'a [u8]], digits: &'a mut itoa::Buffer) -> Vec<&'a [u8]> {
         let mut effect = args.to_vec();
         if let Some(read) = self.entries_read {
@@ -127,8 +127,8 @@ pub fn create(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// Lets `change` work on the group that a call names, with the last ID of the stream. If it says that something has changed,
-/// the event is published and the call replicated.
+/// Calls `change` with the group that a call names and the last ID of the stream. If it reports a change, the event is
+/// published and the call replicated.
 fn change_group(
     cx: &mut Cx<'_>,
     args: &[&[u8]],
@@ -177,7 +177,7 @@ pub fn create_consumer(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Ha
     Ok(())
 }
 
-/// XGROUP DELCONSUMER key group consumer: how much was pending with it.
+/// XGROUP DELCONSUMER key group consumer: replies with the number of entries that the consumer had pending.
 pub fn delete_consumer(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let mut pending = None;
     change_group(cx, args, "xgroup-delconsumer", |group, _| {
@@ -198,10 +198,10 @@ pub fn destroy(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if let Some(group) = removed {
         cx.commit_unseen();
         cx.note(key, KeyspaceEvents::STREAM, "xgroup-destroy");
-        // Who waits for the group has to hear that it is gone.
+        // Wake the clients that are blocked on the group, so that they learn that it is gone.
         cx.wake_waiting(key);
         cx.effect(args);
-        // What was pending may be freed elsewhere.
+        // Wrap the group in an object, so that its pending entries can be freed in the background.
         let mut rest = Stream::new();
         rest.add_group(group);
         cx.free(Object::new(b"", Value::Stream(Box::new(rest)), None));
@@ -209,7 +209,7 @@ pub fn destroy(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// XACK key group id …: how many of the entries were pending.
+/// XACK key group id …: replies with how many of the entries were pending.
 pub fn xack(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let (key, name) = (args[1], args[2]);
     let found = cx.read(key).map(as_stream).transpose()?.and_then(|stream| stream.group(name));
@@ -217,7 +217,7 @@ pub fn xack(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         reply.integer(0);
         return Ok(());
     }
-    // None is acknowledged if one of them is no ID.
+    // Parse all IDs first: nothing is acknowledged if one of them is invalid.
     let ids: Vec<StreamId> = args[3..].iter().map(|id| parse_id(id)).collect::<Result<_, _>>()?;
     let mut count = 0;
     if let Some(mut object) = cx.open(key)

@@ -12,7 +12,7 @@ use super::{reply_entries, reply_stream_entry};
 use crate::error::{Handled, NO_SUCH_KEY};
 use crate::typed::as_stream;
 
-/// What XINFO HELP says.
+/// The text of XINFO HELP.
 pub const HELP: &[&str] = &[
     "CONSUMERS <key> <groupname>",
     "    List the consumers of a group.",
@@ -22,7 +22,7 @@ pub const HELP: &[&str] = &[
     "    Tell of a stream; with FULL, of its groups and some of its entries as well.",
 ];
 
-/// The entries and pending entries that FULL shows of each list.
+/// The default number of entries and pending entries that FULL shows of each list.
 const FULL_COUNT: usize = 10;
 
 fn field(name: &str, reply: &mut Reply) {
@@ -79,7 +79,7 @@ pub fn groups(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// How far a group has read, and how much is left: three fields.
+/// Writes the three fields that say how far a group has read, and how much is left.
 fn reply_progress(stream: &Stream, group: &Group, reply: &mut Reply) {
     id_field("last-delivered-id", group.last_id, reply);
     field("entries-read", reply);

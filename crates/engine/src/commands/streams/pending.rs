@@ -9,7 +9,7 @@ use super::{no_group, parse_end, parse_start};
 use crate::error::{CommandError, Handled, SYNTAX};
 use crate::typed::as_stream;
 
-/// Which entries are asked for.
+/// The filter of XPENDING's extended form.
 struct Filter<'a> {
     start: StreamId,
     end: StreamId,
@@ -79,7 +79,7 @@ pub fn xpending(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// How much is pending, from where to where, and with whom.
+/// Writes XPENDING's summary: the number of pending entries, their ID range, and their consumers.
 fn reply_summary(group: &Group, reply: &mut Reply) {
     reply.array(4);
     reply.integer(group.pending().len() as i64);

@@ -12,12 +12,12 @@ use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled, SYNTAX};
 use crate::typed::{as_stream, as_stream_mut};
 
-/// From where on a stream is read.
+/// The position from which a stream is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Start {
-    /// Behind this ID. For a group: what is pending with the consumer behind it.
+    /// The entries after this ID. For a group: the consumer's pending entries after it.
     Behind(StreamId),
-    /// `>`: what the group has not read.
+    /// `>`: the entries that the group has not read.
     Unread,
 }
 
@@ -27,7 +27,7 @@ struct Options<'a> {
     /// The group and the consumer.
     group: Option<(&'a [u8], &'a [u8])>,
     count: usize,
-    /// BLOCK: how long to wait for an entry, in Unix ms; `Some(None)` is without a limit.
+    /// BLOCK: the deadline of the wait for an entry, in Unix ms; `Some(None)` is without a limit.
     deadline_ms: Option<Option<i64>>,
     no_ack: bool,
     keys: &'a [&'a [u8]],
@@ -95,7 +95,7 @@ impl<'a> Options<'a> {
     /// run again.
     fn wait_or_give_up(&self, cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) {
         let waits = self.deadline_ms.is_some_and(|deadline_ms| {
-            // A group may go, which ends the wait with an error.
+            // The group may be deleted, which ends the wait with an error.
             let on_loss = self.group.is_some();
             cx.wait_for_keys(&WaitForKeys { keys: self.keys, kind: Kind::Stream, on_loss, deadline_ms }, args)
         });
@@ -105,7 +105,7 @@ impl<'a> Options<'a> {
     }
 }
 
-/// Writes the name of a stream, which what was read of it follows.
+/// Writes the name of a stream, to be followed by the entries read from it.
 fn reply_stream_name(key: &[u8], reply: &mut Reply) {
     // In RESP3 the streams are a map.
     if !reply.resp3() {
@@ -114,7 +114,7 @@ fn reply_stream_name(key: &[u8], reply: &mut Reply) {
     reply.bulk(key);
 }
 
-/// Writes how many streams were read before what was read of them.
+/// Fills in the number of streams that were read, in front of their entries.
 fn set_streams_len(at: DeferredLen, streams: usize, reply: &mut Reply) {
     if reply.resp3() {
         reply.set_map_len(at, streams);
@@ -186,7 +186,7 @@ pub fn xreadgroup(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled
                 ));
             }
             id => match parse_id(id)? {
-                // Redis takes the greatest ID for the sign.
+                // Redis treats the greatest ID as `>`.
                 StreamId::MAX => Start::Unread,
                 id => Start::Behind(id),
             },
@@ -228,7 +228,7 @@ pub fn xreadgroup(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled
     Ok(())
 }
 
-/// Who reads for a group.
+/// The consumer that reads for a group.
 struct Reader<'a> {
     consumer: &'a [u8],
     now_ms: i64,
@@ -251,7 +251,7 @@ impl Reader<'_> {
             group.last_id = id;
             changes.moved = true;
             if !self.no_ack {
-                // It may be pending already, if somebody has set the group back.
+                // The entry may be pending already, if the group's ID was set back.
                 group.assign(id, self.consumer, self.now_ms, 1);
                 if let Some(pending) = group.pending().get(id) {
                     changes.claim(Pending::clone(pending));
@@ -265,8 +265,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Writes the entries that are pending with the consumer, which are delivered once more by that. Of those that the stream has no
-    /// longer there is but the ID.
+    /// Writes the consumer's pending entries, which counts as another delivery. For entries that the stream no longer
+    /// has, only the ID is written.
     fn reply_held(
         &self,
         log: &Log,
@@ -285,7 +285,8 @@ impl Reader<'_> {
             match log.entry(id) {
                 Some(entry) => {
                     reply_stream_entry(&entry, reply);
-                    // Applications give an entry up by its count of deliveries, so that has to outlive a failover.
+                    // Applications abandon an entry based on its delivery count, so that count has to survive a
+                    // failover.
                     if let Some(pending) = group.delivered_again(id, self.now_ms) {
                         changes.claim(pending.clone());
                     }

@@ -11,7 +11,7 @@ fn run(h: &mut Harness, line: &str) -> String {
     words.collect::<Vec<_>>().join(" ").trim_end().to_owned()
 }
 
-/// What a command puts into the stream of effects, SELECT left out.
+/// The effects of a command, without SELECT.
 fn effect_of(h: &mut Harness, line: &str) -> String {
     h.engine.effects.set_wanted(true);
     h.engine.effects.clear();
@@ -88,7 +88,7 @@ fn a_replica_counts_what_groups_have_read_as_its_master_does() {
     assert!(groups.contains("entries-read :3 lag :1"), "{groups}");
     let unit = effect.strip_prefix("MULTI SELECT 0 ").and_then(|rest| rest.strip_suffix(" EXEC")).unwrap();
     let (claim, set_id) = unit.split_at(unit.find("XGROUP").unwrap());
-    // A Redis before 7.4 sends the claim alone.
+    // A Redis before 7.4 sends only the XCLAIM.
     for commands in [&[claim, set_id][..], &[claim]] {
         let mut replica = with_entries(4);
         replica.run("XGROUP CREATE s g 0");
@@ -189,7 +189,7 @@ fn a_wait_ends_with_the_group() {
 }
 
 proptest! {
-    /// Whatever a peer sends is refused, or is a stream that all commands can work with.
+    /// Any RESTORE payload is either refused, or gives a stream that all commands can work with.
     #[test]
     fn hostile_payloads_do_no_harm(changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4)) {
         let mut h = with_entries(12);
@@ -201,7 +201,7 @@ proptest! {
         let start = dump.iter().position(|byte| *byte == b'\n').unwrap() + 1;
         let mut payload = dump[start..dump.len() - 2].to_vec();
         for (at, byte) in changes {
-            // Neither the version nor the checksum behind it.
+            // Do not corrupt the version or the checksum at the end.
             let end = payload.len() - 10;
             payload[at.index(end)] = byte;
         }
@@ -291,7 +291,7 @@ fn groups_and_consumers_cost_in_proportion_to_their_number() {
         assert_proportional(500, |count| {
             let mut h = with_entries(1);
             h.run("XGROUP CREATE s g 0");
-            // Each one comes and goes in front of all others.
+            // Each group or consumer is inserted and removed in front of all others.
             let calls = (0..count).rev().map(|n| (create, n)).chain((0..count).map(|n| (delete, n)));
             steps_of(|| {
                 for (call, n) in calls {

@@ -9,7 +9,7 @@ use crate::commands::spec::{
 
 const UNIT: Argument = one_of("unit", &[flag("byte", "BYTE"), flag("bit", "BIT")]).since("7.0.0").optional();
 
-/// `BITCOUNT`.
+/// The spec of `BITCOUNT`.
 pub static BITCOUNT: CommandSpec = command(
     "bitcount",
     -2,
@@ -25,7 +25,7 @@ pub static BITCOUNT: CommandSpec = command(
 
 const ENCODING: Argument = string("encoding");
 
-/// `BITFIELD`.
+/// The spec of `BITFIELD`.
 pub static BITFIELD: CommandSpec = command(
     "bitfield",
     -2,
@@ -69,7 +69,7 @@ pub static BITFIELD: CommandSpec = command(
     .multiple(),
 ]);
 
-/// BITFIELD: it only reads if all of its operations do.
+/// The key of BITFIELD, which is read-only if all operations are reads.
 fn bitfield_keys(words: &[&[u8]]) -> Keys {
     let mut rest = words.get(2..).unwrap_or_default();
     while let [name, _, behind @ ..] = rest {
@@ -83,7 +83,7 @@ fn bitfield_keys(words: &[&[u8]]) -> Keys {
     smallvec![KeyRef { position: 1, flags }]
 }
 
-/// `BITFIELD_RO`.
+/// The spec of `BITFIELD_RO`.
 pub static BITFIELD_RO: CommandSpec = command(
     "bitfield_ro",
     -2,
@@ -100,7 +100,7 @@ pub static BITFIELD_RO: CommandSpec = command(
     block("get-block", &[ENCODING, integer("offset")]).token("GET").optional().multiple_token(),
 ]);
 
-/// `BITOP`.
+/// The spec of `BITOP`.
 pub static BITOP: CommandSpec = command(
     "bitop",
     -4,
@@ -118,7 +118,7 @@ pub static BITOP: CommandSpec = command(
     key("key", 1).multiple(),
 ]);
 
-/// `BITPOS`.
+/// The spec of `BITPOS`.
 pub static BITPOS: CommandSpec = command(
     "bitpos",
     -3,
@@ -137,7 +137,7 @@ pub static BITPOS: CommandSpec = command(
         .optional(),
 ]);
 
-/// `GETBIT`.
+/// The spec of `GETBIT`.
 pub static GETBIT: CommandSpec =
     command("getbit", 3, Group::Bitmap, "2.2.0", "O(1)", "Reads one bit of a string.")
         .flags(flags![READONLY FAST])
@@ -145,7 +145,7 @@ pub static GETBIT: CommandSpec =
         .keys(&[key_at(1, access![RO ACCESS])])
         .args(&[key("key", 0), integer("offset")]);
 
-/// `SETBIT`.
+/// The spec of `SETBIT`.
 pub static SETBIT: CommandSpec = command(
     "setbit",
     4,

@@ -5,7 +5,8 @@ use crate::commands::spec::{
 };
 
 const CHANGES: Flags = flags![NO_ASYNC_LOADING ADMIN STALE];
-/// What tells of the cluster and not of the data is answered during a load as well, as in Valkey.
+/// The flags of subcommands that report on the cluster and not on the data: they are answered during a load as well, as
+/// in Valkey.
 const TELLS: Flags = flags![LOADING STALE];
 const MIGRATES: Flags = CHANGES.with(Flags::NOSCRIPT);
 const WHICH: &[Argument] = &[string("name").token("ID"), flag("all", "ALL")];
@@ -22,7 +23,7 @@ const fn sub(
     command(name, arity, Group::Cluster, since, complexity, summary).of("cluster")
 }
 
-/// `CLUSTER`.
+/// The spec of `CLUSTER`.
 pub static CLUSTER: CommandSpec = command(
     "cluster",
     -2,
@@ -68,13 +69,13 @@ pub static CLUSTER: CommandSpec = command(
     &CLUSTER_SLOTS,
 ]);
 
-/// `CLUSTER ADDSLOTS`.
+/// The spec of `CLUSTER ADDSLOTS`.
 pub static CLUSTER_ADDSLOTS: CommandSpec =
     sub("addslots", -3, "3.0.0", "O(N) in the slots", "Gives this node slots that have no owner.")
         .flags(CHANGES)
         .args(&[integer("slot").multiple()]);
 
-/// `CLUSTER ADDSLOTSRANGE`.
+/// The spec of `CLUSTER ADDSLOTSRANGE`.
 pub static CLUSTER_ADDSLOTSRANGE: CommandSpec = sub(
     "addslotsrange",
     -4,
@@ -85,13 +86,13 @@ pub static CLUSTER_ADDSLOTSRANGE: CommandSpec = sub(
 .flags(CHANGES)
 .args(&[RANGE.multiple()]);
 
-/// `CLUSTER BUMPEPOCH`.
+/// The spec of `CLUSTER BUMPEPOCH`.
 pub static CLUSTER_BUMPEPOCH: CommandSpec =
     sub("bumpepoch", 2, "3.0.0", "O(N) in the nodes", "Takes a new configuration epoch without an election.")
         .flags(CHANGES)
         .tips(VARIES);
 
-/// `CLUSTER CANCELSLOTMIGRATIONS`.
+/// The spec of `CLUSTER CANCELSLOTMIGRATIONS`.
 pub static CLUSTER_CANCELSLOTMIGRATIONS: CommandSpec = sub(
     "cancelslotmigrations",
     2,
@@ -101,7 +102,7 @@ pub static CLUSTER_CANCELSLOTMIGRATIONS: CommandSpec = sub(
 )
 .flags(MIGRATES);
 
-/// `CLUSTER COUNT-FAILURE-REPORTS`.
+/// The spec of `CLUSTER COUNT-FAILURE-REPORTS`.
 pub static CLUSTER_COUNT_FAILURE_REPORTS: CommandSpec = sub(
     "count-failure-reports",
     3,
@@ -113,19 +114,19 @@ pub static CLUSTER_COUNT_FAILURE_REPORTS: CommandSpec = sub(
 .tips(VARIES)
 .args(&[string("node-id")]);
 
-/// `CLUSTER COUNTKEYSINSLOT`.
+/// The spec of `CLUSTER COUNTKEYSINSLOT`.
 pub static CLUSTER_COUNTKEYSINSLOT: CommandSpec =
     sub("countkeysinslot", 3, "3.0.0", "O(1)", "Counts the keys that this node has of a slot.")
         .flags(flags![STALE])
         .args(&[integer("slot")]);
 
-/// `CLUSTER DELSLOTS`.
+/// The spec of `CLUSTER DELSLOTS`.
 pub static CLUSTER_DELSLOTS: CommandSpec =
     sub("delslots", -3, "3.0.0", "O(N) in the slots", "Has this node forget the owners of slots.")
         .flags(CHANGES)
         .args(&[integer("slot").multiple()]);
 
-/// `CLUSTER DELSLOTSRANGE`.
+/// The spec of `CLUSTER DELSLOTSRANGE`.
 pub static CLUSTER_DELSLOTSRANGE: CommandSpec = sub(
     "delslotsrange",
     -4,
@@ -136,30 +137,30 @@ pub static CLUSTER_DELSLOTSRANGE: CommandSpec = sub(
 .flags(CHANGES)
 .args(&[RANGE.multiple()]);
 
-/// `CLUSTER FAILOVER`.
+/// The spec of `CLUSTER FAILOVER`.
 pub static CLUSTER_FAILOVER: CommandSpec =
     sub("failover", -2, "3.0.0", "O(1)", "Has this replica take the place of its master.")
         .flags(CHANGES)
         .args(&[one_of("options", &[flag("force", "FORCE"), flag("takeover", "TAKEOVER")]).optional()]);
 
-/// `CLUSTER FLUSHSLOTS`.
+/// The spec of `CLUSTER FLUSHSLOTS`.
 pub static CLUSTER_FLUSHSLOTS: CommandSpec =
     sub("flushslots", 2, "3.0.0", "O(N) in the slots", "Gives up all slots of this node.").flags(CHANGES);
 
-/// `CLUSTER FORGET`.
+/// The spec of `CLUSTER FORGET`.
 pub static CLUSTER_FORGET: CommandSpec =
     sub("forget", 3, "3.0.0", "O(N) in the nodes", "Takes a node out of the cluster.")
         .flags(CHANGES)
         .args(&[string("node-id")]);
 
-/// `CLUSTER GETKEYSINSLOT`.
+/// The spec of `CLUSTER GETKEYSINSLOT`.
 pub static CLUSTER_GETKEYSINSLOT: CommandSpec =
     sub("getkeysinslot", 4, "3.0.0", "O(N) in the keys listed", "Lists keys that this node has of a slot.")
         .flags(flags![STALE])
         .tips(VARIES)
         .args(&[integer("slot"), integer("count")]);
 
-/// `CLUSTER GETSLOTMIGRATIONS`.
+/// The spec of `CLUSTER GETSLOTMIGRATIONS`.
 pub static CLUSTER_GETSLOTMIGRATIONS: CommandSpec = sub(
     "getslotmigrations",
     2,
@@ -170,7 +171,7 @@ pub static CLUSTER_GETSLOTMIGRATIONS: CommandSpec = sub(
 .flags(flags![ADMIN STALE])
 .tips(VARIES);
 
-/// `CLUSTER HANDOVER`.
+/// The spec of `CLUSTER HANDOVER`.
 pub static CLUSTER_HANDOVER: CommandSpec = sub(
     "handover",
     -7,
@@ -182,29 +183,29 @@ pub static CLUSTER_HANDOVER: CommandSpec = sub(
 .args(&[string("verb"), string("name"), string("argument").multiple()])
 .syscmd();
 
-/// `CLUSTER HELP`.
+/// The spec of `CLUSTER HELP`.
 pub static CLUSTER_HELP: CommandSpec =
     sub("help", 2, "5.0.0", "O(1)", "Explains the subcommands of CLUSTER.").flags(flags![LOADING STALE]);
 
-/// `CLUSTER INFO`.
+/// The spec of `CLUSTER INFO`.
 pub static CLUSTER_INFO: CommandSpec =
     sub("info", 2, "3.0.0", "O(N) in the nodes", "Tells the state of the cluster, as this node sees it.")
         .flags(TELLS)
         .tips(VARIES);
 
-/// `CLUSTER KEYSLOT`.
+/// The spec of `CLUSTER KEYSLOT`.
 pub static CLUSTER_KEYSLOT: CommandSpec =
     sub("keyslot", 3, "3.0.0", "O(N) in the length of the key", "Tells the slot of a key.")
         .flags(TELLS)
         .args(&[string("key")]);
 
-/// `CLUSTER LINKS`.
+/// The spec of `CLUSTER LINKS`.
 pub static CLUSTER_LINKS: CommandSpec =
     sub("links", 2, "7.0.0", "O(N) in the nodes", "Lists the connections of the bus.")
         .flags(TELLS)
         .tips(VARIES);
 
-/// `CLUSTER MEET`.
+/// The spec of `CLUSTER MEET`.
 pub static CLUSTER_MEET: CommandSpec =
     sub("meet", -4, "3.0.0", "O(1)", "Makes one cluster of this node and another.").flags(CHANGES).args(&[
         string("ip"),
@@ -212,7 +213,7 @@ pub static CLUSTER_MEET: CommandSpec =
         integer("cluster-bus-port").optional().since("4.0.0"),
     ]);
 
-/// `CLUSTER MIGRATESLOTS`.
+/// The spec of `CLUSTER MIGRATESLOTS`.
 pub static CLUSTER_MIGRATESLOTS: CommandSpec = sub(
     "migrateslots",
     -4,
@@ -231,7 +232,7 @@ pub static CLUSTER_MIGRATESLOTS: CommandSpec = sub(
 )
 .multiple()]);
 
-/// `CLUSTER MIGRATION`.
+/// The spec of `CLUSTER MIGRATION`.
 pub static CLUSTER_MIGRATION: CommandSpec = sub(
     "migration",
     -3,
@@ -251,33 +252,33 @@ pub static CLUSTER_MIGRATION: CommandSpec = sub(
     ],
 )]);
 
-/// `CLUSTER MYID`.
+/// The spec of `CLUSTER MYID`.
 pub static CLUSTER_MYID: CommandSpec = sub("myid", 2, "3.0.0", "O(1)", "Tells this node's id.").flags(TELLS);
 
-/// `CLUSTER MYSHARDID`.
+/// The spec of `CLUSTER MYSHARDID`.
 pub static CLUSTER_MYSHARDID: CommandSpec =
     sub("myshardid", 2, "7.2.0", "O(1)", "Tells the id of this node's shard.").flags(TELLS).tips(VARIES);
 
-/// `CLUSTER NODES`.
+/// The spec of `CLUSTER NODES`.
 pub static CLUSTER_NODES: CommandSpec =
     sub("nodes", 2, "3.0.0", "O(N) in the nodes", "Lists the nodes with their addresses, roles and slots.")
         .flags(TELLS)
         .tips(VARIES);
 
-/// `CLUSTER REPLICAS`.
+/// The spec of `CLUSTER REPLICAS`.
 pub static CLUSTER_REPLICAS: CommandSpec =
     sub("replicas", 3, "5.0.0", "O(N) in the nodes", "Lists the replicas of a master.")
         .flags(flags![ADMIN STALE])
         .tips(VARIES)
         .args(&[string("node-id")]);
 
-/// `CLUSTER REPLICATE`.
+/// The spec of `CLUSTER REPLICATE`.
 pub static CLUSTER_REPLICATE: CommandSpec =
     sub("replicate", 3, "3.0.0", "O(1)", "Makes this node a replica of a master.")
         .flags(CHANGES)
         .args(&[string("node-id")]);
 
-/// `CLUSTER RESET`.
+/// The spec of `CLUSTER RESET`.
 pub static CLUSTER_RESET: CommandSpec = sub(
     "reset",
     -2,
@@ -288,17 +289,17 @@ pub static CLUSTER_RESET: CommandSpec = sub(
 .flags(flags![ADMIN STALE NOSCRIPT])
 .args(&[one_of("reset-type", &[flag("hard", "HARD"), flag("soft", "SOFT")]).optional()]);
 
-/// `CLUSTER SAVECONFIG`.
+/// The spec of `CLUSTER SAVECONFIG`.
 pub static CLUSTER_SAVECONFIG: CommandSpec =
     sub("saveconfig", 2, "3.0.0", "O(N) in the nodes", "Writes nodes.conf.").flags(CHANGES);
 
-/// `CLUSTER SET-CONFIG-EPOCH`.
+/// The spec of `CLUSTER SET-CONFIG-EPOCH`.
 pub static CLUSTER_SET_CONFIG_EPOCH: CommandSpec =
     sub("set-config-epoch", 3, "3.0.0", "O(1)", "Gives a new node its first configuration epoch.")
         .flags(CHANGES)
         .args(&[integer("config-epoch")]);
 
-/// `CLUSTER SETSLOT`.
+/// The spec of `CLUSTER SETSLOT`.
 pub static CLUSTER_SETSLOT: CommandSpec =
     sub("setslot", -4, "3.0.0", "O(1)", "Begins or ends the move of a slot, key by key.")
         .flags(CHANGES)
@@ -315,13 +316,13 @@ pub static CLUSTER_SETSLOT: CommandSpec =
             ),
         ]);
 
-/// `CLUSTER SHARDS`.
+/// The spec of `CLUSTER SHARDS`.
 pub static CLUSTER_SHARDS: CommandSpec =
     sub("shards", 2, "7.0.0", "O(N) in the nodes", "Lists the shards with their slots and nodes.")
         .flags(TELLS)
         .tips(VARIES);
 
-/// `CLUSTER SLAVES`.
+/// The spec of `CLUSTER SLAVES`.
 pub static CLUSTER_SLAVES: CommandSpec =
     sub("slaves", 3, "3.0.0", "O(N) in the nodes", "Lists the replicas of a master.")
         .flags(flags![ADMIN STALE])
@@ -329,7 +330,7 @@ pub static CLUSTER_SLAVES: CommandSpec =
         .deprecated("5.0.0", "`CLUSTER REPLICAS`")
         .args(&[string("node-id")]);
 
-/// `CLUSTER SLOT-STATS`.
+/// The spec of `CLUSTER SLOT-STATS`.
 pub static CLUSTER_SLOT_STATS: CommandSpec =
     sub("slot-stats", -4, "8.2.0", "O(N) in the slots", "Tells the keys and the load of this shard's slots.")
         .flags(flags![LOADING STALE])
@@ -350,26 +351,26 @@ pub static CLUSTER_SLOT_STATS: CommandSpec =
             ],
         )]);
 
-/// `CLUSTER SLOTS`.
+/// The spec of `CLUSTER SLOTS`.
 pub static CLUSTER_SLOTS: CommandSpec =
     sub("slots", 2, "3.0.0", "O(N) in the nodes", "Lists the ranges of slots with their nodes.")
         .flags(TELLS)
         .tips(VARIES)
         .deprecated("7.0.0", "`CLUSTER SHARDS`");
 
-/// `ASKING`.
+/// The spec of `ASKING`.
 pub static ASKING: CommandSpec =
     command("asking", 1, Group::Cluster, "3.0.0", "O(1)", "Says that the next command follows an ASK.")
         .flags(flags![FAST])
         .acl(acl![CONNECTION]);
 
-/// `READONLY`.
+/// The spec of `READONLY`.
 pub static READONLY: CommandSpec =
     command("readonly", 1, Group::Cluster, "3.0.0", "O(1)", "Lets this connection read from a replica.")
         .flags(flags![FAST LOADING STALE])
         .acl(acl![CONNECTION]);
 
-/// `READWRITE`.
+/// The spec of `READWRITE`.
 pub static READWRITE: CommandSpec = command(
     "readwrite",
     1,

@@ -4,7 +4,7 @@ use redoubt_wire::commands::table::*;
 
 use crate::commands::spec::{CommandSpec, Group, acl, command, flag, flags, integer, one_of, string};
 
-/// `CLIENT`.
+/// The spec of `CLIENT`.
 pub static CLIENT: CommandSpec = command(
     "client",
     -2,
@@ -35,7 +35,7 @@ pub static CLIENT: CommandSpec = command(
     &CLIENT_UNPAUSE,
 ]);
 
-/// `CLIENT NO-TOUCH`.
+/// The spec of `CLIENT NO-TOUCH`.
 pub static CLIENT_NO_TOUCH: CommandSpec = command(
     "no-touch",
     3,
@@ -49,21 +49,21 @@ pub static CLIENT_NO_TOUCH: CommandSpec = command(
 .acl(acl![CONNECTION])
 .args(&[one_of("enabled", &[flag("on", "ON"), flag("off", "OFF")])]);
 
-/// `ECHO`.
+/// The spec of `ECHO`.
 pub static ECHO: CommandSpec =
     command("echo", 2, Group::Connection, "1.0.0", "O(1)", "Answers what it was given.")
         .flags(flags![LOADING STALE FAST])
         .acl(acl![CONNECTION])
         .args(&[string("message")]);
 
-/// `QUIT`.
+/// The spec of `QUIT`.
 pub static QUIT: CommandSpec =
     command("quit", -1, Group::Connection, "1.0.0", "O(1)", "Ends the connection once its replies are sent.")
         .flags(flags![ALLOW_BUSY NOSCRIPT LOADING STALE FAST NO_AUTH])
         .acl(acl![CONNECTION])
         .deprecated("7.2.0", "just closing the connection");
 
-/// `RESET`.
+/// The spec of `RESET`.
 pub static RESET: CommandSpec = command(
     "reset",
     1,
@@ -75,7 +75,7 @@ pub static RESET: CommandSpec = command(
 .flags(flags![NOSCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY])
 .acl(acl![CONNECTION]);
 
-/// `SELECT`.
+/// The spec of `SELECT`.
 pub static SELECT: CommandSpec = command(
     "select",
     2,

@@ -1,9 +1,9 @@
-//! Commands that say where time and memory go.
+//! Commands that report how time and memory are used.
 
 use crate::commands::keys::{access, key_at};
 use crate::commands::spec::{CommandSpec, Group, command, flags, integer, key, string};
 
-/// `LATENCY`.
+/// The spec of `LATENCY`.
 pub static LATENCY: CommandSpec = command(
     "latency",
     -2,
@@ -22,14 +22,14 @@ pub static LATENCY: CommandSpec = command(
     &LATENCY_RESET,
 ]);
 
-/// `LATENCY DOCTOR`.
+/// The spec of `LATENCY DOCTOR`.
 pub static LATENCY_DOCTOR: CommandSpec =
     command("doctor", 2, Group::Server, "2.8.13", "O(1)", "Explains the latency events on record in words.")
         .of("latency")
         .flags(flags![ADMIN NOSCRIPT LOADING STALE])
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"]);
 
-/// `LATENCY GRAPH`.
+/// The spec of `LATENCY GRAPH`.
 pub static LATENCY_GRAPH: CommandSpec = command(
     "graph",
     3,
@@ -43,13 +43,13 @@ pub static LATENCY_GRAPH: CommandSpec = command(
 .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
 .args(&[string("event")]);
 
-/// `LATENCY HELP`.
+/// The spec of `LATENCY HELP`.
 pub static LATENCY_HELP: CommandSpec =
     command("help", 2, Group::Server, "2.8.13", "O(1)", "Explains the subcommands of LATENCY.")
         .of("latency")
         .flags(flags![LOADING STALE]);
 
-/// `LATENCY HISTOGRAM`.
+/// The spec of `LATENCY HISTOGRAM`.
 pub static LATENCY_HISTOGRAM: CommandSpec = command(
     "histogram",
     -2,
@@ -63,7 +63,7 @@ pub static LATENCY_HISTOGRAM: CommandSpec = command(
 .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
 .args(&[string("command").optional().multiple()]);
 
-/// `LATENCY HISTORY`.
+/// The spec of `LATENCY HISTORY`.
 pub static LATENCY_HISTORY: CommandSpec =
     command("history", 3, Group::Server, "2.8.13", "O(1)", "Shows the samples of a latency event.")
         .of("latency")
@@ -71,14 +71,14 @@ pub static LATENCY_HISTORY: CommandSpec =
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
         .args(&[string("event")]);
 
-/// `LATENCY LATEST`.
+/// The spec of `LATENCY LATEST`.
 pub static LATENCY_LATEST: CommandSpec =
     command("latest", 2, Group::Server, "2.8.13", "O(1)", "Shows the latest sample of each latency event.")
         .of("latency")
         .flags(flags![ADMIN NOSCRIPT LOADING STALE])
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"]);
 
-/// `LATENCY RESET`.
+/// The spec of `LATENCY RESET`.
 pub static LATENCY_RESET: CommandSpec = command(
     "reset",
     -2,
@@ -92,7 +92,7 @@ pub static LATENCY_RESET: CommandSpec = command(
 .tips(&["request_policy:all_nodes", "response_policy:agg_sum"])
 .args(&[string("event").optional().multiple()]);
 
-/// `MEMORY`.
+/// The spec of `MEMORY`.
 pub static MEMORY: CommandSpec = command(
     "memory",
     -2,
@@ -110,25 +110,25 @@ pub static MEMORY: CommandSpec = command(
     &MEMORY_USAGE,
 ]);
 
-/// `MEMORY DOCTOR`.
+/// The spec of `MEMORY DOCTOR`.
 pub static MEMORY_DOCTOR: CommandSpec =
     command("doctor", 2, Group::Server, "4.0.0", "O(1)", "Explains the use of memory in words.")
         .of("memory")
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]);
 
-/// `MEMORY HELP`.
+/// The spec of `MEMORY HELP`.
 pub static MEMORY_HELP: CommandSpec =
     command("help", 2, Group::Server, "4.0.0", "O(1)", "Explains the subcommands of MEMORY.")
         .of("memory")
         .flags(flags![LOADING STALE]);
 
-/// `MEMORY MALLOC-STATS`.
+/// The spec of `MEMORY MALLOC-STATS`.
 pub static MEMORY_MALLOC_STATS: CommandSpec =
     command("malloc-stats", 2, Group::Server, "4.0.0", "O(1)", "Shows the allocator's own figures.")
         .of("memory")
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]);
 
-/// `MEMORY PURGE`.
+/// The spec of `MEMORY PURGE`.
 pub static MEMORY_PURGE: CommandSpec = command(
     "purge",
     2,
@@ -140,13 +140,13 @@ pub static MEMORY_PURGE: CommandSpec = command(
 .of("memory")
 .tips(&["request_policy:all_shards", "response_policy:all_succeeded"]);
 
-/// `MEMORY STATS`.
+/// The spec of `MEMORY STATS`.
 pub static MEMORY_STATS: CommandSpec =
     command("stats", 2, Group::Server, "4.0.0", "O(1)", "Breaks the use of memory down by purpose.")
         .of("memory")
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]);
 
-/// `MEMORY USAGE`.
+/// The spec of `MEMORY USAGE`.
 pub static MEMORY_USAGE: CommandSpec = command(
     "usage",
     -3,
@@ -160,7 +160,7 @@ pub static MEMORY_USAGE: CommandSpec = command(
 .keys(&[key_at(2, access![RO])])
 .args(&[key("key", 0), integer("count").token("SAMPLES").optional()]);
 
-/// `SLOWLOG`.
+/// The spec of `SLOWLOG`.
 pub static SLOWLOG: CommandSpec = command(
     "slowlog",
     -2,
@@ -171,7 +171,7 @@ pub static SLOWLOG: CommandSpec = command(
 )
 .subcommands(&[&SLOWLOG_GET, &SLOWLOG_HELP, &SLOWLOG_LEN, &SLOWLOG_RESET]);
 
-/// `SLOWLOG GET`.
+/// The spec of `SLOWLOG GET`.
 pub static SLOWLOG_GET: CommandSpec = command(
     "get",
     -2,
@@ -185,20 +185,20 @@ pub static SLOWLOG_GET: CommandSpec = command(
 .tips(&["request_policy:all_nodes", "nondeterministic_output"])
 .args(&[integer("count").optional()]);
 
-/// `SLOWLOG HELP`.
+/// The spec of `SLOWLOG HELP`.
 pub static SLOWLOG_HELP: CommandSpec =
     command("help", 2, Group::Server, "6.2.0", "O(1)", "Explains the subcommands of SLOWLOG.")
         .of("slowlog")
         .flags(flags![LOADING STALE]);
 
-/// `SLOWLOG LEN`.
+/// The spec of `SLOWLOG LEN`.
 pub static SLOWLOG_LEN: CommandSpec =
     command("len", 2, Group::Server, "2.2.12", "O(1)", "Counts the entries of the slow log.")
         .of("slowlog")
         .flags(flags![ADMIN LOADING STALE])
         .tips(&["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"]);
 
-/// `SLOWLOG RESET`.
+/// The spec of `SLOWLOG RESET`.
 pub static SLOWLOG_RESET: CommandSpec = command(
     "reset",
     2,

@@ -7,12 +7,12 @@ use crate::commands::spec::{
     string,
 };
 
-/// When an expiry is set: without one, over one, to a later or to an earlier time.
+/// The condition for setting an expiry: only without one, only over one, only to a later or only to an earlier time.
 const CONDITION: Argument =
     one_of("condition", &[flag("nx", "NX"), flag("xx", "XX"), flag("gt", "GT"), flag("lt", "LT")])
         .since("7.0.0");
 
-/// A pattern of what to return for an element.
+/// SORT's GET pattern, which selects the value returned for an element.
 const GET_PATTERN: Argument = arg("get-pattern", ArgumentType::Pattern)
     .key_spec(1)
     .token("GET")
@@ -20,7 +20,7 @@ const GET_PATTERN: Argument = arg("get-pattern", ArgumentType::Pattern)
     .optional()
     .multiple_token();
 
-/// `COPY`.
+/// The spec of `COPY`.
 pub static COPY: CommandSpec = command(
     "copy",
     -3,
@@ -39,7 +39,7 @@ pub static COPY: CommandSpec = command(
     flag("replace", "REPLACE").optional(),
 ]);
 
-/// `DEL`.
+/// The spec of `DEL`.
 pub static DEL: CommandSpec = command(
     "del",
     -2,
@@ -54,7 +54,7 @@ pub static DEL: CommandSpec = command(
 .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
 .args(&[key("key", 0).multiple()]);
 
-/// `DUMP`.
+/// The spec of `DUMP`.
 pub static DUMP: CommandSpec = command(
     "dump",
     2,
@@ -69,7 +69,7 @@ pub static DUMP: CommandSpec = command(
 .tips(&["nondeterministic_output"])
 .args(&[key("key", 0)]);
 
-/// `EXISTS`.
+/// The spec of `EXISTS`.
 pub static EXISTS: CommandSpec = command(
     "exists",
     -2,
@@ -84,7 +84,7 @@ pub static EXISTS: CommandSpec = command(
 .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
 .args(&[key("key", 0).multiple()]);
 
-/// `EXPIRE`.
+/// The spec of `EXPIRE`.
 pub static EXPIRE: CommandSpec =
     command("expire", -3, Group::Generic, "1.0.0", "O(1)", "Lets a key expire after a number of seconds.")
         .flags(flags![WRITE FAST])
@@ -92,7 +92,7 @@ pub static EXPIRE: CommandSpec =
         .keys(&[key_at(1, access![RW UPDATE])])
         .args(&[key("key", 0), integer("seconds"), CONDITION.optional()]);
 
-/// `EXPIREAT`.
+/// The spec of `EXPIREAT`.
 pub static EXPIREAT: CommandSpec =
     command("expireat", -3, Group::Generic, "1.2.0", "O(1)", "Lets a key expire at a Unix time in seconds.")
         .flags(flags![WRITE FAST])
@@ -100,7 +100,7 @@ pub static EXPIREAT: CommandSpec =
         .keys(&[key_at(1, access![RW UPDATE])])
         .args(&[key("key", 0), arg("unix-time-seconds", ArgumentType::UnixTime), CONDITION.optional()]);
 
-/// `EXPIRETIME`.
+/// The spec of `EXPIRETIME`.
 pub static EXPIRETIME: CommandSpec = command(
     "expiretime",
     2,
@@ -114,7 +114,7 @@ pub static EXPIRETIME: CommandSpec = command(
 .keys(&[key_at(1, access![RO ACCESS])])
 .args(&[key("key", 0)]);
 
-/// `KEYS`.
+/// The spec of `KEYS`.
 pub static KEYS: CommandSpec = command(
     "keys",
     2,
@@ -128,7 +128,7 @@ pub static KEYS: CommandSpec = command(
 .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
 .args(&[arg("pattern", ArgumentType::Pattern)]);
 
-/// `MIGRATE`.
+/// The spec of `MIGRATE`.
 pub static MIGRATE: CommandSpec = command(
     "migrate",
     -6,
@@ -161,7 +161,7 @@ pub static MIGRATE: CommandSpec = command(
     key("keys", 1).token("KEYS").shown_as("key").since("3.0.6").optional().multiple(),
 ]);
 
-/// `MOVE`.
+/// The spec of `MOVE`.
 pub static MOVE: CommandSpec =
     command("move", 3, Group::Generic, "1.0.0", "O(1)", "Puts a key into another database.")
         .flags(flags![WRITE FAST])
@@ -169,7 +169,7 @@ pub static MOVE: CommandSpec =
         .keys(&[key_at(1, access![RW ACCESS UPDATE])])
         .args(&[key("key", 0), integer("db")]);
 
-/// `OBJECT`.
+/// The spec of `OBJECT`.
 pub static OBJECT: CommandSpec = command(
     "object",
     -2,
@@ -180,7 +180,7 @@ pub static OBJECT: CommandSpec = command(
 )
 .subcommands(&[&OBJECT_ENCODING, &OBJECT_FREQ, &OBJECT_HELP, &OBJECT_IDLETIME, &OBJECT_REFCOUNT]);
 
-/// `OBJECT ENCODING`.
+/// The spec of `OBJECT ENCODING`.
 pub static OBJECT_ENCODING: CommandSpec = command(
     "encoding",
     3,
@@ -196,7 +196,7 @@ pub static OBJECT_ENCODING: CommandSpec = command(
 .tips(&["nondeterministic_output"])
 .args(&[key("key", 0)]);
 
-/// `OBJECT FREQ`.
+/// The spec of `OBJECT FREQ`.
 pub static OBJECT_FREQ: CommandSpec = command(
     "freq",
     3,
@@ -212,14 +212,14 @@ pub static OBJECT_FREQ: CommandSpec = command(
 .tips(&["nondeterministic_output"])
 .args(&[key("key", 0)]);
 
-/// `OBJECT HELP`.
+/// The spec of `OBJECT HELP`.
 pub static OBJECT_HELP: CommandSpec =
     command("help", 2, Group::Generic, "6.2.0", "O(1)", "Explains the subcommands of OBJECT.")
         .of("object")
         .flags(flags![LOADING STALE])
         .acl(acl![KEYSPACE]);
 
-/// `OBJECT IDLETIME`.
+/// The spec of `OBJECT IDLETIME`.
 pub static OBJECT_IDLETIME: CommandSpec = command(
     "idletime",
     3,
@@ -235,7 +235,7 @@ pub static OBJECT_IDLETIME: CommandSpec = command(
 .tips(&["nondeterministic_output"])
 .args(&[key("key", 0)]);
 
-/// `OBJECT REFCOUNT`.
+/// The spec of `OBJECT REFCOUNT`.
 pub static OBJECT_REFCOUNT: CommandSpec = command(
     "refcount",
     3,
@@ -251,7 +251,7 @@ pub static OBJECT_REFCOUNT: CommandSpec = command(
 .tips(&["nondeterministic_output"])
 .args(&[key("key", 0)]);
 
-/// `PERSIST`.
+/// The spec of `PERSIST`.
 pub static PERSIST: CommandSpec =
     command("persist", 2, Group::Generic, "2.2.0", "O(1)", "Takes the expiry off a key.")
         .flags(flags![WRITE FAST])
@@ -259,7 +259,7 @@ pub static PERSIST: CommandSpec =
         .keys(&[key_at(1, access![RW UPDATE])])
         .args(&[key("key", 0)]);
 
-/// `PEXPIRE`.
+/// The spec of `PEXPIRE`.
 pub static PEXPIRE: CommandSpec = command(
     "pexpire",
     -3,
@@ -273,7 +273,7 @@ pub static PEXPIRE: CommandSpec = command(
 .keys(&[key_at(1, access![RW UPDATE])])
 .args(&[key("key", 0), integer("milliseconds"), CONDITION.optional()]);
 
-/// `PEXPIREAT`.
+/// The spec of `PEXPIREAT`.
 pub static PEXPIREAT: CommandSpec = command(
     "pexpireat",
     -3,
@@ -287,7 +287,7 @@ pub static PEXPIREAT: CommandSpec = command(
 .keys(&[key_at(1, access![RW UPDATE])])
 .args(&[key("key", 0), arg("unix-time-milliseconds", ArgumentType::UnixTime), CONDITION.optional()]);
 
-/// `PEXPIRETIME`.
+/// The spec of `PEXPIRETIME`.
 pub static PEXPIRETIME: CommandSpec = command(
     "pexpiretime",
     2,
@@ -301,7 +301,7 @@ pub static PEXPIRETIME: CommandSpec = command(
 .keys(&[key_at(1, access![RO ACCESS])])
 .args(&[key("key", 0)]);
 
-/// `PTTL`.
+/// The spec of `PTTL`.
 pub static PTTL: CommandSpec =
     command("pttl", 2, Group::Generic, "2.6.0", "O(1)", "Tells how many milliseconds a key has left.")
         .flags(flags![READONLY FAST])
@@ -310,14 +310,14 @@ pub static PTTL: CommandSpec =
         .tips(&["nondeterministic_output"])
         .args(&[key("key", 0)]);
 
-/// `RANDOMKEY`.
+/// The spec of `RANDOMKEY`.
 pub static RANDOMKEY: CommandSpec =
     command("randomkey", 1, Group::Generic, "1.0.0", "O(1)", "Picks some key of the database.")
         .flags(flags![READONLY TOUCHES_ARBITRARY_KEYS])
         .acl(acl![KEYSPACE])
         .tips(&["request_policy:all_shards", "response_policy:special", "nondeterministic_output"]);
 
-/// `RENAME`.
+/// The spec of `RENAME`.
 pub static RENAME: CommandSpec = command(
     "rename",
     3,
@@ -331,7 +331,7 @@ pub static RENAME: CommandSpec = command(
 .keys(&[key_at(1, access![RW ACCESS DELETE]), key_at(2, access![OW UPDATE])])
 .args(&[key("key", 0), key("newkey", 1)]);
 
-/// `RENAMENX`.
+/// The spec of `RENAMENX`.
 pub static RENAMENX: CommandSpec = command(
     "renamenx",
     3,
@@ -345,7 +345,7 @@ pub static RENAMENX: CommandSpec = command(
 .keys(&[key_at(1, access![RW ACCESS DELETE]), key_at(2, access![OW INSERT])])
 .args(&[key("key", 0), key("newkey", 1)]);
 
-/// `RESTORE`.
+/// The spec of `RESTORE`.
 pub static RESTORE: CommandSpec = command(
     "restore",
     -4,
@@ -367,7 +367,7 @@ pub static RESTORE: CommandSpec = command(
     integer("frequency").token("FREQ").since("5.0.0").optional(),
 ]);
 
-/// `RESTORE-ASKING`.
+/// The spec of `RESTORE-ASKING`.
 pub static RESTORE_ASKING: CommandSpec = command(
     "restore-asking",
     -4,
@@ -381,7 +381,7 @@ pub static RESTORE_ASKING: CommandSpec = command(
 .keys(&[key_at(1, access![OW UPDATE])])
 .args(RESTORE.docs.arguments);
 
-/// `SCAN`.
+/// The spec of `SCAN`.
 pub static SCAN: CommandSpec = command(
     "scan",
     -2,
@@ -400,7 +400,7 @@ pub static SCAN: CommandSpec = command(
     string("type").token("TYPE").since("6.0.0").optional(),
 ]);
 
-/// `SORT`.
+/// The spec of `SORT`.
 pub static SORT: CommandSpec = command(
     "sort",
     -2,
@@ -423,7 +423,7 @@ pub static SORT: CommandSpec = command(
     key("destination", 2).token("STORE").optional(),
 ]);
 
-/// `SORT_RO`.
+/// The spec of `SORT_RO`.
 pub static SORT_RO: CommandSpec = command(
     "sort_ro",
     -2,
@@ -445,7 +445,7 @@ pub static SORT_RO: CommandSpec = command(
     flag("sorting", "ALPHA").optional(),
 ]);
 
-/// `TOUCH`.
+/// The spec of `TOUCH`.
 pub static TOUCH: CommandSpec = command(
     "touch",
     -2,
@@ -460,7 +460,7 @@ pub static TOUCH: CommandSpec = command(
 .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
 .args(&[key("key", 0).multiple()]);
 
-/// `TTL`.
+/// The spec of `TTL`.
 pub static TTL: CommandSpec =
     command("ttl", 2, Group::Generic, "1.0.0", "O(1)", "Tells how many seconds a key has left.")
         .flags(flags![READONLY FAST])
@@ -469,7 +469,7 @@ pub static TTL: CommandSpec =
         .tips(&["nondeterministic_output"])
         .args(&[key("key", 0)]);
 
-/// `TYPE`.
+/// The spec of `TYPE`.
 pub static TYPE: CommandSpec =
     command("type", 2, Group::Generic, "1.0.0", "O(1)", "Names the type of the value at a key.")
         .flags(flags![READONLY FAST])
@@ -477,7 +477,7 @@ pub static TYPE: CommandSpec =
         .keys(&[key_at(1, access![RO])])
         .args(&[key("key", 0)]);
 
-/// `UNLINK`.
+/// The spec of `UNLINK`.
 pub static UNLINK: CommandSpec = command(
     "unlink",
     -2,
@@ -492,7 +492,7 @@ pub static UNLINK: CommandSpec = command(
 .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
 .args(&[key("key", 0).multiple()]);
 
-/// `WAIT`.
+/// The spec of `WAIT`.
 pub static WAIT: CommandSpec = command(
     "wait",
     3,
@@ -505,7 +505,7 @@ pub static WAIT: CommandSpec = command(
 .tips(&["request_policy:all_shards", "response_policy:agg_min"])
 .args(&[integer("numreplicas"), integer("timeout")]);
 
-/// `WAITAOF`.
+/// The spec of `WAITAOF`.
 pub static WAITAOF: CommandSpec = command(
     "waitaof",
     4,

@@ -5,13 +5,13 @@ use crate::commands::spec::{
     ArgumentType, CommandSpec, Group, acl, arg, block, command, flag, flags, integer, key, one_of, string,
 };
 
-/// The key behind `word`, which is looked for from word `from` on.
+/// The spec of a key that follows the keyword `word`, which is searched from argument `from` on.
 const fn key_behind(word: &'static str, from: i16, flags: KeyFlags) -> KeySpec {
     let find = FindKeys::Range { last: 0, step: 1, limit: 0 };
     KeySpec { flags, begin: BeginSearch::Keyword { word, from }, find }
 }
 
-/// `GEOADD`.
+/// The spec of `GEOADD`.
 pub static GEOADD: CommandSpec = command(
     "geoadd",
     -5,
@@ -34,7 +34,7 @@ pub static GEOADD: CommandSpec = command(
     .multiple(),
 ]);
 
-/// `GEODIST`.
+/// The spec of `GEODIST`.
 pub static GEODIST: CommandSpec =
     command("geodist", -4, Group::Geo, "3.2.0", "O(1)", "Tells how far two members are from each other.")
         .flags(flags![READONLY])
@@ -48,7 +48,7 @@ pub static GEODIST: CommandSpec =
                 .optional(),
         ]);
 
-/// `GEOHASH`.
+/// The spec of `GEOHASH`.
 pub static GEOHASH: CommandSpec = command(
     "geohash",
     -2,
@@ -62,7 +62,7 @@ pub static GEOHASH: CommandSpec = command(
 .keys(&[key_at(1, access![RO ACCESS])])
 .args(&[key("key", 0), string("member").multiple().optional()]);
 
-/// `GEOPOS`.
+/// The spec of `GEOPOS`.
 pub static GEOPOS: CommandSpec = command(
     "geopos",
     -2,
@@ -76,7 +76,7 @@ pub static GEOPOS: CommandSpec = command(
 .keys(&[key_at(1, access![RO ACCESS])])
 .args(&[key("key", 0), string("member").multiple().optional()]);
 
-/// `GEORADIUS`.
+/// The spec of `GEORADIUS`.
 pub static GEORADIUS: CommandSpec = command(
     "georadius",
     -6,
@@ -115,7 +115,7 @@ pub static GEORADIUS: CommandSpec = command(
     .optional(),
 ]);
 
-/// `GEORADIUS_RO`.
+/// The spec of `GEORADIUS_RO`.
 pub static GEORADIUS_RO: CommandSpec = command(
     "georadius_ro",
     -6,
@@ -142,7 +142,7 @@ pub static GEORADIUS_RO: CommandSpec = command(
     one_of("order", &[flag("asc", "ASC"), flag("desc", "DESC")]).optional(),
 ]);
 
-/// `GEORADIUSBYMEMBER`.
+/// The spec of `GEORADIUSBYMEMBER`.
 pub static GEORADIUSBYMEMBER: CommandSpec = command(
     "georadiusbymember",
     -5,
@@ -179,7 +179,7 @@ pub static GEORADIUSBYMEMBER: CommandSpec = command(
     .optional(),
 ]);
 
-/// `GEORADIUSBYMEMBER_RO`.
+/// The spec of `GEORADIUSBYMEMBER_RO`.
 pub static GEORADIUSBYMEMBER_RO: CommandSpec = command(
     "georadiusbymember_ro",
     -5,
@@ -204,7 +204,7 @@ pub static GEORADIUSBYMEMBER_RO: CommandSpec = command(
     one_of("order", &[flag("asc", "ASC"), flag("desc", "DESC")]).optional(),
 ]);
 
-/// `GEOSEARCH`.
+/// The spec of `GEOSEARCH`.
 pub static GEOSEARCH: CommandSpec = command(
     "geosearch",
     -7,
@@ -256,7 +256,7 @@ pub static GEOSEARCH: CommandSpec = command(
     flag("withhash", "WITHHASH").optional(),
 ]);
 
-/// `GEOSEARCHSTORE`.
+/// The spec of `GEOSEARCHSTORE`.
 pub static GEOSEARCHSTORE: CommandSpec = command(
     "geosearchstore",
     -8,

@@ -9,7 +9,7 @@ use crate::commands::spec::{
 /// Fields, each with its value.
 const PAIRS: Argument = block("data", &[string("field"), string("value")]).multiple();
 
-/// `HDEL`.
+/// The spec of `HDEL`.
 pub static HDEL: CommandSpec = command(
     "hdel",
     -3,
@@ -23,7 +23,7 @@ pub static HDEL: CommandSpec = command(
 .keys(&[key_at(1, access![RW DELETE])])
 .args(&[key("key", 0), string("field").multiple()]);
 
-/// `HEXISTS`.
+/// The spec of `HEXISTS`.
 pub static HEXISTS: CommandSpec =
     command("hexists", 3, Group::Hash, "2.0.0", "O(1)", "Tells whether a hash has a field.")
         .flags(flags![READONLY FAST])
@@ -31,7 +31,7 @@ pub static HEXISTS: CommandSpec =
         .keys(&[key_at(1, access![RO])])
         .args(&[key("key", 0), string("field")]);
 
-/// `HGET`.
+/// The spec of `HGET`.
 pub static HGET: CommandSpec =
     command("hget", 3, Group::Hash, "2.0.0", "O(1)", "Reads the value of a field.")
         .flags(flags![READONLY FAST])
@@ -39,7 +39,7 @@ pub static HGET: CommandSpec =
         .keys(&[key_at(1, access![RO ACCESS])])
         .args(&[key("key", 0), string("field")]);
 
-/// `HGETALL`.
+/// The spec of `HGETALL`.
 pub static HGETALL: CommandSpec = command(
     "hgetall",
     2,
@@ -54,7 +54,7 @@ pub static HGETALL: CommandSpec = command(
 .tips(&["nondeterministic_output_order"])
 .args(&[key("key", 0)]);
 
-/// `HINCRBY`.
+/// The spec of `HINCRBY`.
 pub static HINCRBY: CommandSpec = command(
     "hincrby",
     4,
@@ -68,7 +68,7 @@ pub static HINCRBY: CommandSpec = command(
 .keys(&[key_at(1, access![RW ACCESS UPDATE])])
 .args(&[key("key", 0), string("field"), integer("increment")]);
 
-/// `HINCRBYFLOAT`.
+/// The spec of `HINCRBYFLOAT`.
 pub static HINCRBYFLOAT: CommandSpec = command(
     "hincrbyfloat",
     4,
@@ -82,7 +82,7 @@ pub static HINCRBYFLOAT: CommandSpec = command(
 .keys(&[key_at(1, access![RW ACCESS UPDATE])])
 .args(&[key("key", 0), string("field"), arg("increment", ArgumentType::Double)]);
 
-/// `HKEYS`.
+/// The spec of `HKEYS`.
 pub static HKEYS: CommandSpec = command(
     "hkeys",
     2,
@@ -97,7 +97,7 @@ pub static HKEYS: CommandSpec = command(
 .tips(&["nondeterministic_output_order"])
 .args(&[key("key", 0)]);
 
-/// `HLEN`.
+/// The spec of `HLEN`.
 pub static HLEN: CommandSpec =
     command("hlen", 2, Group::Hash, "2.0.0", "O(1)", "Tells how many fields a hash has.")
         .flags(flags![READONLY FAST])
@@ -105,7 +105,7 @@ pub static HLEN: CommandSpec =
         .keys(&[key_at(1, access![RO])])
         .args(&[key("key", 0)]);
 
-/// `HMGET`.
+/// The spec of `HMGET`.
 pub static HMGET: CommandSpec =
     command("hmget", -3, Group::Hash, "2.0.0", "O(N) in the fields given", "Reads the values of fields.")
         .flags(flags![READONLY FAST])
@@ -113,7 +113,7 @@ pub static HMGET: CommandSpec =
         .keys(&[key_at(1, access![RO ACCESS])])
         .args(&[key("key", 0), string("field").multiple()]);
 
-/// `HMSET`.
+/// The spec of `HMSET`.
 pub static HMSET: CommandSpec =
     command("hmset", -4, Group::Hash, "2.0.0", "O(N) in the fields given", "Sets the values of fields.")
         .flags(flags![WRITE DENYOOM FAST])
@@ -122,7 +122,7 @@ pub static HMSET: CommandSpec =
         .deprecated("4.0.0", "`HSET` with multiple field-value pairs")
         .args(&[key("key", 0), PAIRS]);
 
-/// `HRANDFIELD`.
+/// The spec of `HRANDFIELD`.
 pub static HRANDFIELD: CommandSpec = command(
     "hrandfield",
     -2,
@@ -140,7 +140,7 @@ pub static HRANDFIELD: CommandSpec = command(
     block("options", &[integer("count"), flag("withvalues", "WITHVALUES").optional()]).optional(),
 ]);
 
-/// `HSCAN`.
+/// The spec of `HSCAN`.
 pub static HSCAN: CommandSpec = command(
     "hscan",
     -3,
@@ -161,7 +161,7 @@ pub static HSCAN: CommandSpec = command(
     flag("novalues", "NOVALUES").optional(),
 ]);
 
-/// `HSET`.
+/// The spec of `HSET`.
 pub static HSET: CommandSpec =
     command("hset", -4, Group::Hash, "2.0.0", "O(N) in the fields given", "Sets the values of fields.")
         .flags(flags![WRITE DENYOOM FAST])
@@ -169,7 +169,7 @@ pub static HSET: CommandSpec =
         .keys(&[key_at(1, access![RW UPDATE])])
         .args(&[key("key", 0), PAIRS]);
 
-/// `HSETNX`.
+/// The spec of `HSETNX`.
 pub static HSETNX: CommandSpec =
     command("hsetnx", 4, Group::Hash, "2.0.0", "O(1)", "Sets the value of a field that is missing.")
         .flags(flags![WRITE DENYOOM FAST])
@@ -177,7 +177,7 @@ pub static HSETNX: CommandSpec =
         .keys(&[key_at(1, access![RW INSERT])])
         .args(&[key("key", 0), string("field"), string("value")]);
 
-/// `HSTRLEN`.
+/// The spec of `HSTRLEN`.
 pub static HSTRLEN: CommandSpec =
     command("hstrlen", 3, Group::Hash, "3.2.0", "O(1)", "Tells how long the value of a field is.")
         .flags(flags![READONLY FAST])
@@ -185,7 +185,7 @@ pub static HSTRLEN: CommandSpec =
         .keys(&[key_at(1, access![RO])])
         .args(&[key("key", 0), string("field")]);
 
-/// `HVALS`.
+/// The spec of `HVALS`.
 pub static HVALS: CommandSpec = command(
     "hvals",
     2,
@@ -200,7 +200,7 @@ pub static HVALS: CommandSpec = command(
 .tips(&["nondeterministic_output_order"])
 .args(&[key("key", 0)]);
 
-// The expiry of fields.
+// Commands on the expiry of fields.
 
 const FIELDS: Argument = block("fields", &[integer("numfields"), string("field").multiple()]).token("FIELDS");
 const CONDITION: Argument =
@@ -210,7 +210,7 @@ const MILLISECONDS: Argument = integer("milliseconds");
 const AT_SECONDS: Argument = arg("unix-time-seconds", ArgumentType::UnixTime);
 const AT_MILLISECONDS: Argument = arg("unix-time-milliseconds", ArgumentType::UnixTime);
 
-/// A command that names fields behind FIELDS.
+/// The spec of a command that names fields after FIELDS.
 const fn on_fields(
     name: &'static str,
     arity: i16,
@@ -220,42 +220,42 @@ const fn on_fields(
     command(name, arity, Group::Hash, since, "O(N) in the fields given", summary).acl(acl![HASH])
 }
 
-/// `HEXPIRE`.
+/// The spec of `HEXPIRE`.
 pub static HEXPIRE: CommandSpec =
     on_fields("hexpire", -6, "7.4.0", "Lets fields expire after a number of seconds.")
         .flags(flags![WRITE DENYOOM FAST])
         .keys(&[key_at(1, access![RW UPDATE])])
         .args(&[key("key", 0), SECONDS, CONDITION, FIELDS]);
 
-/// `HPEXPIRE`.
+/// The spec of `HPEXPIRE`.
 pub static HPEXPIRE: CommandSpec =
     on_fields("hpexpire", -6, "7.4.0", "Lets fields expire after a number of milliseconds.")
         .flags(flags![WRITE DENYOOM FAST])
         .keys(&[key_at(1, access![RW UPDATE])])
         .args(&[key("key", 0), MILLISECONDS, CONDITION, FIELDS]);
 
-/// `HEXPIREAT`.
+/// The spec of `HEXPIREAT`.
 pub static HEXPIREAT: CommandSpec =
     on_fields("hexpireat", -6, "7.4.0", "Lets fields expire at a Unix time in seconds.")
         .flags(flags![WRITE DENYOOM FAST])
         .keys(&[key_at(1, access![RW UPDATE])])
         .args(&[key("key", 0), AT_SECONDS, CONDITION, FIELDS]);
 
-/// `HPEXPIREAT`.
+/// The spec of `HPEXPIREAT`.
 pub static HPEXPIREAT: CommandSpec =
     on_fields("hpexpireat", -6, "7.4.0", "Lets fields expire at a Unix time in milliseconds.")
         .flags(flags![WRITE DENYOOM FAST])
         .keys(&[key_at(1, access![RW UPDATE])])
         .args(&[key("key", 0), AT_MILLISECONDS, CONDITION, FIELDS]);
 
-/// `HTTL`.
+/// The spec of `HTTL`.
 pub static HTTL: CommandSpec = on_fields("httl", -5, "7.4.0", "Tells in how many seconds fields expire.")
     .flags(flags![READONLY FAST])
     .keys(&[key_at(1, access![RO ACCESS])])
     .tips(&["nondeterministic_output"])
     .args(&[key("key", 0), FIELDS]);
 
-/// `HPTTL`.
+/// The spec of `HPTTL`.
 pub static HPTTL: CommandSpec =
     on_fields("hpttl", -5, "7.4.0", "Tells in how many milliseconds fields expire.")
         .flags(flags![READONLY FAST])
@@ -263,33 +263,33 @@ pub static HPTTL: CommandSpec =
         .tips(&["nondeterministic_output"])
         .args(&[key("key", 0), FIELDS]);
 
-/// `HEXPIRETIME`.
+/// The spec of `HEXPIRETIME`.
 pub static HEXPIRETIME: CommandSpec =
     on_fields("hexpiretime", -5, "7.4.0", "Tells the Unix time in seconds at which fields expire.")
         .flags(flags![READONLY FAST])
         .keys(&[key_at(1, access![RO ACCESS])])
         .args(&[key("key", 0), FIELDS]);
 
-/// `HPEXPIRETIME`.
+/// The spec of `HPEXPIRETIME`.
 pub static HPEXPIRETIME: CommandSpec =
     on_fields("hpexpiretime", -5, "7.4.0", "Tells the Unix time in milliseconds at which fields expire.")
         .flags(flags![READONLY FAST])
         .keys(&[key_at(1, access![RO ACCESS])])
         .args(&[key("key", 0), FIELDS]);
 
-/// `HPERSIST`.
+/// The spec of `HPERSIST`.
 pub static HPERSIST: CommandSpec = on_fields("hpersist", -5, "7.4.0", "Takes the expiry of fields away.")
     .flags(flags![WRITE FAST])
     .keys(&[key_at(1, access![RW UPDATE])])
     .args(&[key("key", 0), FIELDS]);
 
-/// `HGETDEL`.
+/// The spec of `HGETDEL`.
 pub static HGETDEL: CommandSpec = on_fields("hgetdel", -5, "8.0.0", "Reads fields and removes them.")
     .flags(flags![WRITE FAST])
     .keys(&[key_at(1, access![RW ACCESS DELETE])])
     .args(&[key("key", 0), FIELDS]);
 
-/// `HGETEX`.
+/// The spec of `HGETEX`.
 pub static HGETEX: CommandSpec = on_fields("hgetex", -5, "8.0.0", "Reads fields and changes their expiry.")
     .flags(flags![WRITE FAST])
     .keys(&[key_at(1, access![RW ACCESS UPDATE])])
@@ -309,7 +309,7 @@ pub static HGETEX: CommandSpec = on_fields("hgetex", -5, "8.0.0", "Reads fields 
         FIELDS,
     ]);
 
-/// `HSETEX`.
+/// The spec of `HSETEX`.
 pub static HSETEX: CommandSpec =
     on_fields("hsetex", -6, "8.0.0", "Sets the values of fields and their expiry.")
         .flags(flags![WRITE DENYOOM FAST])

@@ -3,7 +3,7 @@
 use crate::commands::keys::{access, key_at, keys_from};
 use crate::commands::spec::{CommandSpec, Group, acl, command, flags, key, string};
 
-/// `PFADD`.
+/// The spec of `PFADD`.
 pub static PFADD: CommandSpec = command(
     "pfadd",
     -2,
@@ -17,7 +17,7 @@ pub static PFADD: CommandSpec = command(
 .keys(&[key_at(1, access![RW INSERT])])
 .args(&[key("key", 0), string("element").optional().multiple()]);
 
-/// `PFCOUNT`.
+/// The spec of `PFCOUNT`.
 pub static PFCOUNT: CommandSpec = command(
     "pfcount",
     -2,
@@ -31,7 +31,7 @@ pub static PFCOUNT: CommandSpec = command(
 .keys(&[keys_from(1, -1, 1, access![RW ACCESS])])
 .args(&[key("key", 0).multiple()]);
 
-/// `PFDEBUG`.
+/// The spec of `PFDEBUG`.
 pub static PFDEBUG: CommandSpec = command(
     "pfdebug",
     3,
@@ -46,7 +46,7 @@ pub static PFDEBUG: CommandSpec = command(
 .syscmd()
 .args(&[string("subcommand"), key("key", 0)]);
 
-/// `PFMERGE`.
+/// The spec of `PFMERGE`.
 pub static PFMERGE: CommandSpec = command(
     "pfmerge",
     -2,
@@ -60,7 +60,7 @@ pub static PFMERGE: CommandSpec = command(
 .keys(&[key_at(1, access![RW ACCESS INSERT]), keys_from(2, -1, 1, access![RO ACCESS])])
 .args(&[key("destkey", 0), key("sourcekey", 1).optional().multiple()]);
 
-/// `PFSELFTEST`.
+/// The spec of `PFSELFTEST`.
 pub static PFSELFTEST: CommandSpec = command(
     "pfselftest",
     1,

@@ -13,7 +13,7 @@ fn replied(protocol: Protocol, write: impl FnOnce(&mut Reply)) -> String {
     String::from_utf8(reply.buf).unwrap().replace("\r\n", " ")
 }
 
-/// Takes one value off the front of a reply, whatever it is made of.
+/// Skips one RESP value of any type at the front of a reply.
 fn skip(reply: &[u8]) -> &[u8] {
     let end = reply.windows(2).position(|w| w == b"\r\n").unwrap();
     let (line, mut rest) = (&reply[..end], &reply[end + 2..]);

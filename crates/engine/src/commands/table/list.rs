@@ -5,7 +5,7 @@ use crate::commands::spec::{
     Argument, ArgumentType, CommandSpec, Group, acl, arg, command, flag, flags, integer, key, one_of, string,
 };
 
-/// As many keys as word `index` says, behind it.
+/// The spec of keys that follow their count, which is argument `index`.
 const fn counted_keys(index: u16, flags: KeyFlags) -> KeySpec {
     let find = FindKeys::Count { at: 0, first: 1, step: 1 };
     KeySpec { flags, begin: BeginSearch::Index(index), find }
@@ -14,15 +14,15 @@ const fn counted_keys(index: u16, flags: KeyFlags) -> KeySpec {
 /// The ends of a list.
 const ENDS: &[Argument] = &[flag("left", "LEFT"), flag("right", "RIGHT")];
 
-/// An end of a list.
+/// An argument that names an end of a list.
 const fn end(name: &'static str) -> Argument {
     one_of(name, ENDS)
 }
 
-/// How long to wait, in seconds.
+/// The timeout of a blocking command, in seconds.
 const TIMEOUT: Argument = arg("timeout", ArgumentType::Double);
 
-/// `BLMOVE`.
+/// The spec of `BLMOVE`.
 pub static BLMOVE: CommandSpec = command(
     "blmove",
     6,
@@ -36,7 +36,7 @@ pub static BLMOVE: CommandSpec = command(
 .keys(&[key_at(1, access![RW ACCESS DELETE]), key_at(2, access![RW INSERT])])
 .args(&[key("source", 0), key("destination", 1), end("wherefrom"), end("whereto"), TIMEOUT]);
 
-/// `BLMPOP`.
+/// The spec of `BLMPOP`.
 pub static BLMPOP: CommandSpec = command(
     "blmpop",
     -5,
@@ -56,7 +56,7 @@ pub static BLMPOP: CommandSpec = command(
     integer("count").token("COUNT").optional(),
 ]);
 
-/// `BLPOP`.
+/// The spec of `BLPOP`.
 pub static BLPOP: CommandSpec = command(
     "blpop",
     -3,
@@ -70,7 +70,7 @@ pub static BLPOP: CommandSpec = command(
 .keys(&[keys_from(1, -2, 1, access![RW ACCESS DELETE])])
 .args(&[key("key", 0).multiple(), TIMEOUT]);
 
-/// `BRPOP`.
+/// The spec of `BRPOP`.
 pub static BRPOP: CommandSpec = command(
     "brpop",
     -3,
@@ -84,7 +84,7 @@ pub static BRPOP: CommandSpec = command(
 .keys(&[keys_from(1, -2, 1, access![RW ACCESS DELETE])])
 .args(&[key("key", 0).multiple(), TIMEOUT]);
 
-/// `BRPOPLPUSH`.
+/// The spec of `BRPOPLPUSH`.
 pub static BRPOPLPUSH: CommandSpec = command(
     "brpoplpush",
     4,
@@ -99,7 +99,7 @@ pub static BRPOPLPUSH: CommandSpec = command(
 .args(&[key("source", 0), key("destination", 1), TIMEOUT])
 .deprecated("6.2.0", "`BLMOVE` with the `RIGHT` and `LEFT` arguments");
 
-/// `LINDEX`.
+/// The spec of `LINDEX`.
 pub static LINDEX: CommandSpec = command(
     "lindex",
     3,
@@ -113,7 +113,7 @@ pub static LINDEX: CommandSpec = command(
 .keys(&[key_at(1, access![RO ACCESS])])
 .args(&[key("key", 0), integer("index")]);
 
-/// `LINSERT`.
+/// The spec of `LINSERT`.
 pub static LINSERT: CommandSpec = command(
     "linsert",
     5,
@@ -132,7 +132,7 @@ pub static LINSERT: CommandSpec = command(
     string("element"),
 ]);
 
-/// `LLEN`.
+/// The spec of `LLEN`.
 pub static LLEN: CommandSpec =
     command("llen", 2, Group::List, "1.0.0", "O(1)", "Tells how many elements a list has.")
         .flags(flags![READONLY FAST])
@@ -140,7 +140,7 @@ pub static LLEN: CommandSpec =
         .keys(&[key_at(1, access![RO])])
         .args(&[key("key", 0)]);
 
-/// `LMOVE`.
+/// The spec of `LMOVE`.
 pub static LMOVE: CommandSpec = command(
     "lmove",
     5,
@@ -154,7 +154,7 @@ pub static LMOVE: CommandSpec = command(
 .keys(&[key_at(1, access![RW ACCESS DELETE]), key_at(2, access![RW INSERT])])
 .args(&[key("source", 0), key("destination", 1), end("wherefrom"), end("whereto")]);
 
-/// `LMPOP`.
+/// The spec of `LMPOP`.
 pub static LMPOP: CommandSpec = command(
     "lmpop",
     -4,
@@ -173,7 +173,7 @@ pub static LMPOP: CommandSpec = command(
     integer("count").token("COUNT").optional(),
 ]);
 
-/// `LPOP`.
+/// The spec of `LPOP`.
 pub static LPOP: CommandSpec = command(
     "lpop",
     -2,
@@ -187,7 +187,7 @@ pub static LPOP: CommandSpec = command(
 .keys(&[key_at(1, access![RW ACCESS DELETE])])
 .args(&[key("key", 0), integer("count").since("6.2.0").optional()]);
 
-/// `LPOS`.
+/// The spec of `LPOS`.
 pub static LPOS: CommandSpec = command(
     "lpos",
     -3,
@@ -207,7 +207,7 @@ pub static LPOS: CommandSpec = command(
     integer("len").token("MAXLEN").optional(),
 ]);
 
-/// `LPUSH`.
+/// The spec of `LPUSH`.
 pub static LPUSH: CommandSpec = command(
     "lpush",
     -3,
@@ -221,7 +221,7 @@ pub static LPUSH: CommandSpec = command(
 .keys(&[key_at(1, access![RW INSERT])])
 .args(&[key("key", 0), string("element").multiple()]);
 
-/// `LPUSHX`.
+/// The spec of `LPUSHX`.
 pub static LPUSHX: CommandSpec = command(
     "lpushx",
     -3,
@@ -235,7 +235,7 @@ pub static LPUSHX: CommandSpec = command(
 .keys(&[key_at(1, access![RW INSERT])])
 .args(&[key("key", 0), string("element").multiple()]);
 
-/// `LRANGE`.
+/// The spec of `LRANGE`.
 pub static LRANGE: CommandSpec = command(
     "lrange",
     4,
@@ -249,7 +249,7 @@ pub static LRANGE: CommandSpec = command(
 .keys(&[key_at(1, access![RO ACCESS])])
 .args(&[key("key", 0), integer("start"), integer("stop")]);
 
-/// `LREM`.
+/// The spec of `LREM`.
 pub static LREM: CommandSpec = command(
     "lrem",
     4,
@@ -263,7 +263,7 @@ pub static LREM: CommandSpec = command(
 .keys(&[key_at(1, access![RW DELETE])])
 .args(&[key("key", 0), integer("count"), string("element")]);
 
-/// `LSET`.
+/// The spec of `LSET`.
 pub static LSET: CommandSpec = command(
     "lset",
     4,
@@ -277,7 +277,7 @@ pub static LSET: CommandSpec = command(
 .keys(&[key_at(1, access![RW UPDATE])])
 .args(&[key("key", 0), integer("index"), string("element")]);
 
-/// `LTRIM`.
+/// The spec of `LTRIM`.
 pub static LTRIM: CommandSpec = command(
     "ltrim",
     4,
@@ -291,7 +291,7 @@ pub static LTRIM: CommandSpec = command(
 .keys(&[key_at(1, access![RW DELETE])])
 .args(&[key("key", 0), integer("start"), integer("stop")]);
 
-/// `RPOP`.
+/// The spec of `RPOP`.
 pub static RPOP: CommandSpec = command(
     "rpop",
     -2,
@@ -305,7 +305,7 @@ pub static RPOP: CommandSpec = command(
 .keys(&[key_at(1, access![RW ACCESS DELETE])])
 .args(&[key("key", 0), integer("count").since("6.2.0").optional()]);
 
-/// `RPOPLPUSH`.
+/// The spec of `RPOPLPUSH`.
 pub static RPOPLPUSH: CommandSpec = command(
     "rpoplpush",
     3,
@@ -320,7 +320,7 @@ pub static RPOPLPUSH: CommandSpec = command(
 .args(&[key("source", 0), key("destination", 1)])
 .deprecated("6.2.0", "`LMOVE` with the `RIGHT` and `LEFT` arguments");
 
-/// `RPUSH`.
+/// The spec of `RPUSH`.
 pub static RPUSH: CommandSpec = command(
     "rpush",
     -3,
@@ -334,7 +334,7 @@ pub static RPUSH: CommandSpec = command(
 .keys(&[key_at(1, access![RW INSERT])])
 .args(&[key("key", 0), string("element").multiple()]);
 
-/// `RPUSHX`.
+/// The spec of `RPUSHX`.
 pub static RPUSHX: CommandSpec = command(
     "rpushx",
     -3,

@@ -1,5 +1,5 @@
-//! The specs of all commands, one statement a command, in files by chapter. Those that a Sentinel has
-//! too stand in the wire crate.
+//! The specs of all commands, one statement a command, in files by chapter. Those that a Sentinel has too are in the
+//! wire crate.
 //!
 //! To add a command, write its spec into the file of its chapter, and pair it with its handler in the
 //! `ROWS` of its family. A subcommand goes into the list of the command it belongs to as well.
@@ -48,7 +48,7 @@ pub use stream::*;
 pub use string::*;
 pub use transactions::*;
 
-/// The specs of all commands, by name. Subcommands stand in the specs of their containers.
+/// The specs of all commands, by name. Subcommands are listed in the specs of their containers.
 #[cfg(test)]
 pub(super) static COMMANDS: std::sync::LazyLock<Vec<&'static CommandSpec>> = std::sync::LazyLock::new(|| {
     let with_handler = super::rows().into_iter().map(|(spec, _)| spec);
@@ -69,7 +69,7 @@ mod tests {
         COMMANDS.iter().flat_map(|spec| std::iter::once(*spec).chain(spec.subcommands.iter().copied()))
     }
 
-    /// Arguments at any depth.
+    /// All arguments, including nested ones, as a flat list.
     fn flat(arguments: &'static [Argument]) -> Vec<&'static Argument> {
         let nested = |a: &'static Argument| match a.kind {
             ArgumentType::OneOf(inner) | ArgumentType::Block(inner) => flat(inner),

@@ -2,7 +2,7 @@
 
 use crate::commands::spec::{CommandSpec, Group, command, flags};
 
-/// `BGREWRITEAOF`.
+/// The spec of `BGREWRITEAOF`.
 pub static BGREWRITEAOF: CommandSpec = command(
     "bgrewriteaof",
     1,

@@ -1,9 +1,9 @@
-//! PUBSUB, which tells who listens to what, and the commands of shard channels.
+//! PUBSUB, which reports on subscriptions, and the commands of shard channels.
 
 use crate::commands::keys::{KeyFlags, key_at, keys_from};
 use crate::commands::spec::{ArgumentType, ChannelArgs, CommandSpec, Group, arg, command, flags, string};
 
-/// `PUBSUB`.
+/// The spec of `PUBSUB`.
 pub static PUBSUB: CommandSpec = command(
     "pubsub",
     -2,
@@ -21,7 +21,7 @@ pub static PUBSUB: CommandSpec = command(
     &PUBSUB_SHARDNUMSUB,
 ]);
 
-/// `PUBSUB CHANNELS`.
+/// The spec of `PUBSUB CHANNELS`.
 pub static PUBSUB_CHANNELS: CommandSpec = command(
     "channels",
     -2,
@@ -34,19 +34,19 @@ pub static PUBSUB_CHANNELS: CommandSpec = command(
 .flags(flags![PUBSUB LOADING STALE])
 .args(&[arg("pattern", ArgumentType::Pattern).optional()]);
 
-/// `PUBSUB HELP`.
+/// The spec of `PUBSUB HELP`.
 pub static PUBSUB_HELP: CommandSpec =
     command("help", 2, Group::Pubsub, "6.2.0", "O(1)", "Explains the subcommands of PUBSUB.")
         .of("pubsub")
         .flags(flags![LOADING STALE]);
 
-/// `PUBSUB NUMPAT`.
+/// The spec of `PUBSUB NUMPAT`.
 pub static PUBSUB_NUMPAT: CommandSpec =
     command("numpat", 2, Group::Pubsub, "2.8.0", "O(1)", "Counts the patterns that are subscribed to.")
         .of("pubsub")
         .flags(flags![PUBSUB LOADING STALE]);
 
-/// `PUBSUB NUMSUB`.
+/// The spec of `PUBSUB NUMSUB`.
 pub static PUBSUB_NUMSUB: CommandSpec = command(
     "numsub",
     -2,
@@ -59,7 +59,7 @@ pub static PUBSUB_NUMSUB: CommandSpec = command(
 .flags(flags![PUBSUB LOADING STALE])
 .args(&[string("channel").optional().multiple()]);
 
-/// `PUBSUB SHARDCHANNELS`.
+/// The spec of `PUBSUB SHARDCHANNELS`.
 pub static PUBSUB_SHARDCHANNELS: CommandSpec = command(
     "shardchannels",
     -2,
@@ -72,7 +72,7 @@ pub static PUBSUB_SHARDCHANNELS: CommandSpec = command(
 .flags(flags![PUBSUB LOADING STALE])
 .args(&[arg("pattern", ArgumentType::Pattern).optional()]);
 
-/// `PUBSUB SHARDNUMSUB`.
+/// The spec of `PUBSUB SHARDNUMSUB`.
 pub static PUBSUB_SHARDNUMSUB: CommandSpec = command(
     "shardnumsub",
     -2,
@@ -85,7 +85,7 @@ pub static PUBSUB_SHARDNUMSUB: CommandSpec = command(
 .flags(flags![PUBSUB LOADING STALE])
 .args(&[string("shardchannel").optional().multiple()]);
 
-/// `SPUBLISH`.
+/// The spec of `SPUBLISH`.
 pub static SPUBLISH: CommandSpec = command(
     "spublish",
     3,
@@ -99,7 +99,7 @@ pub static SPUBLISH: CommandSpec = command(
 .channels(ChannelArgs::First)
 .args(&[string("shardchannel").key_spec(0), string("message")]);
 
-/// `SSUBSCRIBE`.
+/// The spec of `SSUBSCRIBE`.
 pub static SSUBSCRIBE: CommandSpec = command(
     "ssubscribe",
     -2,
@@ -113,7 +113,7 @@ pub static SSUBSCRIBE: CommandSpec = command(
 .channels(ChannelArgs::All)
 .args(&[string("shardchannel").key_spec(0).multiple()]);
 
-/// `SUNSUBSCRIBE`.
+/// The spec of `SUNSUBSCRIBE`.
 pub static SUNSUBSCRIBE: CommandSpec = command(
     "sunsubscribe",
     -1,

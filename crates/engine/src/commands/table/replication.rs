@@ -4,7 +4,7 @@ use crate::commands::spec::{
     Argument, CommandSpec, Group, block, command, flag, flags, integer, one_of, string,
 };
 
-/// The master to follow, or none.
+/// The argument of REPLICAOF: the master to follow, or none.
 const MASTER: Argument = one_of(
     "args",
     &[
@@ -13,7 +13,7 @@ const MASTER: Argument = one_of(
     ],
 );
 
-/// `FAILOVER`.
+/// The spec of `FAILOVER`.
 pub static FAILOVER: CommandSpec = command(
     "failover",
     -1,
@@ -31,7 +31,7 @@ pub static FAILOVER: CommandSpec = command(
     integer("milliseconds").token("TIMEOUT").optional(),
 ]);
 
-/// `PSYNC`.
+/// The spec of `PSYNC`.
 pub static PSYNC: CommandSpec = command(
     "psync",
     -3,
@@ -43,7 +43,7 @@ pub static PSYNC: CommandSpec = command(
 .flags(flags![NO_ASYNC_LOADING ADMIN NO_MULTI NOSCRIPT])
 .args(&[string("replicationid"), integer("offset")]);
 
-/// `REPLCONF`.
+/// The spec of `REPLCONF`.
 pub static REPLCONF: CommandSpec = command(
     "replconf",
     -1,
@@ -55,7 +55,7 @@ pub static REPLCONF: CommandSpec = command(
 .flags(flags![ADMIN NOSCRIPT LOADING STALE ALLOW_BUSY])
 .syscmd();
 
-/// `REPLICAOF`.
+/// The spec of `REPLICAOF`.
 pub static REPLICAOF: CommandSpec = command(
     "replicaof",
     3,
@@ -67,7 +67,7 @@ pub static REPLICAOF: CommandSpec = command(
 .flags(flags![NO_ASYNC_LOADING ADMIN NOSCRIPT STALE])
 .args(&[MASTER]);
 
-/// `SLAVEOF`.
+/// The spec of `SLAVEOF`.
 pub static SLAVEOF: CommandSpec = command(
     "slaveof",
     3,
@@ -80,7 +80,7 @@ pub static SLAVEOF: CommandSpec = command(
 .deprecated("5.0.0", "`REPLICAOF`")
 .args(&[MASTER]);
 
-/// `SYNC`.
+/// The spec of `SYNC`.
 pub static SYNC: CommandSpec = command(
     "sync",
     1,

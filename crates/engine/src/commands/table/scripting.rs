@@ -17,7 +17,7 @@ const ON_ALL_SHARDS: &[&str] = &["request_policy:all_shards", "response_policy:a
 const ON_ALL_NODES: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
 const ON_ANY_SHARD: &[&str] = &["request_policy:all_shards", "response_policy:one_succeeded"];
 
-/// A command that runs code which may write.
+/// The spec of a command that runs code which may write.
 const fn runner(name: &'static str, since: &'static str, summary: &'static str) -> CommandSpec {
     command(name, -3, Group::Scripting, since, "That of the code which runs", summary)
         .flags(RUNS.with(Flags::MAY_REPLICATE))
@@ -25,7 +25,7 @@ const fn runner(name: &'static str, since: &'static str, summary: &'static str) 
         .keys(&[WRITTEN_KEYS])
 }
 
-/// A command that runs code which only reads.
+/// The spec of a command that runs code which only reads.
 const fn reader(name: &'static str, summary: &'static str) -> CommandSpec {
     runner(name, "7.0.0", summary).flags(RUNS.with(Flags::READONLY)).keys(&[READ_KEYS])
 }
@@ -61,31 +61,31 @@ const fn of_function(
     of_script(name, arity, "7.0.0", cost, summary).of("function")
 }
 
-/// `EVAL`.
+/// The spec of `EVAL`.
 pub static EVAL: CommandSpec = runner("eval", "2.6.0", "Runs a Lua script.").args(&call_of("script"));
 
-/// `EVAL_RO`.
+/// The spec of `EVAL_RO`.
 pub static EVAL_RO: CommandSpec =
     reader("eval_ro", "Runs a Lua script, and lets it read only.").args(&call_of("script"));
 
-/// `EVALSHA`.
+/// The spec of `EVALSHA`.
 pub static EVALSHA: CommandSpec =
     runner("evalsha", "2.6.0", "Runs the Lua script that has this SHA-1.").args(&call_of("sha1"));
 
-/// `EVALSHA_RO`.
+/// The spec of `EVALSHA_RO`.
 pub static EVALSHA_RO: CommandSpec =
     reader("evalsha_ro", "Runs the Lua script that has this SHA-1, and lets it read only.")
         .args(&call_of("sha1"));
 
-/// `FCALL`.
+/// The spec of `FCALL`.
 pub static FCALL: CommandSpec =
     runner("fcall", "7.0.0", "Runs a function of a library.").args(&call_of("function"));
 
-/// `FCALL_RO`.
+/// The spec of `FCALL_RO`.
 pub static FCALL_RO: CommandSpec =
     reader("fcall_ro", "Runs a function of a library, and lets it read only.").args(&call_of("function"));
 
-/// `FUNCTION`.
+/// The spec of `FUNCTION`.
 pub static FUNCTION: CommandSpec = command(
     "function",
     -2,
@@ -106,35 +106,35 @@ pub static FUNCTION: CommandSpec = command(
     &FUNCTION_STATS,
 ]);
 
-/// `FUNCTION DELETE`.
+/// The spec of `FUNCTION DELETE`.
 pub static FUNCTION_DELETE: CommandSpec =
     of_function("delete", 3, "O(N) in its functions", "Removes a library.")
         .flags(flags![NOSCRIPT WRITE])
         .tips(ON_ALL_SHARDS)
         .args(&[string("library-name")]);
 
-/// `FUNCTION DUMP`.
+/// The spec of `FUNCTION DUMP`.
 pub static FUNCTION_DUMP: CommandSpec =
     of_function("dump", 2, "O(N) in the code of all libraries", "Serialises all libraries.");
 
-/// `FUNCTION FLUSH`.
+/// The spec of `FUNCTION FLUSH`.
 pub static FUNCTION_FLUSH: CommandSpec =
     of_function("flush", -2, "O(N) in the functions", "Removes all libraries.")
         .flags(flags![NOSCRIPT WRITE])
         .tips(ON_ALL_SHARDS)
         .args(&[FLUSH_TYPE]);
 
-/// `FUNCTION HELP`.
+/// The spec of `FUNCTION HELP`.
 pub static FUNCTION_HELP: CommandSpec =
     of_function("help", 2, "O(1)", "Explains the subcommands of FUNCTION.").flags(flags![LOADING STALE]);
 
-/// `FUNCTION KILL`.
+/// The spec of `FUNCTION KILL`.
 pub static FUNCTION_KILL: CommandSpec =
     of_function("kill", 2, "O(1)", "Ends the function that keeps the node busy.")
         .flags(flags![NOSCRIPT ALLOW_BUSY])
         .tips(ON_ANY_SHARD);
 
-/// `FUNCTION LIST`.
+/// The spec of `FUNCTION LIST`.
 pub static FUNCTION_LIST: CommandSpec =
     of_function("list", -2, "O(N) in the functions", "Lists the libraries and their functions.")
         .tips(&["nondeterministic_output_order"])
@@ -143,14 +143,14 @@ pub static FUNCTION_LIST: CommandSpec =
             flag("withcode", "WITHCODE").optional(),
         ]);
 
-/// `FUNCTION LOAD`.
+/// The spec of `FUNCTION LOAD`.
 pub static FUNCTION_LOAD: CommandSpec =
     of_function("load", -3, "O(N) in the length of the code", "Adds a library.")
         .flags(flags![NOSCRIPT WRITE DENYOOM])
         .tips(ON_ALL_SHARDS)
         .args(&[flag("replace", "REPLACE").optional(), string("function-code")]);
 
-/// `FUNCTION RESTORE`.
+/// The spec of `FUNCTION RESTORE`.
 pub static FUNCTION_RESTORE: CommandSpec = of_function(
     "restore",
     -3,
@@ -165,13 +165,13 @@ pub static FUNCTION_RESTORE: CommandSpec = of_function(
         .optional(),
 ]);
 
-/// `FUNCTION STATS`.
+/// The spec of `FUNCTION STATS`.
 pub static FUNCTION_STATS: CommandSpec =
     of_function("stats", 2, "O(1)", "Shows the running function, and counts libraries and functions.")
         .flags(flags![NOSCRIPT ALLOW_BUSY])
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]);
 
-/// `SCRIPT`.
+/// The spec of `SCRIPT`.
 pub static SCRIPT: CommandSpec = command(
     "script",
     -2,
@@ -182,12 +182,12 @@ pub static SCRIPT: CommandSpec = command(
 )
 .subcommands(&[&SCRIPT_DEBUG, &SCRIPT_EXISTS, &SCRIPT_FLUSH, &SCRIPT_HELP, &SCRIPT_KILL, &SCRIPT_LOAD]);
 
-/// `SCRIPT DEBUG`.
+/// The spec of `SCRIPT DEBUG`.
 pub static SCRIPT_DEBUG: CommandSpec =
     of_script("debug", 3, "3.2.0", "O(1)", "Has the next EVAL run in the debugger.")
         .args(&[one_of("mode", &[flag("yes", "YES"), flag("sync", "SYNC"), flag("no", "NO")])]);
 
-/// `SCRIPT EXISTS`.
+/// The spec of `SCRIPT EXISTS`.
 pub static SCRIPT_EXISTS: CommandSpec = of_script(
     "exists",
     -3,
@@ -198,23 +198,23 @@ pub static SCRIPT_EXISTS: CommandSpec = of_script(
 .tips(&["request_policy:all_shards", "response_policy:agg_logical_and"])
 .args(&[string("sha1").multiple()]);
 
-/// `SCRIPT FLUSH`.
+/// The spec of `SCRIPT FLUSH`.
 pub static SCRIPT_FLUSH: CommandSpec =
     of_script("flush", -2, "2.6.0", "O(N) in the scripts", "Empties the cache of scripts.")
         .tips(ON_ALL_NODES)
         .args(&[FLUSH_TYPE.since("6.2.0")]);
 
-/// `SCRIPT HELP`.
+/// The spec of `SCRIPT HELP`.
 pub static SCRIPT_HELP: CommandSpec =
     of_script("help", 2, "5.0.0", "O(1)", "Explains the subcommands of SCRIPT.").flags(flags![LOADING STALE]);
 
-/// `SCRIPT KILL`.
+/// The spec of `SCRIPT KILL`.
 pub static SCRIPT_KILL: CommandSpec =
     of_script("kill", 2, "2.6.0", "O(1)", "Ends the script that keeps the node busy.")
         .flags(flags![NOSCRIPT ALLOW_BUSY])
         .tips(ON_ANY_SHARD);
 
-/// `SCRIPT LOAD`.
+/// The spec of `SCRIPT LOAD`.
 pub static SCRIPT_LOAD: CommandSpec = of_script(
     "load",
     3,

@@ -8,13 +8,13 @@ use crate::commands::spec::{
 const FLUSH_TYPE: Argument =
     one_of("flush-type", &[flag("async", "ASYNC").since("4.0.0"), flag("sync", "SYNC").since("6.2.0")]);
 
-/// `BGSAVE`.
+/// The spec of `BGSAVE`.
 pub static BGSAVE: CommandSpec =
     command("bgsave", -1, Group::Server, "1.0.0", "O(1)", "Saves a snapshot in the background.")
         .flags(flags![NO_ASYNC_LOADING ADMIN NOSCRIPT])
         .args(&[flag("schedule", "SCHEDULE").since("3.2.2").optional()]);
 
-/// `CONFIG`.
+/// The spec of `CONFIG`.
 pub static CONFIG: CommandSpec = command(
     "config",
     -2,
@@ -25,7 +25,7 @@ pub static CONFIG: CommandSpec = command(
 )
 .subcommands(&[&CONFIG_GET, &CONFIG_HELP, &CONFIG_RESETSTAT, &CONFIG_REWRITE, &CONFIG_SET]);
 
-/// `CONFIG GET`.
+/// The spec of `CONFIG GET`.
 pub static CONFIG_GET: CommandSpec = command(
     "get",
     -3,
@@ -38,13 +38,13 @@ pub static CONFIG_GET: CommandSpec = command(
 .flags(flags![ADMIN NOSCRIPT LOADING STALE])
 .args(&[string("parameter").multiple()]);
 
-/// `CONFIG HELP`.
+/// The spec of `CONFIG HELP`.
 pub static CONFIG_HELP: CommandSpec =
     command("help", 2, Group::Server, "5.0.0", "O(1)", "Explains the subcommands of CONFIG.")
         .of("config")
         .flags(flags![LOADING STALE]);
 
-/// `CONFIG RESETSTAT`.
+/// The spec of `CONFIG RESETSTAT`.
 pub static CONFIG_RESETSTAT: CommandSpec = command(
     "resetstat",
     2,
@@ -57,14 +57,14 @@ pub static CONFIG_RESETSTAT: CommandSpec = command(
 .flags(flags![ADMIN NOSCRIPT LOADING STALE])
 .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]);
 
-/// `CONFIG REWRITE`.
+/// The spec of `CONFIG REWRITE`.
 pub static CONFIG_REWRITE: CommandSpec =
     command("rewrite", 2, Group::Server, "2.8.0", "O(1)", "Writes the configuration in force into its file.")
         .of("config")
         .flags(flags![ADMIN NOSCRIPT LOADING STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]);
 
-/// `CONFIG SET`.
+/// The spec of `CONFIG SET`.
 pub static CONFIG_SET: CommandSpec = command(
     "set",
     -4,
@@ -78,14 +78,14 @@ pub static CONFIG_SET: CommandSpec = command(
 .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
 .args(&[block("data", &[string("parameter"), string("value")]).multiple()]);
 
-/// `DBSIZE`.
+/// The spec of `DBSIZE`.
 pub static DBSIZE: CommandSpec =
     command("dbsize", 1, Group::Server, "1.0.0", "O(1)", "Counts the keys of the database.")
         .flags(flags![READONLY FAST])
         .acl(acl![KEYSPACE])
         .tips(&["request_policy:all_shards", "response_policy:agg_sum"]);
 
-/// `DEBUG`.
+/// The spec of `DEBUG`.
 pub static DEBUG: CommandSpec = command(
     "debug",
     -2,
@@ -97,7 +97,7 @@ pub static DEBUG: CommandSpec = command(
 .flags(flags![ADMIN NOSCRIPT LOADING STALE PROTECTED])
 .syscmd();
 
-/// `FLUSHALL`.
+/// The spec of `FLUSHALL`.
 pub static FLUSHALL: CommandSpec = command(
     "flushall",
     -1,
@@ -111,7 +111,7 @@ pub static FLUSHALL: CommandSpec = command(
 .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
 .args(&[FLUSH_TYPE.optional()]);
 
-/// `FLUSHDB`.
+/// The spec of `FLUSHDB`.
 pub static FLUSHDB: CommandSpec = command(
     "flushdb",
     -1,
@@ -125,7 +125,7 @@ pub static FLUSHDB: CommandSpec = command(
 .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
 .args(&[FLUSH_TYPE.optional()]);
 
-/// `LASTSAVE`.
+/// The spec of `LASTSAVE`.
 pub static LASTSAVE: CommandSpec = command(
     "lastsave",
     1,
@@ -138,7 +138,7 @@ pub static LASTSAVE: CommandSpec = command(
 .acl(acl![ADMIN DANGEROUS])
 .tips(&["nondeterministic_output"]);
 
-/// `MONITOR`.
+/// The spec of `MONITOR`.
 pub static MONITOR: CommandSpec = command(
     "monitor",
     1,
@@ -149,7 +149,7 @@ pub static MONITOR: CommandSpec = command(
 )
 .flags(flags![ADMIN NOSCRIPT LOADING STALE]);
 
-/// `SAVE`.
+/// The spec of `SAVE`.
 pub static SAVE: CommandSpec = command(
     "save",
     1,
@@ -160,7 +160,7 @@ pub static SAVE: CommandSpec = command(
 )
 .flags(flags![NO_ASYNC_LOADING ADMIN NOSCRIPT NO_MULTI]);
 
-/// `SWAPDB`.
+/// The spec of `SWAPDB`.
 pub static SWAPDB: CommandSpec = command(
     "swapdb",
     3,
@@ -173,7 +173,7 @@ pub static SWAPDB: CommandSpec = command(
 .acl(acl![KEYSPACE DANGEROUS])
 .args(&[integer("index1"), integer("index2")]);
 
-/// `LOLWUT`.
+/// The spec of `LOLWUT`.
 pub static LOLWUT: CommandSpec = command(
     "lolwut",
     -1,
@@ -185,7 +185,7 @@ pub static LOLWUT: CommandSpec = command(
 .flags(flags![READONLY FAST])
 .args(&[integer("version").token("VERSION").optional()]);
 
-/// `TIME`.
+/// The spec of `TIME`.
 pub static TIME: CommandSpec = command(
     "time",
     1,
@@ -197,7 +197,7 @@ pub static TIME: CommandSpec = command(
 .flags(flags![LOADING STALE FAST])
 .tips(&["nondeterministic_output"]);
 
-/// `MODULE`.
+/// The spec of `MODULE`.
 pub static MODULE: CommandSpec = command(
     "module",
     -2,
@@ -208,13 +208,13 @@ pub static MODULE: CommandSpec = command(
 )
 .subcommands(&[&MODULE_HELP, &MODULE_LIST]);
 
-/// `MODULE HELP`.
+/// The spec of `MODULE HELP`.
 pub static MODULE_HELP: CommandSpec =
     command("help", 2, Group::Server, "5.0.0", "O(1)", "Explains the subcommands of MODULE.")
         .of("module")
         .flags(flags![LOADING STALE]);
 
-/// `MODULE LIST`.
+/// The spec of `MODULE LIST`.
 pub static MODULE_LIST: CommandSpec =
     command("list", 2, Group::Server, "4.0.0", "O(1)", "Lists the loaded modules.")
         .of("module")

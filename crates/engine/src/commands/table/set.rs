@@ -5,7 +5,7 @@ use crate::commands::spec::{
     ArgumentType, CommandSpec, Group, acl, arg, command, flags, integer, key, string,
 };
 
-/// `SADD`.
+/// The spec of `SADD`.
 pub static SADD: CommandSpec =
     command("sadd", -3, Group::Set, "1.0.0", "O(N) in the members given", "Adds members to a set.")
         .flags(flags![WRITE DENYOOM FAST])
@@ -13,7 +13,7 @@ pub static SADD: CommandSpec =
         .keys(&[key_at(1, access![RW INSERT])])
         .args(&[key("key", 0), string("member").multiple()]);
 
-/// `SCARD`.
+/// The spec of `SCARD`.
 pub static SCARD: CommandSpec =
     command("scard", 2, Group::Set, "1.0.0", "O(1)", "Tells how many members a set has.")
         .flags(flags![READONLY FAST])
@@ -21,7 +21,7 @@ pub static SCARD: CommandSpec =
         .keys(&[key_at(1, access![RO])])
         .args(&[key("key", 0)]);
 
-/// `SDIFF`.
+/// The spec of `SDIFF`.
 pub static SDIFF: CommandSpec = command(
     "sdiff",
     -2,
@@ -36,7 +36,7 @@ pub static SDIFF: CommandSpec = command(
 .tips(&["nondeterministic_output_order"])
 .args(&[key("key", 0).multiple()]);
 
-/// `SDIFFSTORE`.
+/// The spec of `SDIFFSTORE`.
 pub static SDIFFSTORE: CommandSpec = command(
     "sdiffstore",
     -3,
@@ -50,7 +50,7 @@ pub static SDIFFSTORE: CommandSpec = command(
 .keys(&[key_at(1, access![OW UPDATE]), keys_from(2, -1, 1, access![RO ACCESS])])
 .args(&[key("destination", 0), key("key", 1).multiple()]);
 
-/// `SINTER`.
+/// The spec of `SINTER`.
 pub static SINTER: CommandSpec = command(
     "sinter",
     -2,
@@ -65,7 +65,7 @@ pub static SINTER: CommandSpec = command(
 .tips(&["nondeterministic_output_order"])
 .args(&[key("key", 0).multiple()]);
 
-/// `SINTERCARD`.
+/// The spec of `SINTERCARD`.
 pub static SINTERCARD: CommandSpec = command(
     "sintercard",
     -3,
@@ -83,7 +83,7 @@ pub static SINTERCARD: CommandSpec = command(
 }])
 .args(&[integer("numkeys"), key("key", 0).multiple(), integer("limit").token("LIMIT").optional()]);
 
-/// `SINTERSTORE`.
+/// The spec of `SINTERSTORE`.
 pub static SINTERSTORE: CommandSpec = command(
     "sinterstore",
     -3,
@@ -97,7 +97,7 @@ pub static SINTERSTORE: CommandSpec = command(
 .keys(&[key_at(1, access![RW UPDATE]), keys_from(2, -1, 1, access![RO ACCESS])])
 .args(&[key("destination", 0), key("key", 1).multiple()]);
 
-/// `SISMEMBER`.
+/// The spec of `SISMEMBER`.
 pub static SISMEMBER: CommandSpec =
     command("sismember", 3, Group::Set, "1.0.0", "O(1)", "Tells whether something is a member of a set.")
         .flags(flags![READONLY FAST])
@@ -105,7 +105,7 @@ pub static SISMEMBER: CommandSpec =
         .keys(&[key_at(1, access![RO])])
         .args(&[key("key", 0), string("member")]);
 
-/// `SMEMBERS`.
+/// The spec of `SMEMBERS`.
 pub static SMEMBERS: CommandSpec = command(
     "smembers",
     2,
@@ -120,7 +120,7 @@ pub static SMEMBERS: CommandSpec = command(
 .tips(&["nondeterministic_output_order"])
 .args(&[key("key", 0)]);
 
-/// `SMISMEMBER`.
+/// The spec of `SMISMEMBER`.
 pub static SMISMEMBER: CommandSpec = command(
     "smismember",
     -3,
@@ -134,7 +134,7 @@ pub static SMISMEMBER: CommandSpec = command(
 .keys(&[key_at(1, access![RO ACCESS])])
 .args(&[key("key", 0), string("member").multiple()]);
 
-/// `SMOVE`.
+/// The spec of `SMOVE`.
 pub static SMOVE: CommandSpec =
     command("smove", 4, Group::Set, "1.0.0", "O(1)", "Moves a member from one set to another.")
         .flags(flags![WRITE FAST])
@@ -142,7 +142,7 @@ pub static SMOVE: CommandSpec =
         .keys(&[key_at(1, access![RW ACCESS DELETE]), key_at(2, access![RW INSERT])])
         .args(&[key("source", 0), key("destination", 1), string("member")]);
 
-/// `SPOP`.
+/// The spec of `SPOP`.
 pub static SPOP: CommandSpec = command(
     "spop",
     -2,
@@ -157,7 +157,7 @@ pub static SPOP: CommandSpec = command(
 .tips(&["nondeterministic_output"])
 .args(&[key("key", 0), integer("count").since("3.2.0").optional()]);
 
-/// `SRANDMEMBER`.
+/// The spec of `SRANDMEMBER`.
 pub static SRANDMEMBER: CommandSpec = command(
     "srandmember",
     -2,
@@ -172,7 +172,7 @@ pub static SRANDMEMBER: CommandSpec = command(
 .tips(&["nondeterministic_output"])
 .args(&[key("key", 0), integer("count").since("2.6.0").optional()]);
 
-/// `SREM`.
+/// The spec of `SREM`.
 pub static SREM: CommandSpec = command(
     "srem",
     -3,
@@ -186,7 +186,7 @@ pub static SREM: CommandSpec = command(
 .keys(&[key_at(1, access![RW DELETE])])
 .args(&[key("key", 0), string("member").multiple()]);
 
-/// `SSCAN`.
+/// The spec of `SSCAN`.
 pub static SSCAN: CommandSpec = command(
     "sscan",
     -3,
@@ -206,7 +206,7 @@ pub static SSCAN: CommandSpec = command(
     integer("count").token("COUNT").optional(),
 ]);
 
-/// `SUNION`.
+/// The spec of `SUNION`.
 pub static SUNION: CommandSpec = command(
     "sunion",
     -2,
@@ -221,7 +221,7 @@ pub static SUNION: CommandSpec = command(
 .tips(&["nondeterministic_output_order"])
 .args(&[key("key", 0).multiple()]);
 
-/// `SUNIONSTORE`.
+/// The spec of `SUNIONSTORE`.
 pub static SUNIONSTORE: CommandSpec = command(
     "sunionstore",
     -3,

@@ -5,13 +5,13 @@ use crate::commands::spec::{
     ArgumentType, CommandSpec, Group, acl, arg, block, command, flag, flags, integer, key, one_of, string,
 };
 
-/// As many keys as the word `index` says, which follow it.
+/// The spec of keys that follow their count, which is argument `index`.
 const fn counted_keys(index: u16, flags: KeyFlags) -> KeySpec {
     let find = FindKeys::Count { at: 0, first: 1, step: 1 };
     KeySpec { flags, begin: BeginSearch::Index(index), find }
 }
 
-/// `BZMPOP`.
+/// The spec of `BZMPOP`.
 pub static BZMPOP: CommandSpec = command(
     "bzmpop",
     -5,
@@ -31,7 +31,7 @@ pub static BZMPOP: CommandSpec = command(
     integer("count").token("COUNT").optional(),
 ]);
 
-/// `BZPOPMAX`.
+/// The spec of `BZPOPMAX`.
 pub static BZPOPMAX: CommandSpec = command(
     "bzpopmax",
     -3,
@@ -45,7 +45,7 @@ pub static BZPOPMAX: CommandSpec = command(
 .keys(&[keys_from(1, -2, 1, access![RW ACCESS DELETE])])
 .args(&[key("key", 0).multiple(), arg("timeout", ArgumentType::Double)]);
 
-/// `BZPOPMIN`.
+/// The spec of `BZPOPMIN`.
 pub static BZPOPMIN: CommandSpec = command(
     "bzpopmin",
     -3,
@@ -59,7 +59,7 @@ pub static BZPOPMIN: CommandSpec = command(
 .keys(&[keys_from(1, -2, 1, access![RW ACCESS DELETE])])
 .args(&[key("key", 0).multiple(), arg("timeout", ArgumentType::Double)]);
 
-/// `ZADD`.
+/// The spec of `ZADD`.
 pub static ZADD: CommandSpec = command(
     "zadd",
     -4,
@@ -80,7 +80,7 @@ pub static ZADD: CommandSpec = command(
     block("data", &[arg("score", ArgumentType::Double), string("member")]).multiple(),
 ]);
 
-/// `ZCARD`.
+/// The spec of `ZCARD`.
 pub static ZCARD: CommandSpec =
     command("zcard", 2, Group::SortedSet, "1.2.0", "O(1)", "Tells how many members a sorted set has.")
         .flags(flags![READONLY FAST])
@@ -88,7 +88,7 @@ pub static ZCARD: CommandSpec =
         .keys(&[key_at(1, access![RO])])
         .args(&[key("key", 0)]);
 
-/// `ZCOUNT`.
+/// The spec of `ZCOUNT`.
 pub static ZCOUNT: CommandSpec = command(
     "zcount",
     4,
@@ -102,7 +102,7 @@ pub static ZCOUNT: CommandSpec = command(
 .keys(&[key_at(1, access![RO ACCESS])])
 .args(&[key("key", 0), arg("min", ArgumentType::Double), arg("max", ArgumentType::Double)]);
 
-/// `ZDIFF`.
+/// The spec of `ZDIFF`.
 pub static ZDIFF: CommandSpec = command(
     "zdiff",
     -3,
@@ -116,7 +116,7 @@ pub static ZDIFF: CommandSpec = command(
 .keys(&[counted_keys(1, access![RO ACCESS])])
 .args(&[integer("numkeys"), key("key", 0).multiple(), flag("withscores", "WITHSCORES").optional()]);
 
-/// `ZDIFFSTORE`.
+/// The spec of `ZDIFFSTORE`.
 pub static ZDIFFSTORE: CommandSpec = command(
     "zdiffstore",
     -4,
@@ -130,7 +130,7 @@ pub static ZDIFFSTORE: CommandSpec = command(
 .keys(&[key_at(1, access![OW UPDATE]), counted_keys(2, access![RO ACCESS])])
 .args(&[key("destination", 0), integer("numkeys"), key("key", 1).multiple()]);
 
-/// `ZINCRBY`.
+/// The spec of `ZINCRBY`.
 pub static ZINCRBY: CommandSpec = command(
     "zincrby",
     4,
@@ -144,7 +144,7 @@ pub static ZINCRBY: CommandSpec = command(
 .keys(&[key_at(1, access![RW ACCESS UPDATE])])
 .args(&[key("key", 0), integer("increment"), string("member")]);
 
-/// `ZINTER`.
+/// The spec of `ZINTER`.
 pub static ZINTER: CommandSpec = command(
     "zinter",
     -3,
@@ -166,7 +166,7 @@ pub static ZINTER: CommandSpec = command(
     flag("withscores", "WITHSCORES").optional(),
 ]);
 
-/// `ZINTERCARD`.
+/// The spec of `ZINTERCARD`.
 pub static ZINTERCARD: CommandSpec = command(
     "zintercard",
     -3,
@@ -180,7 +180,7 @@ pub static ZINTERCARD: CommandSpec = command(
 .keys(&[counted_keys(1, access![RO ACCESS])])
 .args(&[integer("numkeys"), key("key", 0).multiple(), integer("limit").token("LIMIT").optional()]);
 
-/// `ZINTERSTORE`.
+/// The spec of `ZINTERSTORE`.
 pub static ZINTERSTORE: CommandSpec = command(
     "zinterstore",
     -4,
@@ -202,7 +202,7 @@ pub static ZINTERSTORE: CommandSpec = command(
         .optional(),
 ]);
 
-/// `ZLEXCOUNT`.
+/// The spec of `ZLEXCOUNT`.
 pub static ZLEXCOUNT: CommandSpec = command(
     "zlexcount",
     4,
@@ -216,7 +216,7 @@ pub static ZLEXCOUNT: CommandSpec = command(
 .keys(&[key_at(1, access![RO ACCESS])])
 .args(&[key("key", 0), string("min"), string("max")]);
 
-/// `ZMPOP`.
+/// The spec of `ZMPOP`.
 pub static ZMPOP: CommandSpec = command(
     "zmpop",
     -4,
@@ -235,7 +235,7 @@ pub static ZMPOP: CommandSpec = command(
     integer("count").token("COUNT").optional(),
 ]);
 
-/// `ZMSCORE`.
+/// The spec of `ZMSCORE`.
 pub static ZMSCORE: CommandSpec = command(
     "zmscore",
     -3,
@@ -249,7 +249,7 @@ pub static ZMSCORE: CommandSpec = command(
 .keys(&[key_at(1, access![RO ACCESS])])
 .args(&[key("key", 0), string("member").multiple()]);
 
-/// `ZPOPMAX`.
+/// The spec of `ZPOPMAX`.
 pub static ZPOPMAX: CommandSpec = command(
     "zpopmax",
     -2,
@@ -263,7 +263,7 @@ pub static ZPOPMAX: CommandSpec = command(
 .keys(&[key_at(1, access![RW ACCESS DELETE])])
 .args(&[key("key", 0), integer("count").optional()]);
 
-/// `ZPOPMIN`.
+/// The spec of `ZPOPMIN`.
 pub static ZPOPMIN: CommandSpec = command(
     "zpopmin",
     -2,
@@ -277,7 +277,7 @@ pub static ZPOPMIN: CommandSpec = command(
 .keys(&[key_at(1, access![RW ACCESS DELETE])])
 .args(&[key("key", 0), integer("count").optional()]);
 
-/// `ZRANDMEMBER`.
+/// The spec of `ZRANDMEMBER`.
 pub static ZRANDMEMBER: CommandSpec = command(
     "zrandmember",
     -2,
@@ -295,7 +295,7 @@ pub static ZRANDMEMBER: CommandSpec = command(
     block("options", &[integer("count"), flag("withscores", "WITHSCORES").optional()]).optional(),
 ]);
 
-/// `ZRANGE`.
+/// The spec of `ZRANGE`.
 pub static ZRANGE: CommandSpec = command(
     "zrange",
     -4,
@@ -317,7 +317,7 @@ pub static ZRANGE: CommandSpec = command(
     flag("withscores", "WITHSCORES").optional(),
 ]);
 
-/// `ZRANGEBYLEX`.
+/// The spec of `ZRANGEBYLEX`.
 pub static ZRANGEBYLEX: CommandSpec = command(
     "zrangebylex",
     -4,
@@ -337,7 +337,7 @@ pub static ZRANGEBYLEX: CommandSpec = command(
     block("limit", &[integer("offset"), integer("count")]).token("LIMIT").optional(),
 ]);
 
-/// `ZRANGEBYSCORE`.
+/// The spec of `ZRANGEBYSCORE`.
 pub static ZRANGEBYSCORE: CommandSpec = command(
     "zrangebyscore",
     -4,
@@ -358,7 +358,7 @@ pub static ZRANGEBYSCORE: CommandSpec = command(
     block("limit", &[integer("offset"), integer("count")]).token("LIMIT").optional(),
 ]);
 
-/// `ZRANGESTORE`.
+/// The spec of `ZRANGESTORE`.
 pub static ZRANGESTORE: CommandSpec = command(
     "zrangestore",
     -5,
@@ -380,7 +380,7 @@ pub static ZRANGESTORE: CommandSpec = command(
     block("limit", &[integer("offset"), integer("count")]).token("LIMIT").optional(),
 ]);
 
-/// `ZRANK`.
+/// The spec of `ZRANK`.
 pub static ZRANK: CommandSpec = command(
     "zrank",
     -3,
@@ -394,7 +394,7 @@ pub static ZRANK: CommandSpec = command(
 .keys(&[key_at(1, access![RO ACCESS])])
 .args(&[key("key", 0), string("member"), flag("withscore", "WITHSCORE").optional()]);
 
-/// `ZREM`.
+/// The spec of `ZREM`.
 pub static ZREM: CommandSpec = command(
     "zrem",
     -3,
@@ -408,7 +408,7 @@ pub static ZREM: CommandSpec = command(
 .keys(&[key_at(1, access![RW DELETE])])
 .args(&[key("key", 0), string("member").multiple()]);
 
-/// `ZREMRANGEBYLEX`.
+/// The spec of `ZREMRANGEBYLEX`.
 pub static ZREMRANGEBYLEX: CommandSpec = command(
     "zremrangebylex",
     4,
@@ -422,7 +422,7 @@ pub static ZREMRANGEBYLEX: CommandSpec = command(
 .keys(&[key_at(1, access![RW DELETE])])
 .args(&[key("key", 0), string("min"), string("max")]);
 
-/// `ZREMRANGEBYRANK`.
+/// The spec of `ZREMRANGEBYRANK`.
 pub static ZREMRANGEBYRANK: CommandSpec = command(
     "zremrangebyrank",
     4,
@@ -436,7 +436,7 @@ pub static ZREMRANGEBYRANK: CommandSpec = command(
 .keys(&[key_at(1, access![RW DELETE])])
 .args(&[key("key", 0), integer("start"), integer("stop")]);
 
-/// `ZREMRANGEBYSCORE`.
+/// The spec of `ZREMRANGEBYSCORE`.
 pub static ZREMRANGEBYSCORE: CommandSpec = command(
     "zremrangebyscore",
     4,
@@ -450,7 +450,7 @@ pub static ZREMRANGEBYSCORE: CommandSpec = command(
 .keys(&[key_at(1, access![RW DELETE])])
 .args(&[key("key", 0), arg("min", ArgumentType::Double), arg("max", ArgumentType::Double)]);
 
-/// `ZREVRANGE`.
+/// The spec of `ZREVRANGE`.
 pub static ZREVRANGE: CommandSpec = command(
     "zrevrange",
     -4,
@@ -465,7 +465,7 @@ pub static ZREVRANGE: CommandSpec = command(
 .deprecated("6.2.0", "`ZRANGE` with the `REV` argument")
 .args(&[key("key", 0), integer("start"), integer("stop"), flag("withscores", "WITHSCORES").optional()]);
 
-/// `ZREVRANGEBYLEX`.
+/// The spec of `ZREVRANGEBYLEX`.
 pub static ZREVRANGEBYLEX: CommandSpec = command(
     "zrevrangebylex",
     -4,
@@ -485,7 +485,7 @@ pub static ZREVRANGEBYLEX: CommandSpec = command(
     block("limit", &[integer("offset"), integer("count")]).token("LIMIT").optional(),
 ]);
 
-/// `ZREVRANGEBYSCORE`.
+/// The spec of `ZREVRANGEBYSCORE`.
 pub static ZREVRANGEBYSCORE: CommandSpec = command(
     "zrevrangebyscore",
     -4,
@@ -506,7 +506,7 @@ pub static ZREVRANGEBYSCORE: CommandSpec = command(
     block("limit", &[integer("offset"), integer("count")]).token("LIMIT").optional(),
 ]);
 
-/// `ZREVRANK`.
+/// The spec of `ZREVRANK`.
 pub static ZREVRANK: CommandSpec = command(
     "zrevrank",
     -3,
@@ -520,7 +520,7 @@ pub static ZREVRANK: CommandSpec = command(
 .keys(&[key_at(1, access![RO ACCESS])])
 .args(&[key("key", 0), string("member"), flag("withscore", "WITHSCORE").optional()]);
 
-/// `ZSCAN`.
+/// The spec of `ZSCAN`.
 pub static ZSCAN: CommandSpec = command(
     "zscan",
     -3,
@@ -540,7 +540,7 @@ pub static ZSCAN: CommandSpec = command(
     integer("count").token("COUNT").optional(),
 ]);
 
-/// `ZSCORE`.
+/// The spec of `ZSCORE`.
 pub static ZSCORE: CommandSpec =
     command("zscore", 3, Group::SortedSet, "1.2.0", "O(1)", "Returns the score of a member.")
         .flags(flags![READONLY FAST])
@@ -548,7 +548,7 @@ pub static ZSCORE: CommandSpec =
         .keys(&[key_at(1, access![RO ACCESS])])
         .args(&[key("key", 0), string("member")]);
 
-/// `ZUNION`.
+/// The spec of `ZUNION`.
 pub static ZUNION: CommandSpec = command(
     "zunion",
     -3,
@@ -570,7 +570,7 @@ pub static ZUNION: CommandSpec = command(
     flag("withscores", "WITHSCORES").optional(),
 ]);
 
-/// `ZUNIONSTORE`.
+/// The spec of `ZUNIONSTORE`.
 pub static ZUNIONSTORE: CommandSpec = command(
     "zunionstore",
     -4,

@@ -8,7 +8,7 @@ use crate::commands::spec::{
     one_of, string,
 };
 
-/// A command on one stream.
+/// The spec of a command on one stream.
 const fn on_stream(
     name: &'static str,
     arity: i16,
@@ -31,7 +31,7 @@ const TRIM: Argument = block(
     ],
 );
 
-/// `XACK`.
+/// The spec of `XACK`.
 pub static XACK: CommandSpec = on_stream(
     "xack",
     -4,
@@ -43,7 +43,7 @@ pub static XACK: CommandSpec = on_stream(
 .keys(&[key_at(1, access![RW UPDATE])])
 .args(&[key("key", 0), string("group"), string("ID").multiple()]);
 
-/// `XADD`.
+/// The spec of `XADD`.
 pub static XADD: CommandSpec = on_stream(
     "xadd",
     -5,
@@ -62,7 +62,7 @@ pub static XADD: CommandSpec = on_stream(
     block("data", &[string("field"), string("value")]).multiple(),
 ]);
 
-/// `XAUTOCLAIM`.
+/// The spec of `XAUTOCLAIM`.
 pub static XAUTOCLAIM: CommandSpec = on_stream(
     "xautoclaim",
     -6,
@@ -83,7 +83,7 @@ pub static XAUTOCLAIM: CommandSpec = on_stream(
     flag("justid", "JUSTID").optional(),
 ]);
 
-/// `XCLAIM`.
+/// The spec of `XCLAIM`.
 pub static XCLAIM: CommandSpec = on_stream(
     "xclaim",
     -6,
@@ -108,7 +108,7 @@ pub static XCLAIM: CommandSpec = on_stream(
     string("lastid").token("LASTID").optional(),
 ]);
 
-/// `XDEL`.
+/// The spec of `XDEL`.
 pub static XDEL: CommandSpec = on_stream(
     "xdel",
     -3,
@@ -120,7 +120,7 @@ pub static XDEL: CommandSpec = on_stream(
 .keys(&[key_at(1, access![RW DELETE])])
 .args(&[key("key", 0), string("ID").multiple()]);
 
-/// `XGROUP`.
+/// The spec of `XGROUP`.
 pub static XGROUP: CommandSpec = command(
     "xgroup",
     -2,
@@ -140,7 +140,7 @@ pub static XGROUP: CommandSpec = command(
 
 const ID_OR_LAST: Argument = one_of("id-selector", &[string("id"), flag("new-id", "$")]);
 
-/// `XGROUP CREATE`.
+/// The spec of `XGROUP CREATE`.
 pub static XGROUP_CREATE: CommandSpec = on_stream(
     "create",
     -5,
@@ -159,14 +159,14 @@ pub static XGROUP_CREATE: CommandSpec = on_stream(
     integer("entries-read").token("ENTRIESREAD").optional(),
 ]);
 
-/// `XGROUP CREATECONSUMER`.
+/// The spec of `XGROUP CREATECONSUMER`.
 pub static XGROUP_CREATECONSUMER: CommandSpec =
     on_stream("createconsumer", 5, "6.2.0", "O(1)", "Creates a consumer in a group.", flags![WRITE DENYOOM])
         .of("xgroup")
         .keys(&[key_at(2, access![RW INSERT])])
         .args(&[key("key", 0), string("group"), string("consumer")]);
 
-/// `XGROUP DELCONSUMER`.
+/// The spec of `XGROUP DELCONSUMER`.
 pub static XGROUP_DELCONSUMER: CommandSpec = on_stream(
     "delconsumer",
     5,
@@ -179,18 +179,18 @@ pub static XGROUP_DELCONSUMER: CommandSpec = on_stream(
 .keys(&[key_at(2, access![RW DELETE])])
 .args(&[key("key", 0), string("group"), string("consumer")]);
 
-/// `XGROUP DESTROY`.
+/// The spec of `XGROUP DESTROY`.
 pub static XGROUP_DESTROY: CommandSpec =
     on_stream("destroy", 4, "5.0.0", "O(1)", "Removes a consumer group.", flags![WRITE])
         .of("xgroup")
         .keys(&[key_at(2, access![RW DELETE])])
         .args(&[key("key", 0), string("group")]);
 
-/// `XGROUP HELP`.
+/// The spec of `XGROUP HELP`.
 pub static XGROUP_HELP: CommandSpec =
     on_stream("help", 2, "5.0.0", "O(1)", "Lists the subcommands.", flags![LOADING STALE]).of("xgroup");
 
-/// `XGROUP SETID`.
+/// The spec of `XGROUP SETID`.
 pub static XGROUP_SETID: CommandSpec = on_stream(
     "setid",
     -5,
@@ -208,7 +208,7 @@ pub static XGROUP_SETID: CommandSpec = on_stream(
     integer("entriesread").shown_as("entries-read").token("ENTRIESREAD").optional(),
 ]);
 
-/// `XINFO`.
+/// The spec of `XINFO`.
 pub static XINFO: CommandSpec = command(
     "xinfo",
     -2,
@@ -219,7 +219,7 @@ pub static XINFO: CommandSpec = command(
 )
 .subcommands(&[&XINFO_CONSUMERS, &XINFO_GROUPS, &XINFO_HELP, &XINFO_STREAM]);
 
-/// `XINFO CONSUMERS`.
+/// The spec of `XINFO CONSUMERS`.
 pub static XINFO_CONSUMERS: CommandSpec =
     on_stream("consumers", 4, "5.0.0", "O(N)", "Lists the consumers of a group.", flags![READONLY])
         .of("xinfo")
@@ -227,18 +227,18 @@ pub static XINFO_CONSUMERS: CommandSpec =
         .keys(&[key_at(2, access![RO ACCESS])])
         .args(&[key("key", 0), string("group")]);
 
-/// `XINFO GROUPS`.
+/// The spec of `XINFO GROUPS`.
 pub static XINFO_GROUPS: CommandSpec =
     on_stream("groups", 3, "5.0.0", "O(N)", "Lists the consumer groups of a stream.", flags![READONLY])
         .of("xinfo")
         .keys(&[key_at(2, access![RO ACCESS])])
         .args(&[key("key", 0)]);
 
-/// `XINFO HELP`.
+/// The spec of `XINFO HELP`.
 pub static XINFO_HELP: CommandSpec =
     on_stream("help", 2, "5.0.0", "O(1)", "Lists the subcommands.", flags![LOADING STALE]).of("xinfo");
 
-/// `XINFO STREAM`.
+/// The spec of `XINFO STREAM`.
 pub static XINFO_STREAM: CommandSpec = on_stream(
     "stream",
     -3,
@@ -254,13 +254,13 @@ pub static XINFO_STREAM: CommandSpec = on_stream(
     block("full-block", &[flag("full", "FULL"), integer("count").token("COUNT").optional()]).optional(),
 ]);
 
-/// `XLEN`.
+/// The spec of `XLEN`.
 pub static XLEN: CommandSpec =
     on_stream("xlen", 2, "5.0.0", "O(1)", "Counts the entries of a stream.", flags![READONLY FAST])
         .keys(&[key_at(1, access![RO])])
         .args(&[key("key", 0)]);
 
-/// `XPENDING`.
+/// The spec of `XPENDING`.
 pub static XPENDING: CommandSpec = on_stream(
     "xpending",
     -3,
@@ -287,7 +287,7 @@ pub static XPENDING: CommandSpec = on_stream(
     .optional(),
 ]);
 
-/// `XRANGE`.
+/// The spec of `XRANGE`.
 pub static XRANGE: CommandSpec = on_stream(
     "xrange",
     -4,
@@ -299,7 +299,7 @@ pub static XRANGE: CommandSpec = on_stream(
 .keys(&[key_at(1, access![RO ACCESS])])
 .args(&[key("key", 0), string("start"), string("end"), integer("count").token("COUNT").optional()]);
 
-/// The keys behind STREAMS: the first half of what follows it.
+/// The spec of the keys after STREAMS: the first half of the remaining arguments.
 const fn streams_from(from: i16) -> KeySpec {
     let find = FindKeys::Range { last: -1, step: 1, limit: 2 };
     KeySpec { flags: access![RO ACCESS], begin: BeginSearch::Keyword { word: "STREAMS", from }, find }
@@ -308,7 +308,8 @@ const fn streams_from(from: i16) -> KeySpec {
 const STREAMS: Argument =
     block("streams", &[key("key", 0).multiple(), string("ID").multiple()]).token("STREAMS");
 
-/// XREAD and XREADGROUP: the first half of what stands behind STREAMS, which may also be the name of a group or a key.
+/// The keys of XREAD and XREADGROUP: the first half of the arguments after STREAMS. That word may also be the name of a
+/// group or a key.
 fn read_keys(words: &[&[u8]]) -> Keys {
     let mut index = 1;
     while let Some(word) = words.get(index) {
@@ -328,7 +329,7 @@ fn read_keys(words: &[&[u8]]) -> Keys {
     smallvec![]
 }
 
-/// `XREAD`.
+/// The spec of `XREAD`.
 pub static XREAD: CommandSpec = on_stream(
     "xread",
     -4,
@@ -345,7 +346,7 @@ pub static XREAD: CommandSpec = on_stream(
     STREAMS,
 ]);
 
-/// `XREADGROUP`.
+/// The spec of `XREADGROUP`.
 pub static XREADGROUP: CommandSpec = on_stream(
     "xreadgroup",
     -7,
@@ -364,7 +365,7 @@ pub static XREADGROUP: CommandSpec = on_stream(
     STREAMS,
 ]);
 
-/// `XREVRANGE`.
+/// The spec of `XREVRANGE`.
 pub static XREVRANGE: CommandSpec = on_stream(
     "xrevrange",
     -4,
@@ -376,7 +377,7 @@ pub static XREVRANGE: CommandSpec = on_stream(
 .keys(&[key_at(1, access![RO ACCESS])])
 .args(&[key("key", 0), string("end"), string("start"), integer("count").token("COUNT").optional()]);
 
-/// `XSETID`.
+/// The spec of `XSETID`.
 pub static XSETID: CommandSpec = on_stream(
     "xsetid",
     -3,
@@ -393,7 +394,7 @@ pub static XSETID: CommandSpec = on_stream(
     string("max-deleted-id").token("MAXDELETEDID").since("7.0.0").optional(),
 ]);
 
-/// `XTRIM`.
+/// The spec of `XTRIM`.
 pub static XTRIM: CommandSpec = on_stream(
     "xtrim",
     -4,

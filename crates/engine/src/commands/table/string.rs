@@ -6,7 +6,7 @@ use crate::commands::spec::{
     ArgumentType, CommandSpec, Group, acl, arg, block, command, flag, flags, integer, key, one_of, string,
 };
 
-/// `APPEND`.
+/// The spec of `APPEND`.
 pub static APPEND: CommandSpec = command(
     "append",
     3,
@@ -20,7 +20,7 @@ pub static APPEND: CommandSpec = command(
 .keys(&[key_at(1, access![RW INSERT])])
 .args(&[key("key", 0), string("value")]);
 
-/// `DECR`.
+/// The spec of `DECR`.
 pub static DECR: CommandSpec = command(
     "decr",
     2,
@@ -34,7 +34,7 @@ pub static DECR: CommandSpec = command(
 .keys(&[key_at(1, access![RW ACCESS UPDATE])])
 .args(&[key("key", 0)]);
 
-/// `DECRBY`.
+/// The spec of `DECRBY`.
 pub static DECRBY: CommandSpec = command(
     "decrby",
     3,
@@ -48,14 +48,14 @@ pub static DECRBY: CommandSpec = command(
 .keys(&[key_at(1, access![RW ACCESS UPDATE])])
 .args(&[key("key", 0), integer("decrement")]);
 
-/// `GET`.
+/// The spec of `GET`.
 pub static GET: CommandSpec = command("get", 2, Group::String, "1.0.0", "O(1)", "Reads a string.")
     .flags(flags![READONLY FAST])
     .acl(acl![STRING])
     .keys(&[key_at(1, access![RO ACCESS])])
     .args(&[key("key", 0)]);
 
-/// `GETDEL`.
+/// The spec of `GETDEL`.
 pub static GETDEL: CommandSpec =
     command("getdel", 2, Group::String, "6.2.0", "O(1)", "Reads a string and removes its key.")
         .flags(flags![WRITE FAST])
@@ -63,7 +63,7 @@ pub static GETDEL: CommandSpec =
         .keys(&[key_at(1, access![RW ACCESS DELETE])])
         .args(&[key("key", 0)]);
 
-/// `GETEX`.
+/// The spec of `GETEX`.
 pub static GETEX: CommandSpec =
     command("getex", -2, Group::String, "6.2.0", "O(1)", "Reads a string and sets or clears its expiry.")
         .flags(flags![WRITE FAST])
@@ -84,7 +84,7 @@ pub static GETEX: CommandSpec =
             .optional(),
         ]);
 
-/// `GETRANGE`.
+/// The spec of `GETRANGE`.
 pub static GETRANGE: CommandSpec = command(
     "getrange",
     4,
@@ -98,7 +98,7 @@ pub static GETRANGE: CommandSpec = command(
 .keys(&[key_at(1, access![RO ACCESS])])
 .args(&[key("key", 0), integer("start"), integer("end")]);
 
-/// `GETSET`.
+/// The spec of `GETSET`.
 pub static GETSET: CommandSpec =
     command("getset", 3, Group::String, "1.0.0", "O(1)", "Sets a string and returns what was there before.")
         .flags(flags![WRITE DENYOOM FAST])
@@ -107,7 +107,7 @@ pub static GETSET: CommandSpec =
         .deprecated("6.2.0", "`SET` with the `GET` argument")
         .args(&[key("key", 0), string("value")]);
 
-/// `INCR`.
+/// The spec of `INCR`.
 pub static INCR: CommandSpec =
     command("incr", 2, Group::String, "1.0.0", "O(1)", "Adds one to an integer; a missing key counts as 0.")
         .flags(flags![WRITE DENYOOM FAST])
@@ -115,7 +115,7 @@ pub static INCR: CommandSpec =
         .keys(&[key_at(1, access![RW ACCESS UPDATE])])
         .args(&[key("key", 0)]);
 
-/// `INCRBY`.
+/// The spec of `INCRBY`.
 pub static INCRBY: CommandSpec = command(
     "incrby",
     3,
@@ -129,7 +129,7 @@ pub static INCRBY: CommandSpec = command(
 .keys(&[key_at(1, access![RW ACCESS UPDATE])])
 .args(&[key("key", 0), integer("increment")]);
 
-/// `INCRBYFLOAT`.
+/// The spec of `INCRBYFLOAT`.
 pub static INCRBYFLOAT: CommandSpec = command(
     "incrbyfloat",
     3,
@@ -143,7 +143,7 @@ pub static INCRBYFLOAT: CommandSpec = command(
 .keys(&[key_at(1, access![RW ACCESS UPDATE])])
 .args(&[key("key", 0), arg("increment", ArgumentType::Double)]);
 
-/// `LCS`.
+/// The spec of `LCS`.
 pub static LCS: CommandSpec = command(
     "lcs",
     -3,
@@ -164,7 +164,7 @@ pub static LCS: CommandSpec = command(
     flag("withmatchlen", "WITHMATCHLEN").optional(),
 ]);
 
-/// `MGET`.
+/// The spec of `MGET`.
 pub static MGET: CommandSpec =
     command("mget", -2, Group::String, "1.0.0", "O(N) in the keys", "Reads several strings at once.")
         .flags(flags![READONLY FAST])
@@ -173,7 +173,7 @@ pub static MGET: CommandSpec =
         .tips(&["request_policy:multi_shard"])
         .args(&[key("key", 0).multiple()]);
 
-/// `MSET`.
+/// The spec of `MSET`.
 pub static MSET: CommandSpec =
     command("mset", -3, Group::String, "1.0.1", "O(N) in the keys", "Sets several strings at once.")
         .flags(flags![WRITE DENYOOM])
@@ -182,7 +182,7 @@ pub static MSET: CommandSpec =
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
         .args(&[block("data", &[key("key", 0), string("value")]).multiple()]);
 
-/// `MSETNX`.
+/// The spec of `MSETNX`.
 pub static MSETNX: CommandSpec = command(
     "msetnx",
     -3,
@@ -196,7 +196,7 @@ pub static MSETNX: CommandSpec = command(
 .keys(&[keys_from(1, -1, 2, access![OW INSERT])])
 .args(&[block("data", &[key("key", 0), string("value")]).multiple()]);
 
-/// `PSETEX`.
+/// The spec of `PSETEX`.
 pub static PSETEX: CommandSpec = command(
     "psetex",
     4,
@@ -211,11 +211,11 @@ pub static PSETEX: CommandSpec = command(
 .deprecated("2.6.12", "`SET` with the `PX` argument")
 .args(&[key("key", 0), integer("milliseconds"), string("value")]);
 
-/// `SET`.
+/// The spec of `SET`.
 pub static SET: CommandSpec =
  command("set", -3, Group::String, "1.0.0", "O(1)", "Sets a key to a string, whatever it held; options make it conditional, let it expire, or return the old value.").flags(flags![WRITE DENYOOM]).acl(acl![STRING]).keys(&[key_at(1, access![RW ACCESS UPDATE VARIABLE_FLAGS])]).key_finder(set_keys).args(&[key("key", 0), string("value"), one_of("condition", &[flag("nx", "NX"), flag("xx", "XX")]).since("2.6.12").optional(), flag("get", "GET").since("6.2.0").optional(), one_of("expiration", &[integer("seconds").token("EX").since("2.6.12"), integer("milliseconds").token("PX").since("2.6.12"), arg("unix-time-seconds", ArgumentType::UnixTime).token("EXAT").since("6.2.0"), arg("unix-time-milliseconds", ArgumentType::UnixTime).token("PXAT").since("6.2.0"), flag("keepttl", "KEEPTTL").since("6.0.0")]).optional()]);
 
-/// `SETEX`.
+/// The spec of `SETEX`.
 pub static SETEX: CommandSpec = command(
     "setex",
     4,
@@ -230,7 +230,7 @@ pub static SETEX: CommandSpec = command(
 .deprecated("2.6.12", "`SET` with the `EX` argument")
 .args(&[key("key", 0), integer("seconds"), string("value")]);
 
-/// `SETNX`.
+/// The spec of `SETNX`.
 pub static SETNX: CommandSpec =
     command("setnx", 3, Group::String, "1.0.0", "O(1)", "Sets a string if its key is missing.")
         .flags(flags![WRITE DENYOOM FAST])
@@ -239,7 +239,7 @@ pub static SETNX: CommandSpec =
         .deprecated("2.6.12", "`SET` with the `NX` argument")
         .args(&[key("key", 0), string("value")]);
 
-/// `SETRANGE`.
+/// The spec of `SETRANGE`.
 pub static SETRANGE: CommandSpec = command(
     "setrange",
     4,
@@ -253,7 +253,7 @@ pub static SETRANGE: CommandSpec = command(
 .keys(&[key_at(1, access![RW UPDATE])])
 .args(&[key("key", 0), integer("offset"), string("value")]);
 
-/// `STRLEN`.
+/// The spec of `STRLEN`.
 pub static STRLEN: CommandSpec =
     command("strlen", 2, Group::String, "2.2.0", "O(1)", "Tells the length of a string in bytes.")
         .flags(flags![READONLY FAST])
@@ -261,7 +261,7 @@ pub static STRLEN: CommandSpec =
         .keys(&[key_at(1, access![RO])])
         .args(&[key("key", 0)]);
 
-/// `SUBSTR`.
+/// The spec of `SUBSTR`.
 pub static SUBSTR: CommandSpec = command(
     "substr",
     4,

@@ -3,7 +3,7 @@
 use crate::commands::keys::{access, keys_from};
 use crate::commands::spec::{CommandSpec, Group, acl, command, flags, key};
 
-/// `DISCARD`.
+/// The spec of `DISCARD`.
 pub static DISCARD: CommandSpec = command(
     "discard",
     1,
@@ -15,7 +15,7 @@ pub static DISCARD: CommandSpec = command(
 .flags(flags![NOSCRIPT LOADING STALE FAST ALLOW_BUSY])
 .acl(acl![TRANSACTION]);
 
-/// `EXEC`.
+/// The spec of `EXEC`.
 pub static EXEC: CommandSpec = command(
     "exec",
     1,
@@ -27,7 +27,7 @@ pub static EXEC: CommandSpec = command(
 .flags(flags![NOSCRIPT LOADING STALE SKIP_SLOWLOG])
 .acl(acl![TRANSACTION]);
 
-/// `MULTI`.
+/// The spec of `MULTI`.
 pub static MULTI: CommandSpec = command(
     "multi",
     1,
@@ -39,13 +39,13 @@ pub static MULTI: CommandSpec = command(
 .flags(flags![NOSCRIPT LOADING STALE FAST ALLOW_BUSY])
 .acl(acl![TRANSACTION]);
 
-/// `UNWATCH`.
+/// The spec of `UNWATCH`.
 pub static UNWATCH: CommandSpec =
     command("unwatch", 1, Group::Transactions, "2.2.0", "O(1)", "Stops watching keys.")
         .flags(flags![NOSCRIPT LOADING STALE FAST ALLOW_BUSY])
         .acl(acl![TRANSACTION]);
 
-/// `WATCH`.
+/// The spec of `WATCH`.
 pub static WATCH: CommandSpec = command(
     "watch",
     -2,

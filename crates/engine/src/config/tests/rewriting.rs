@@ -1,4 +1,4 @@
-//! What CONFIG REWRITE makes of a file.
+//! Tests of the files that CONFIG REWRITE produces.
 
 use redoubt_wire::acl::Users;
 use redoubt_wire::directives::yaml::parse_yaml;
@@ -6,7 +6,7 @@ use redoubt_wire::directives::yaml::parse_yaml;
 use super::*;
 use crate::acl::CATALOG;
 
-/// What a restart finds in a file with this text, where every `include` gives what `included` says.
+/// The directives that a restart finds in a file with this text, where every `include` yields the text `included`.
 fn found(text: &str, included: &str) -> Vec<Directive> {
     let own = parse_text(text.as_bytes(), Path::new("test.conf")).unwrap().into_iter();
     own.flat_map(|directive| match directive.name.as_str() {
@@ -86,7 +86,7 @@ fn a_line_above_an_included_one_moves_behind_it() {
     );
 }
 
-/// Lines as the node writes them of these users.
+/// The lines that the node writes for these users.
 fn users(lines: &[&str]) -> Vec<Vec<u8>> {
     let line = |line: &&str| {
         let args = redoubt_wire::quoting::split(line.as_bytes()).unwrap();
@@ -119,7 +119,7 @@ fn an_included_user_is_repeated_only_with_a_change() {
     let write = |old: &str, now: &[&str]| rewritten_beside(&default, old, included, users(now));
     let lines: Vec<&str> = included.lines().map(|line| line.strip_prefix("user ").unwrap()).collect();
     assert_eq!(write("include i\n", &lines), "include i\n");
-    // The one is gone, and the other as it is by itself.
+    // The user `app` is deleted, and the default user has its initial rules.
     let text = write("include i\n", &[]);
     assert_eq!(
         text,
@@ -175,8 +175,8 @@ fn rewrite_signs_once_and_settles() {
 }
 
 proptest! {
-    /// Whatever stands in the file and in one that it includes, a restart finds the configuration in force, every comment
-    /// stays in its order, and a second time nothing changes.
+    /// Whatever the file and an included one contain, a restart finds the current configuration, all comments keep
+    /// their order, and a second rewrite changes nothing.
     #[test]
     fn rewrite_reads_back(
         before in prop::collection::vec(prop::sample::select(OTHER_VALUES), 0..12),

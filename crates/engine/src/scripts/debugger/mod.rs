@@ -1,4 +1,5 @@
-//! SCRIPT DEBUG SYNC: a script that stops at its lines and takes its client's orders, as `redis-cli --ldb-sync-mode` gives them.
+//! SCRIPT DEBUG SYNC: a script that stops at its lines and takes its client's debugger commands ("orders"), as
+//! `redis-cli --ldb-sync-mode` sends them.
 //!
 //! The client's connection has to go on reading, so another thread runs the script, in a session of its own. A script that has
 //! stopped is a busy one (`busy.rs`): it lends the engine out, other clients wait or are answered BUSY, and what its own client sends is put
@@ -21,11 +22,11 @@ use crate::execute::Executed;
 use crate::request::Output;
 use crate::session::{ClientId, Session};
 
-/// A client that has sent so many orders ahead is closed.
+/// A client that has queued this many debugger commands is closed.
 const MOST_ORDERS: usize = 64;
-/// Of more lines between two stops the last ones are kept.
+/// The maximum number of output lines between two stops; the last ones are kept.
 const MOST_LINES: usize = 10_000;
-/// A script that gets no order for so long runs to its end, in ns.
+/// The timeout for the next debugger command, in ns; after it the script runs to its end.
 const IDLE_TIMEOUT_NS: u64 = 600_000_000_000;
 const LOOK_EVERY_US: u64 = 2000;
 
@@ -36,16 +37,16 @@ type Words = Vec<Vec<u8>>;
 /// Sends bytes to the client at once.
 pub type Sender = Box<dyn Fn(&[u8]) + Send>;
 
-/// What a client has sent since SCRIPT DEBUG SYNC: its EVAL, and then its orders.
+/// The requests that a client has sent since SCRIPT DEBUG SYNC: its EVAL, and then its debugger commands.
 #[derive(Debug, Default)]
 pub struct Inbox {
-    /// The EVAL has come.
+    /// The client has sent its EVAL.
     pub(crate) has_begun: bool,
     waiting: VecDeque<Words>,
 }
 
 impl Session {
-    /// Keeps a request for the debugger, if the session is in its hands.
+    /// Queues a request for the debugger, if the session is being debugged.
     #[inline]
     pub(crate) fn tell_debugger(&mut self, args: &[&[u8]]) -> bool {
         let Some(inbox) = self.debugger.as_mut().filter(|inbox| inbox.has_begun) else { return false };
@@ -60,12 +61,12 @@ pub(super) struct Debugger {
     client: ClientId,
     send: Sender,
     source: Vec<String>,
-    /// The line at which the script stands, counted from 1.
+    /// The script's current line, counted from 1.
     line: usize,
     breakpoints: BTreeSet<usize>,
-    /// Why it will stop at the next line, if it will.
+    /// The reason why the script will stop at the next line, if it will.
     stops_next: Option<&'static str>,
-    /// Values are cut to so many letters; 0 for whole ones.
+    /// Printed values are cut to this length; 0 for no limit.
     max_len: usize,
     unsent: VecDeque<String>,
 }
@@ -91,7 +92,7 @@ impl Debugger {
         (self.send)(&reply.buf);
     }
 
-    /// Takes orders until one lets the script go on.
+    /// Runs debugger commands until one lets the script continue.
     fn stop(&mut self, lua: &mut Stack<'_>, host: &mut Host<'_>, why: &str) -> Result<(), Raise> {
         self.say(format!("* Stopped at {}, stop reason = {why}", self.line));
         self.list(self.line..=self.line);
@@ -110,7 +111,8 @@ impl Debugger {
 }
 
 impl Engine {
-    /// Whether a command that is refused waits instead. The debugger lends the engine out before `busy-reply-threshold` is reached.
+    /// Whether a command waits instead of being refused with BUSY. The debugger lends the engine out before
+    /// `busy-reply-threshold` is reached.
     pub(crate) fn waits_for_debugger(&self) -> bool {
         let threshold_ms = self.settings.config.busy_reply_threshold_ms;
         self.scripts.busy.as_ref().is_some_and(|busy| threshold_ms == 0 || busy.duration_ms < threshold_ms)
@@ -150,7 +152,7 @@ impl Engine {
 }
 
 impl Run<'_> {
-    /// Waits for an order. There is none if the client is gone or silent, or the script was killed.
+    /// Waits for a debugger command. Returns none if the client is gone or silent, or the script was killed.
     fn next_order(&mut self, client: ClientId) -> Option<Words> {
         let end_ns = (self.engine.driver.ticks)() + IDLE_TIMEOUT_NS;
         while !self.is_killed && self.engine.running.last_tick < end_ns {
@@ -165,7 +167,7 @@ impl Run<'_> {
         None
     }
 
-    /// Shows a command of the script's to a client that steps through it.
+    /// Shows a command that the script has called to a client that steps through it.
     #[inline]
     pub(super) fn show_to_debugger(&mut self, words: &[&[u8]], reply: &Reply) {
         if let Some(debugger) = &mut self.engine.scripts.debugger
@@ -176,7 +178,7 @@ impl Run<'_> {
     }
 }
 
-/// Lua code has come to a new line.
+/// The debugger's hook for each new line of Lua code.
 pub(super) fn on_line(lua: &mut Stack<'_>, host: &mut Host<'_>) -> Result<usize, Raise> {
     let Some((_, _, Some(line))) = lua.caller(0).filter(|(_, source, _)| source == SCRIPT_SOURCE) else {
         return Ok(0);

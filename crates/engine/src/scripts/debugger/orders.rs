@@ -1,4 +1,4 @@
-//! The orders that the debugger takes, and how it shows values. The tags in `<…>` are those that redis-cli colours.
+//! The debugger's commands ("orders"), and how it shows values. The tags in `<…>` are those that redis-cli colours.
 
 use std::ops::RangeInclusive;
 
@@ -11,7 +11,7 @@ use redoubt_wire::resp::value::{Value, decode};
 use super::{Debugger, Host, Raise, SCRIPT_SOURCE, Stack};
 use crate::scripts::lua::Kind;
 
-/// Tables are shown so deep, and up to so many bytes.
+/// The maximum depth and size in bytes up to which tables are shown.
 const SHOWN_DEPTH: usize = 10;
 const SHOWN_BYTES: usize = 1024 * 1024;
 
@@ -32,7 +32,7 @@ const HELP: &[&str] = &[
 ];
 
 impl Debugger {
-    /// Carries an order out, and returns whether the script goes on.
+    /// Carries out a debugger command, and returns whether the script continues.
     pub(super) fn obey(
         &mut self,
         lua: &mut Stack<'_>,
@@ -175,7 +175,7 @@ pub(super) fn show_arguments(lua: &mut Stack<'_>, host: &mut Host<'_>) -> Result
     Ok(0)
 }
 
-/// Names and values of the variables of the call so many levels further out.
+/// Names and values of the local variables of the call `level` frames up the stack.
 fn locals(lua: &mut Stack<'_>, level: usize) -> Option<Vec<(String, String)>> {
     lua.caller(level)?;
     let all = (1..).map_while(|number| {
@@ -183,7 +183,7 @@ fn locals(lua: &mut Stack<'_>, level: usize) -> Option<Vec<(String, String)>> {
         lua.pop();
         Some(named)
     });
-    // The names of Lua's own variables stand in brackets.
+    // The names of Lua's internal variables begin with a parenthesis.
     Some(all.filter(|(name, _)| !name.starts_with('(')).collect())
 }
 
@@ -202,7 +202,7 @@ fn describe(lua: &mut Stack<'_>, at: usize, depth: usize, out: &mut String) {
         Kind::Table if depth < SHOWN_DEPTH && lua.may_nest(depth) => {
             let mut count = 0.0;
             *out += "{";
-            // No visit fails.
+            // The callback never fails, so the result is ignored.
             let _ = lua.for_each(at, |lua, key, value| {
                 *out += if count > 0.0 { "; " } else { "" };
                 count += 1.0;

@@ -31,7 +31,7 @@ fn shift(lua: &mut Stack<'_>, how: fn(i32, u32) -> i32) -> Result<usize, Raise> 
     lua.return_number(how(bits(lua, 1)?, bits(lua, 2)? as u32))
 }
 
-/// The last digits, eight at most; a negative count asks for capitals.
+/// `bit.tohex`: the last hexadecimal digits, eight at most; a negative count asks for capitals.
 fn to_hex(lua: &mut Stack<'_>) -> Result<usize, Raise> {
     let (value, digits) = (bits(lua, 1)?, if lua.args() > 1 { bits(lua, 2)? } else { 8 });
     let text = if digits < 0 { format!("{value:08X}") } else { format!("{value:08x}") };

@@ -12,11 +12,11 @@ use super::lua::{Kind, Native, Raise, Stack};
 /// Functions by their names.
 pub type Natives = &'static [(&'static str, Native)];
 
-/// No value is read or written deeper than this: each level is a frame on the thread's stack.
+/// The maximum nesting depth of values that are read or written: each level is a frame on the thread's stack.
 pub const MAX_DEPTH: usize = 1000;
 
 impl Kind {
-    /// What `type` calls it.
+    /// The type's name, as Lua's `type` returns it.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Nil => "nil",
@@ -76,7 +76,7 @@ impl<'l> Stack<'l> {
         }
     }
 
-    /// If all keys of a table are whole numbers from 1 on: how many there are, and the highest.
+    /// The number of keys of a table and the highest one, if all are whole numbers from 1 on.
     pub fn list_shape(&mut self, table: usize) -> Option<(usize, usize)> {
         let (top, mut count, mut highest) = (self.top(), 0, 0);
         let walked = self.for_each(table, |lua, key, _| {
@@ -110,7 +110,7 @@ impl<'l> Stack<'l> {
         self.number(at).filter(|_| at <= self.args()).ok_or_else(|| self.bad_type(at, Kind::Number))
     }
 
-    /// An argument without its fraction, if it is given.
+    /// An optional argument as an integer, without its fraction.
     pub fn optional_integer(&self, at: usize) -> Result<Option<i64>, Raise> {
         if at > self.args() || self.kind(at) == Kind::Nil {
             return Ok(None);
@@ -118,19 +118,19 @@ impl<'l> Stack<'l> {
         Ok(Some(self.need_number(at)? as i64))
     }
 
-    /// Ends a native with one number.
+    /// Returns one number from a native function.
     pub fn return_number(&mut self, number: impl Into<f64>) -> Result<usize, Raise> {
         self.push_number(number.into());
         Ok(1)
     }
 
-    /// Ends a native with one boolean.
+    /// Returns one boolean from a native function.
     pub fn return_bool(&mut self, value: bool) -> Result<usize, Raise> {
         self.push_bool(value);
         Ok(1)
     }
 
-    /// Ends a native with one string.
+    /// Returns one string from a native function.
     pub fn return_bytes(&mut self, bytes: &[u8]) -> Result<usize, Raise> {
         self.afford(bytes.len())?;
         self.push_bytes(bytes);
@@ -138,13 +138,13 @@ impl<'l> Stack<'l> {
     }
 }
 
-/// The integer that `number` is, if it is one of 64 bits.
+/// `number` as a 64-bit integer, if it is exactly one.
 pub fn whole(number: f64) -> Option<i64> {
     let integer = number as i64;
     (integer as f64 == number && integer != i64::MAX).then_some(integer)
 }
 
-/// The number in up to eight bytes, of which the most significant comes first. Of more bytes the last eight count.
+/// The big-endian number in up to eight bytes. Of more bytes the last eight count.
 fn integer_of<'b>(bytes: impl ExactSizeIterator<Item = &'b u8>, signed: bool) -> f64 {
     let unused = 64 - 8 * bytes.len().clamp(1, 8);
     let bits = bytes.fold(0u64, |bits, byte| bits << 8 | u64::from(*byte));

@@ -11,7 +11,7 @@ pub const NATIVES: Natives = &[
     ("unpack_limit", |lua, _| unpack(lua, lua.need_number(2)? as i64, lua.optional_integer(3)?.unwrap_or(0))),
 ];
 
-/// A table that lies deeper is written as nil, which also ends a circle.
+/// A table nested deeper than this is written as nil, which also ends a cycle.
 const PACKED_DEPTH: usize = 16;
 
 fn pack(lua: &mut Stack<'_>) -> Result<usize, Raise> {
@@ -87,7 +87,8 @@ fn write_unsigned(marker: u8, narrowest: u32, value: u64, out: &mut Vec<u8>) {
     write_bits(marker, narrowest, value, 64 - value.leading_zeros(), out);
 }
 
-/// Writes the last `bits` of `value`. `marker` stands for `narrowest` bytes, and each marker behind it for twice as many.
+/// Writes the last `bits` of `value`. `marker` stands for `narrowest` bytes, and each following marker for twice as
+/// many.
 fn write_bits(marker: u8, narrowest: u32, value: u64, bits: u32, out: &mut Vec<u8>) {
     let width = bits.div_ceil(8).next_power_of_two().max(narrowest);
     out.push(marker + (width / narrowest).ilog2() as u8);
@@ -139,7 +140,7 @@ fn read(lua: &mut Stack<'_>, rest: &mut &[u8], depth: usize) -> Result<(), Raise
         0xcc..=0xd3 => lua.push_number(integer_of(take(rest, len)?.iter(), marker >= 0xd0)),
         0xa0..=0xbf | 0xd9..=0xdb => lua.push_bytes(take(rest, len)?),
         0x80..=0x9f | 0xdc..=0xdf => {
-            // The table grows by its entries: `#` of a list with nils in it depends on that.
+            // Let the table grow entry by entry: `#` of a list with nils in it depends on that.
             let table = lua.push_table(0, 0);
             for index in 1..=len {
                 lua.afford_entry(index)?;

@@ -10,7 +10,7 @@ pub const NATIVES: Natives = &[("random", random), ("randomseed", seed)];
 pub struct Rand48(pub u64);
 
 impl Rand48 {
-    /// At least 0, and less than 1.
+    /// The next random number: at least 0, and less than 1.
     fn fraction(&mut self) -> f64 {
         const RANGE: u64 = i32::MAX as u64;
         self.0 = self.0.wrapping_mul(0x5_DEEC_E66D).wrapping_add(0xB) % (1 << 48);

@@ -29,7 +29,7 @@ pub const NATIVES: Natives = &[
     ("acl_check_cmd", is_permitted),
 ];
 
-/// By their numbers.
+/// The log levels of `redis.log`, indexed by their numbers.
 const LEVELS: [(&str, Level); 4] = [
     ("LOG_DEBUG", Level::Debug),
     ("LOG_VERBOSE", Level::Verbose),
@@ -44,7 +44,7 @@ const REACHES: [(&str, f64, Reach); 5] = [
     ("REPL_ALL", 3.0, Reach::All),
 ];
 
-/// Adds what the table has besides [`NATIVES`].
+/// Adds the entries that the `redis` table has besides [`NATIVES`].
 pub fn complete(lua: &mut Stack<'_>, table: usize, family: Family) {
     add_log_and_version(lua, table);
     for (name, number, _) in REACHES {
@@ -78,7 +78,8 @@ fn add_log_and_version(lua: &mut Stack<'_>, table: usize) {
     lua.set_field(table, "REDIS_VERSION_NUM");
 }
 
-/// Shows `work` the arguments as the words of a command. Numbers get all their digits; Lua itself would write 14.
+/// Calls `work` with the Lua arguments as the arguments of a command. Numbers get all their digits; Lua itself would
+/// write 14.
 #[inline]
 fn with_words<T>(lua: &Stack<'_>, work: impl FnOnce(&[&[u8]]) -> T) -> Result<T, Raise> {
     if lua.args() == 0 {
@@ -107,7 +108,7 @@ fn with_words<T>(lua: &Stack<'_>, work: impl FnOnce(&[&[u8]]) -> T) -> Result<T,
 
 fn call(lua: &mut Stack<'_>, host: &mut Host<'_>) -> Result<usize, Raise> {
     let (run, reply) = (host.job.run()?, &mut host.fixtures.reply);
-    // Slow commands take few instructions, and a killed script must not write any more.
+    // Check here too: slow commands take few Lua instructions, and a killed script must not write any more.
     run.check()?;
     with_words(lua, |words| {
         run.command(words, reply);
@@ -140,7 +141,7 @@ fn tagged_reply(lua: &mut Stack<'_>, tag: &str) -> Result<usize, Raise> {
     match (tag, text.strip_prefix(b"-").unwrap_or(text)) {
         ("ok", _) => lua.push_tagged(tag, text),
         (_, error) if error.contains(&b' ') => lua.push_tagged(tag, error),
-        // One word is a message without a code.
+        // A single word is a message without an error code, so it gets `ERR`.
         (_, word) => lua.push_tagged(tag, &[b"ERR ", word].concat()),
     };
     Ok(1)
@@ -196,12 +197,12 @@ fn log(lua: &mut Stack<'_>, host: &mut Host<'_>) -> Result<usize, Raise> {
     Ok(0)
 }
 
-/// What `register_function` was told.
+/// The arguments of `register_function`.
 #[derive(Default)]
 struct Registration {
     name: Option<Vec<u8>>,
     description: Option<Vec<u8>>,
-    /// Its place on the stack.
+    /// The callback's index on the Lua stack.
     callback: Option<usize>,
     flags: ScriptFlags,
 }

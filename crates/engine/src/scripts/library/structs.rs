@@ -14,9 +14,9 @@ enum Type {
     },
     Float,
     Padding,
-    /// So many bytes. A size of 0 stands for the whole string, or when reading for the number before it.
+    /// A fixed number of bytes. A size of 0 stands for the whole string, or when reading for the number before it.
     Chars,
-    /// Bytes up to a zero.
+    /// A zero-terminated string.
     Terminated,
 }
 
@@ -26,7 +26,7 @@ struct Field {
     size: usize,
 }
 
-/// What is left of a format, and what its switches have set.
+/// The unparsed rest of a format, and the settings that its switches have made.
 struct Format<'f> {
     rest: &'f [u8],
     big_endian: bool,
@@ -38,7 +38,7 @@ impl<'f> Format<'f> {
         Ok(Format { rest: lua.need_bytes(1)?, big_endian: cfg!(target_endian = "big"), alignment: 1 })
     }
 
-    /// The next field, which begins at `offset` or where it is aligned behind that.
+    /// The next field, which begins at `offset` or at the next aligned position.
     fn next(&mut self, lua: &Stack<'_>, offset: usize) -> Result<Option<Field>, Raise> {
         while let Some(&letter) = self.rest.split_off_first() {
             let integer = Type::Integer { signed: letter.is_ascii_lowercase() };
@@ -125,7 +125,7 @@ fn pack(lua: &mut Stack<'_>) -> Result<usize, Raise> {
     lua.return_bytes(&out)
 }
 
-/// Returns the values, and the position behind them.
+/// `struct.unpack`: returns the values, and the position after them.
 fn unpack(lua: &mut Stack<'_>) -> Result<usize, Raise> {
     let (mut format, data) = (Format::of(lua)?, lua.need_bytes(2)?);
     let mut offset = match lua.optional_integer(3)?.unwrap_or(1) {
@@ -163,7 +163,7 @@ fn unpack(lua: &mut Stack<'_>) -> Result<usize, Raise> {
     Ok(lua.top() - lua.args())
 }
 
-/// The number in four or eight bytes.
+/// The floating point number in four or eight bytes.
 pub(super) fn float_of(bytes: &[u8], big_endian: bool) -> f64 {
     let mut little = [0; 8];
     little[..bytes.len()].copy_from_slice(bytes);

@@ -1,8 +1,9 @@
 //! Lets a script fail, and not the process, when the arguments of a coroutine pass the limit of memory.
 //!
-//! Before Lua resumes a coroutine, it grows that coroutine's stack for the arguments. An error would be raised in the coroutine, where
-//! no protected call is under way, and Lua would exit. So `coroutine.resume` and the functions that `coroutine.wrap` returns get a
-//! front that grows the stack first, and raises the error in the caller. The invariants are those of the parent module.
+//! Before Lua resumes a coroutine, it grows that coroutine's stack for the arguments. An error would be raised in the
+//! coroutine, where no protected call is under way, and Lua would exit. So `coroutine.resume` and the functions that
+//! `coroutine.wrap` returns get a wrapper that grows the stack first, and raises the error in the caller. The
+//! invariants are those of the parent module.
 
 use std::ffi::c_int;
 
@@ -10,7 +11,7 @@ use mlua_sys::{self as ffi, lua_State};
 
 use super::side_of;
 
-/// Puts the fronts into the library `coroutine`.
+/// Installs the wrappers in the library `coroutine`.
 ///
 /// # Safety
 /// `state` is a new interpreter with that library, whose heap refuses nothing yet.
@@ -27,7 +28,7 @@ pub(super) unsafe fn protect(state: *mut lua_State) {
     }
 }
 
-/// `coroutine.resume`. Its upvalue is Lua's own.
+/// The wrapper of `coroutine.resume`. Its upvalue is Lua's own function.
 unsafe extern "C-unwind" fn resume(state: *mut lua_State) -> c_int {
     // SAFETY: `protect` has made this closure, and scripts cannot reach upvalues. This frame owns nothing.
     unsafe {
@@ -39,7 +40,7 @@ unsafe extern "C-unwind" fn resume(state: *mut lua_State) -> c_int {
     }
 }
 
-/// `coroutine.wrap`. Its upvalue is Lua's own.
+/// The wrapper of `coroutine.wrap`. Its upvalue is Lua's own function.
 unsafe extern "C-unwind" fn wrap(state: *mut lua_State) -> c_int {
     // SAFETY: as in `resume`. Lua's function leaves a C closure on top, whose one upvalue is the coroutine.
     unsafe {
@@ -51,7 +52,8 @@ unsafe extern "C-unwind" fn wrap(state: *mut lua_State) -> c_int {
     1
 }
 
-/// What `coroutine.wrap` returns. Its upvalues are the coroutine, where Lua's function expects it, and that function.
+/// The function that `coroutine.wrap` returns. Its upvalues are the coroutine, where Lua's function expects it, and
+/// that function.
 unsafe extern "C-unwind" fn resume_wrapped(state: *mut lua_State) -> c_int {
     // SAFETY: `wrap` has made this closure. This frame owns nothing.
     unsafe {
@@ -68,7 +70,8 @@ unsafe fn hand_over(state: *mut lua_State, upvalue: c_int) -> c_int {
     }
 }
 
-/// Grows the stack of `coroutine`, which may be null, for so many arguments. Raises in `state` if that has passed the limit.
+/// Grows the stack of `coroutine`, which may be null, for `args` arguments. Raises in `state` if that has passed the
+/// limit.
 unsafe fn make_room(state: *mut lua_State, coroutine: *mut lua_State, args: c_int) {
     if coroutine.is_null() {
         return;
@@ -82,7 +85,7 @@ unsafe fn make_room(state: *mut lua_State, coroutine: *mut lua_State, args: c_in
         ffi::lua_checkstack(coroutine, args);
         heap.may_refuse.set(true);
         if heap.used() > before && !heap.has_room(0) {
-            // The heap refuses this table, which is the only way to raise Lua's own error of memory.
+            // The heap refuses this table, which is the only way to raise Lua's own out-of-memory error.
             ffi::lua_createtable(state, 0, 0);
             ffi::lua_pop(state, 1);
         }

@@ -11,16 +11,16 @@ use std::ptr::{copy_nonoverlapping, null_mut};
 const GRAIN: usize = 8;
 /// Blocks up to this size are kept when they are freed.
 const SMALL_BYTES: usize = 128;
-/// The lists hold so much at most.
+/// The maximum total size of the free lists, in bytes.
 const SPARE_BYTES: usize = 512 * 1024;
 
 #[derive(Default)]
 pub(super) struct Heap {
     used: Cell<usize>,
     pub limit: Cell<usize>,
-    /// Lua's own code runs, which can deal with a refusal.
+    /// Lua's own code is running, which can handle a refused allocation.
     pub may_refuse: Cell<bool>,
-    /// The garbage has to go before the next script, as when the limit was reached.
+    /// Garbage must be collected before the next script, for example because the limit was reached.
     pub wants_collection: Cell<bool>,
     /// For each size the first free block, which begins with the address of the next.
     spare: [Cell<*mut u8>; SMALL_BYTES / GRAIN + 1],
@@ -36,7 +36,7 @@ impl Heap {
         self.used.get()
     }
 
-    /// Whether so many more bytes stay within the limit.
+    /// Whether `bytes` more bytes stay within the limit.
     #[inline]
     pub fn has_room(&self, bytes: usize) -> bool {
         let fits = self.used().saturating_add(bytes) <= self.limit.get().min(isize::MAX as usize / 2);

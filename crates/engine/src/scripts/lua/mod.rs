@@ -33,15 +33,15 @@ pub use stack::{Failure, Kept, Kind, Stack};
 
 use super::host::Host;
 
-/// The host is asked after so many instructions whether the script may go on.
+/// The number of Lua instructions between two checks whether the script may continue.
 const INSTRUCTIONS_PER_CHECK: c_int = 1000;
 /// A heap up to this size is collected in one go, between scripts.
 const SMALL_HEAP_BYTES: usize = 1024 * 1024;
-/// So much garbage gathers in a small heap, lest the standard library be marked again every hundred scripts.
+/// The garbage that may gather in a small heap, so that the standard library is not marked again every hundred scripts.
 const GARBAGE_BYTES: usize = 192 * 1024;
-/// Lua's own pace: a cycle begins when the heap has doubled.
+/// Lua's default collector pause: a cycle begins when the heap has doubled.
 const PAUSE_PERCENT: c_int = 200;
-/// Lua's own pace within a cycle, against that of allocation.
+/// Lua's default collector speed within a cycle, relative to allocation.
 const STEP_PERCENT: c_int = 200;
 /// Lua makes these errors before a protected call begins or after it has ended.
 const UNPROTECTED_ERRORS: [&CStr; 3] =
@@ -53,11 +53,11 @@ pub type Native = fn(&mut Stack<'_>, &mut Host<'_>) -> Result<usize, Raise>;
 /// The error of a [`Native`].
 #[derive(Debug)]
 pub enum Raise {
-    /// A string, which gets the caller's place in front, as errors of Lua's own libraries do.
+    /// A string, prefixed with the caller's source position, as errors of Lua's own libraries are.
     Text(String),
     /// A table with this text as its field `err`, as errors of commands are.
     Reply(&'static str),
-    /// The value on top of the stack.
+    /// The error is the value on top of the stack.
     Top,
 }
 
@@ -67,7 +67,7 @@ impl<T: Into<String>> From<T> for Raise {
     }
 }
 
-/// What callbacks reach through the interpreter's one pointer.
+/// The state that callbacks reach through the interpreter's one user pointer.
 #[derive(Default)]
 struct Side {
     heap: Heap,
@@ -133,14 +133,14 @@ impl Lua {
         result
     }
 
-    /// Whether the debugger is told of each line from now on.
+    /// Turns the debugger's hook for each line on or off.
     pub fn watch_lines(&mut self, on: bool) {
         let mask = ffi::LUA_MASKCOUNT | if on { ffi::LUA_MASKLINE } else { 0 };
         // SAFETY: the state lives, and this only sets fields of it.
         unsafe { ffi::lua_sethook(self.state.as_ptr(), Some(hook), mask, INSTRUCTIONS_PER_CHECK) };
     }
 
-    /// The bytes of the heap. A small heap is collected first.
+    /// The size of the heap, in bytes. A small heap is collected first.
     pub fn memory(&self) -> usize {
         let used = self.heap().used();
         if used < SMALL_HEAP_BYTES && used != self.live_bytes.get() {
@@ -149,7 +149,8 @@ impl Lua {
         self.heap().used()
     }
 
-    /// Collects all garbage. Lua's next cycle of its own is put off, so that in a small heap the next call of this comes first.
+    /// Collects all garbage. Lua's next automatic cycle is postponed, so that in a small heap the next call of this
+    /// function comes first.
     fn collect(&self) {
         let state = self.state.as_ptr();
         let is_small = self.heap().used() < SMALL_HEAP_BYTES;
@@ -173,7 +174,7 @@ impl Lua {
 
 impl Drop for Lua {
     fn drop(&mut self) {
-        // SAFETY: both were made in `new`. The state goes first, since it frees through the side.
+        // SAFETY: both were made in `new`. The state is closed first, since it frees through the side.
         unsafe {
             ffi::lua_close(self.state.as_ptr());
             drop(Box::from_raw(self.side.as_ptr()));
@@ -186,7 +187,7 @@ unsafe extern "C" fn allocate(side: *mut c_void, block: *mut c_void, old: usize,
     unsafe { (*side.cast::<Side>()).heap.resize(block.cast(), old, new).cast() }
 }
 
-/// Lua would end the process without a word here. A panic at least reaches the log.
+/// Lua's panic handler. Lua would end the process silently here; a Rust panic at least reaches the log.
 unsafe extern "C-unwind" fn unprotected_error(_: *mut lua_State) -> c_int {
     panic!("Lua raised an error outside of a protected call")
 }
@@ -221,7 +222,8 @@ unsafe extern "C-unwind" fn enter(state: *mut lua_State) -> c_int {
     }
 }
 
-/// The C function of a guard: the native looks at the arguments, then the C function in the second upvalue takes the call over.
+/// The C function of a guard: the native checks the arguments, then the C function in the second upvalue takes the call
+/// over.
 unsafe extern "C-unwind" fn enter_guarded(state: *mut lua_State) -> c_int {
     // SAFETY: as in `enter`. `Stack::guard` has checked that the function has no upvalues of its own.
     unsafe {
@@ -255,7 +257,7 @@ unsafe extern "C-unwind" fn hook(state: *mut lua_State, event: *mut ffi::lua_Deb
     }
 }
 
-/// The side of the interpreter that `state` belongs to.
+/// The `Side` of the interpreter that `state` belongs to.
 ///
 /// # Safety
 /// `state` is a thread of a [`Lua`] that outlives `'l`.

@@ -1,7 +1,8 @@
 //! The stack of one call, through which Rust reads and makes Lua's values.
 //!
-//! Places count from 1 at the bottom, where the arguments lie. Each `push…` returns the place of the new value. A wrong place is a
-//! fault of this program and panics; nothing that a script does leads there. The invariants are those of the parent module.
+//! Stack indexes ("places") count from 1 at the bottom, where the arguments lie. Each `push…` returns the index of the
+//! new value. A wrong index is a bug in this program and panics; nothing that a script does leads there. The invariants
+//! are those of the parent module.
 
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
@@ -11,13 +12,13 @@ use mlua_sys::{self as ffi, lua_State};
 
 use super::{Host, Native, Raise, Side, enter, enter_guarded, side_of};
 
-/// Lua raises an error when a table grows beyond so many entries.
+/// Lua raises an error when a table grows beyond this many entries.
 const TABLE_ENTRIES: usize = 1 << 26;
 
 /// The type of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Also what lies above the top.
+    /// Nil, which is also the type of indexes above the top.
     Nil,
     Boolean,
     /// `cjson.null`, the only userdata.
@@ -47,24 +48,24 @@ pub struct Stack<'l> {
     pub(super) side: &'l Side,
     args: usize,
     has_lent_args: Cell<bool>,
-    /// Values up to here may not be taken off.
+    /// Values up to this index may not be popped.
     floor: usize,
     top: usize,
-    /// Lua has room up to here.
+    /// Lua's stack has room up to this index.
     room: usize,
 }
 
 /// Calls a function of Lua's with the stack's state.
 macro_rules! api {
     ($stack:ident.$function:ident($($arg:expr),*)) => {
-        // SAFETY: the state lives, and the method around this has checked places, types and room (invariants 1 and 2).
+        // SAFETY: the state lives, and the method around this has checked indexes, types and room (invariants 1 and 2).
         unsafe { ffi::$function($stack.state, $($arg),*) }
     };
 }
 
 mod code;
 
-/// Places and room.
+/// Stack indexes and capacity.
 impl<'l> Stack<'l> {
     /// # Safety
     /// `state` is at the beginning of a call that lasts for `'l`, or outside of all calls; nothing else uses its stack meanwhile.
@@ -88,12 +89,12 @@ impl<'l> Stack<'l> {
         self.args
     }
 
-    /// The place of the last value.
+    /// The index of the top value.
     pub fn top(&self) -> usize {
         self.top
     }
 
-    /// Makes room for so many more values, if Lua allows them. There is always room for 20 besides the arguments.
+    /// Makes room for `count` more values, if Lua allows them. There is always room for 20 besides the arguments.
     #[must_use]
     pub fn reserve(&mut self, count: usize) -> bool {
         if self.top + count > self.room {
@@ -106,22 +107,22 @@ impl<'l> Stack<'l> {
         true
     }
 
-    /// Fails if the heap and so many bytes beside it are beyond the limit. Rust code that builds by a script's say-so asks this.
+    /// Fails if the heap plus `bytes` exceeds the limit. Rust code calls this before it allocates on a script's behalf.
     pub fn afford(&self, bytes: usize) -> Result<(), Raise> {
         if self.side.heap.has_room(bytes) { Ok(()) } else { Err("not enough memory".into()) }
     }
 
-    /// Fails if a table of so many entries may not get another.
+    /// Fails if a table with this many entries may not get another.
     pub fn afford_entry(&self, entries: usize) -> Result<(), Raise> {
         if entries < TABLE_ENTRIES { self.afford(0) } else { Err("table overflow".into()) }
     }
 
-    /// When the running code is through, all garbage is collected and the collector has its usual pace again.
+    /// Requests a full collection when the running code ends, which also restores the collector's usual pace.
     pub fn reset_collector_afterwards(&self) {
         self.side.heap.wants_collection.set(true);
     }
 
-    /// Drops what lies above `top`.
+    /// Drops the values above index `top`.
     pub fn truncate(&mut self, top: usize) {
         assert!(top <= self.top);
         self.shrink(self.top - top);
@@ -131,7 +132,7 @@ impl<'l> Stack<'l> {
     /// Pushes a boolean below the arguments, which are ordinary values from then on.
     ///
     /// # Panics
-    /// If the bytes of an argument were borrowed.
+    /// Panics if the bytes of an argument were borrowed.
     pub fn push_below_args(&mut self, value: bool) -> usize {
         assert!(!self.has_lent_args.get() && self.floor == self.args);
         (self.args, self.floor) = (0, 0);
@@ -140,12 +141,12 @@ impl<'l> Stack<'l> {
         1
     }
 
-    /// Drops the last value.
+    /// Drops the top value.
     pub fn pop(&mut self) {
         self.truncate(self.top - 1);
     }
 
-    /// Moves the last value to `at`, in the place of what is there. Of the arguments only a table may be replaced.
+    /// Moves the top value to `at`, replacing the value there. Of the arguments only a table may be replaced.
     pub fn replace(&mut self, at: usize) {
         let at = if at <= self.args { self.table(at) } else { self.above_floor(at) };
         self.shrink(1);
@@ -206,7 +207,7 @@ impl<'l> Stack<'l> {
         at <= self.top && api!(self.lua_toboolean(self.place(at))) != 0
     }
 
-    /// A number, or a string that reads as one.
+    /// The value at `at` as a number, if it is one or a string that reads as one.
     pub fn number(&self, at: usize) -> Option<f64> {
         if at > self.top {
             return None;
@@ -215,12 +216,12 @@ impl<'l> Stack<'l> {
         (number != 0.0 || api!(self.lua_isnumber(at as c_int)) != 0).then_some(number)
     }
 
-    /// A string.
+    /// The bytes of the value at `at`, if it is a string.
     pub fn bytes(&self, at: usize) -> Option<&[u8]> {
         if self.kind(at) == Kind::String { self.text(at) } else { None }
     }
 
-    /// An argument that is a string, or a number, which becomes a string.
+    /// The bytes of an argument that is a string, or a number, which is converted to a string.
     #[inline]
     pub fn arg_bytes(&self, at: usize) -> Option<&'l [u8]> {
         self.has_lent_args.set(true);
@@ -232,7 +233,7 @@ impl<'l> Stack<'l> {
     fn text(&self, at: usize) -> Option<&'l [u8]> {
         let mut len = 0;
         let start = api!(self.lua_tolstring(self.place(at), &mut len));
-        // SAFETY: a string has so many bytes, and neither moves nor changes.
+        // SAFETY: a string has `len` bytes, and neither moves nor changes.
         (!start.is_null()).then(|| unsafe { std::slice::from_raw_parts(start.cast(), len) })
     }
 }
@@ -278,7 +279,7 @@ impl Stack<'_> {
         self.top
     }
 
-    /// An empty table with room for so many elements and named fields.
+    /// Pushes an empty table with room for this many elements and named fields.
     #[inline]
     pub fn push_table(&mut self, elements: usize, fields: u8) -> usize {
         self.grow();
@@ -293,7 +294,8 @@ impl Stack<'_> {
         self.top
     }
 
-    /// Pushes a function that lets `check` see the arguments, and then acts as the function of Lua's libraries at `guarded`.
+    /// Pushes a function that lets `check` validate the arguments, and then acts as the function of Lua's libraries at
+    /// `guarded`.
     pub fn guard(&mut self, guarded: usize, check: Native) -> usize {
         self.grow();
         assert!(api!(self.lua_getupvalue(self.place(guarded), 1)).is_null());
@@ -310,14 +312,14 @@ impl Stack<'_> {
         self.top
     }
 
-    /// Takes the table on top as the globals of all that is compiled from now on.
+    /// Makes the table on top the globals of all code that is compiled from now on.
     pub fn set_globals(&mut self) {
         self.table(self.top);
         self.shrink(1);
         api!(self.lua_replace(ffi::LUA_GLOBALSINDEX));
     }
 
-    /// Takes the last value off and keeps it.
+    /// Pops the top value and keeps it alive until it is released.
     pub fn keep(&mut self) -> Kept {
         assert!(self.reserve(1));
         self.shrink(1);
@@ -372,7 +374,7 @@ impl Stack<'_> {
         self.kind(self.top)
     }
 
-    /// Takes a key and a value off, and puts them into the table.
+    /// Pops a key and a value, and stores them in the table.
     #[inline]
     pub fn set(&mut self, table: usize) -> Result<(), Raise> {
         let key = self.top - 1;
@@ -388,7 +390,7 @@ impl Stack<'_> {
         Ok(())
     }
 
-    /// Takes the last value off as `table[name]`.
+    /// Pops the top value into `table[name]`.
     #[inline]
     pub fn set_field(&mut self, table: usize, name: &str) {
         self.push_bytes(name.as_bytes());
@@ -397,14 +399,15 @@ impl Stack<'_> {
         api!(self.lua_rawset(self.table(table)));
     }
 
-    /// Takes the last value off as `table[index]`.
+    /// Pops the top value into `table[index]`.
     #[inline]
     pub fn set_element(&mut self, table: usize, index: usize) {
         self.shrink(1);
         api!(self.lua_rawseti_(self.table(table), index as c_int));
     }
 
-    /// Shows `visit` the places of each key and its value. It must not add to the table. Needs room for two values.
+    /// Calls `visit` with the stack indexes of each key and its value. It must not add to the table. Needs room for two
+    /// values.
     pub fn for_each(
         &mut self,
         table: usize,
@@ -434,7 +437,7 @@ impl Stack<'_> {
         found.then_some(self.top)
     }
 
-    /// Takes the table on top as the metatable of `table`.
+    /// Pops the table on top and makes it the metatable of `table`.
     pub fn set_metatable(&mut self, table: usize) {
         self.table(self.top);
         self.shrink(1);

@@ -9,7 +9,8 @@
 //!
 //! # Invariants of the unsafe code
 //!
-//! 1. The structs here mirror the beginnings of Lua 5.1's private ones. [`check_layout`] holds them against each new interpreter.
+//! 1. The structs here mirror the beginnings of Lua 5.1's private ones. [`check_layout`] checks them against each new
+//!    interpreter.
 //! 2. Only Lua calls the exported functions, with a live state. Its collector sweeps the chains and frees the strings and the table.
 //! 3. An allocation may raise an error, which is a `longjmp`. No frame here owns anything, and the table is whole at each allocation.
 
@@ -20,9 +21,9 @@ use std::slice::from_raw_parts;
 use mlua_sys as ffi;
 use redoubt_values::steps::step;
 
-/// The two bits of an object's colour that say "white". They take turns in meaning "not reached in this cycle".
+/// The two bits of an object's colour that say "white". They alternate in meaning "not reached in this cycle".
 const WHITES: u8 = 0b11;
-/// The collector's phase in which it goes through the chains by their numbers.
+/// The collector's phase in which it sweeps the string table's chains by index.
 const SWEEPS_STRINGS: u8 = 2;
 
 /// The beginning of `lua_State`.
@@ -53,7 +54,7 @@ struct Text {
     next: *mut Text,
     kind: u8,
     colour: u8,
-    /// The lexer's number of a keyword.
+    /// The lexer's number for the string, if it is a keyword.
     keyword: u8,
     hash: u32,
     len: usize,
@@ -128,7 +129,7 @@ unsafe extern "C-unwind" fn intern(thread: *mut Thread, start: *const u8, len: u
     }
 }
 
-/// Deals the strings to so many chains, unless the collector is going through them.
+/// Rehashes the strings into `size` chains, unless the collector is sweeping them.
 #[unsafe(export_name = "luaS_resize")]
 unsafe extern "C-unwind" fn resize(thread: *mut Thread, size: c_int) {
     let bytes_of = |size: c_int| size as usize * size_of::<*mut Text>();
@@ -154,7 +155,7 @@ unsafe extern "C-unwind" fn resize(thread: *mut Thread, size: c_int) {
     }
 }
 
-/// Lua's file makes userdata as well, which neither a script nor Rust code can ask for.
+/// A stub: Lua's `lstring.c` also creates userdata, which neither a script nor Rust code can ask for.
 #[unsafe(export_name = "luaS_newudata")]
 extern "C" fn new_userdata(_: *mut Thread, _size: usize, _environment: *mut c_void) -> *mut c_void {
     unreachable!("nothing makes a userdata")

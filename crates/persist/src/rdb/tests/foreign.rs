@@ -157,7 +157,7 @@ fn ziplists_with_every_encoding() {
     record.extend_from_slice(&ziplist);
     let expected = expected.join(" ");
     assert_eq!(only_value(&file(6, &record)), format!("quicklist {expected}"));
-    // A quicklist of two of them.
+    // Turn the record into a quicklist of two such ziplists.
     record.splice(..3, [kind::LIST_QUICKLIST, 1, b'k', 2]);
     record.extend_from_within(4..);
     assert_eq!(only_value(&file(8, &record)), format!("quicklist {expected} {expected}"));
@@ -170,7 +170,7 @@ fn quicklists_of_packed_and_plain_nodes() {
     record.push(packed.len() as u8);
     record.extend_from_slice(&packed);
     record.extend_from_slice(b"\x01\x05plain");
-    // An empty listpack is passed over.
+    // An empty listpack is skipped.
     record.extend_from_slice(b"\x02\x07\x07\0\0\0\0\0\xff");
     let bytes = file(10, &record);
     assert_eq!(only_value(&bytes), "quicklist a -5000 plain");

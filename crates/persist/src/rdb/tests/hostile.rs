@@ -127,7 +127,7 @@ fn damaged() -> impl Strategy<Value = Vec<u8>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
-    /// Whatever the bytes: no panic, and the same outcome in whatever pieces they come.
+    /// No input may cause a panic, and the outcome must not depend on how it is split into chunks.
     #[test]
     fn damaged_files_never_panic(bytes in damaged(), chunk in 1usize..50) {
         match (read(&bytes), read_in_chunks(&bytes, chunk)) {

@@ -16,7 +16,7 @@ fn options() -> ReadOptions {
     ReadOptions::with_limits(ValueLimits::with_seed(7))
 }
 
-/// An item in words, so that whole files can be compared: values by their form and elements.
+/// Describes an item as text, so that whole files can be compared: values by their encoding and elements.
 fn describe(item: &Item) -> String {
     match item {
         Item::Aux { name, value } => format!("aux {}={}", name.escape_ascii(), value.escape_ascii()),
@@ -92,7 +92,7 @@ fn read(bytes: &[u8]) -> Result<Vec<String>, RdbError> {
     read_in_chunks(bytes, usize::MAX)
 }
 
-/// A file of a given version with these records, ended and summed.
+/// A file of a given version with these records, an end marker and a checksum.
 fn file(version: u32, records: &[u8]) -> Vec<u8> {
     let mut bytes = format!("REDIS{version:04}").into_bytes();
     bytes.extend_from_slice(records);
@@ -124,7 +124,7 @@ fn listpack(entries: &[&str]) -> Vec<u8> {
     pack.as_bytes().to_vec()
 }
 
-/// A ziplist out of finished entries, each without the length of the one before it.
+/// Builds a ziplist from encoded entries, each given without the length of the previous one.
 fn ziplist(entries: &[&[u8]]) -> Vec<u8> {
     let mut bytes = vec![0; 10];
     let (mut before, mut last) = (0usize, 10);

@@ -1,12 +1,12 @@
-//! Files that released versions wrote open whole. Each folder of `tests/stored` is named after the commit whose programs
-//! wrote what is in it.
+//! Files that released versions wrote must load completely. Each folder of `tests/stored` is named after the commit
+//! whose programs wrote what is in it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::*;
 
-/// Elements and members in words, whatever form holds them; members in order.
+/// A value's elements or members as strings, whatever its encoding; members are sorted.
 fn words(value: &Value) -> Vec<Vec<u8>> {
     match value {
         Value::Int(number) => vec![number.to_string().into_bytes()],

@@ -82,7 +82,7 @@ fn what_precedes_a_fault_arrives_before_it() {
 
 #[test]
 fn a_loader_that_is_dropped_stops_its_thread() {
-    /// Never ends; says when it is dropped, which is when the thread that owns it is done.
+    /// A source that never ends. It signals when it is dropped, which is when the thread that owns it is done.
     struct Endless(std::sync::mpsc::Sender<()>, bool);
     impl io::Read for Endless {
         fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
@@ -151,7 +151,7 @@ fn file_errors_name_path_and_cause() {
     let error = RdbLoader::open(&missing, &options()).err().expect("no such file");
     assert!(matches!(&error, RdbError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound));
 
-    // A directory stands where the file should go.
+    // A directory blocks the file's path.
     fs::create_dir_all(dir.path().join("dump.rdb/occupied")).expect("created");
     let file = RdbFileWriter::create(dir.path(), &FileOptions::default()).expect("created");
     let error = file.finish("dump.rdb").expect_err("in the way").to_string();
@@ -159,7 +159,7 @@ fn file_errors_name_path_and_cause() {
     assert!(!temp_file(&dir).exists());
 }
 
-/// A link gives the end of the RDB before it says that the payload is complete, and may yet break
+/// A replication link delivers the end of the RDB before it confirms that the payload is complete, and may still break
 /// in between.
 #[test]
 fn a_stream_is_loaded_only_when_its_source_has_ended() {

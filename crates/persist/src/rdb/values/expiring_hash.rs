@@ -6,7 +6,7 @@
 //! | 25   | Redis 7.4   | earliest time, a listpack of name, value and time (0: none), the earliest first                     |
 //! | 22   | Valkey 9.0  | count, then for each field: name, value, time in eight bytes (-1: none)                             |
 //!
-//! Expired fields are loaded like all others. A master then deletes them and tells its replicas.
+//! Expired fields are loaded like all others. A master then deletes them and propagates that to its replicas.
 
 use redoubt_keyspace::object::Value;
 use redoubt_values::schedule::LATEST_MS;
@@ -50,7 +50,7 @@ pub(super) fn encode<E>(
     Ok(())
 }
 
-/// Such a hash being read. Each option is a part that has arrived.
+/// A hash with expiring fields that is being read. Each `Option` is a part that is set once it has arrived.
 #[derive(Default)]
 pub(super) struct Reader {
     kind: u8,

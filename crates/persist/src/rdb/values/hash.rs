@@ -41,11 +41,11 @@ pub(super) fn encode<E>(
 
 /// A hash being read.
 pub(super) enum Reader {
-    /// All fields and values in one string.
+    /// Reading all fields and values from one packed string.
     Packed { kind: u8 },
-    /// Field by field, before their number is known.
+    /// Reading field by field; the count has not been read yet.
     Counted,
-    /// Field by field; the field stands here whose value is not there yet.
+    /// Reading field by field; `field` holds a field whose value has not arrived yet.
     Fields { left: u64, field: Option<Vec<u8>>, hash: Hash },
 }
 
@@ -72,7 +72,7 @@ impl Reader {
                     let hash = pack.and_then(|pack| Hash::from_listpack(pack, limits).ok());
                     let mut hash = hash.ok_or_else(|| scanner.corrupt(what))?;
                     if *kind == kind::HASH_ZIPMAP {
-                        // Only here does Redis look for long texts as well.
+                        // Only for zipmaps does Redis also check for long strings.
                         hash.prepare_for_longest(limits);
                     }
                     return Ok(value(hash));

@@ -43,15 +43,15 @@ pub(super) fn encode<E>(
 
 /// A list being read.
 pub(super) enum Reader {
-    /// One ziplist.
+    /// Reading a list that is one ziplist.
     Ziplist,
-    /// Types that start with a count, before it is known.
+    /// Reading a type that starts with a count, which has not been read yet.
     Counted { kind: u8 },
-    /// Element by element.
+    /// Reading the list element by element.
     Elements { left: u64, list: List },
-    /// Ziplist by ziplist.
+    /// Reading the list ziplist by ziplist.
     Ziplists { left: u64, list: List },
-    /// Node by node, each with its container type before it.
+    /// Reading the list node by node, each preceded by its container type.
     Nodes { left: u64, container: Option<u64>, nodes: Nodes },
 }
 
@@ -116,7 +116,7 @@ fn value(list: List) -> Option<Value> {
     (!list.is_empty()).then(|| Value::List(Box::new(list)))
 }
 
-/// Appends the elements of a ziplist, if it is sound.
+/// Appends the elements of a ziplist, if it is valid.
 fn extend(list: &mut List, ziplist: &[u8], limits: &ListLimits) -> Option<()> {
     let elements = read_ziplist(ziplist)?;
     elements.iter().for_each(|element| element.with_bytes(|bytes| list.push_back(bytes, limits)));

@@ -4,10 +4,10 @@
 //!
 //! - `encode(out, head, value, pause)` writes a value in the types that `out.version()` knows. It calls
 //!   `pause(out)?` between pieces of a large one, so that its owner can take away what is there.
-//! - `Reader` builds a value while its bytes arrive. `Reader::new(kind)` tells whether an RDB type is one of its
-//!   own. `read` goes on from where the bytes ended the last time: whatever a call of the scanner gave must be
-//!   in the reader before the next call, which may stop with `Stop::More`. It gives `None` for an empty
-//!   value, which is no key.
+//! - `Reader` builds a value while its bytes arrive. `Reader::new(kind)` tells whether an RDB type is one of its own.
+//!   `read` resumes where the bytes ended the last time: whatever a call of the scanner returned must be stored in the
+//!   reader before the next call, which may stop with `Stop::More`. It returns `None` for an empty value, which creates
+//!   no key.
 //!
 //! Values are built in the engine's own types, so that the thread that reads also does the work of building, and
 //! a value never exists twice.
@@ -30,13 +30,13 @@ use super::scan::{Scan, Scanner};
 /// The directives that decide in which form values are held.
 #[derive(Debug, Clone, Copy)]
 pub struct ValueLimits {
-    /// Those of lists.
+    /// The limits for lists.
     pub list: ListLimits,
-    /// Those of sets, and the seed of their hash.
+    /// The limits for sets, and their hash seed.
     pub set: SetLimits,
-    /// Those of hashes, and the seed of their hash.
+    /// The limits for hashes, and their hash seed.
     pub hash: HashLimits,
-    /// Those of sorted sets, and the seed of their hash.
+    /// The limits for sorted sets, and their hash seed.
     pub sorted_set: SortedSetLimits,
 }
 
@@ -52,7 +52,7 @@ impl ValueLimits {
     }
 }
 
-/// What is called between pieces of a value that is being written.
+/// The callback that runs between pieces of a value that is being written.
 pub(super) type Pause<'a, E> = dyn FnMut(&mut Encoder) -> Result<(), E> + 'a;
 
 /// Writes a value piece by piece.
@@ -107,7 +107,7 @@ impl ValueParser {
         Some(ValueParser { reader, limits })
     }
 
-    /// The value, or `None` for an empty one, which is no key.
+    /// Parses the value. Returns `None` for an empty one, which creates no key.
     pub(super) fn parse(&mut self, scanner: &mut Scanner) -> Scan<Option<Value>> {
         match &mut self.reader {
             Reader::String => string::read(scanner).map(Some),

@@ -43,9 +43,9 @@ pub(super) fn encode<E>(
 pub(super) enum Reader {
     Intset,
     Listpack,
-    /// Member by member, before their number is known.
+    /// Reading member by member; the count has not been read yet.
     Counted,
-    /// Member by member.
+    /// Reading member by member, after the count.
     Members {
         left: u64,
         set: Set,

@@ -13,7 +13,7 @@ use super::{Pause, ValueLimits};
 /// The first version in which a sorted set may be a listpack.
 const VERSION_OF_LISTPACKS: u32 = 10;
 
-/// What stands for a length where a score is no ordinary number.
+/// The special length bytes for scores that are NaN or infinite.
 const NAN: u8 = 253;
 const INFINITY: u8 = 254;
 const NEGATIVE_INFINITY: u8 = 255;
@@ -32,7 +32,7 @@ pub(super) fn encode<E>(
     }
     out.begin(head, kind::ZSET_2);
     out.length(set.len() as u64);
-    // From the end on, as Redis does: its skiplists take a new first member fastest.
+    // Write in reverse order, as Redis does: its skiplists insert a new first member fastest.
     for (member, score) in set.iter().rev() {
         out.entry(member);
         out.double(score);
@@ -43,11 +43,11 @@ pub(super) fn encode<E>(
 
 /// A sorted set being read.
 pub(super) enum Reader {
-    /// All members and scores in one string.
+    /// Reading all members and scores from one packed string.
     Packed { kind: u8 },
-    /// Member by member, before their number is known.
+    /// Reading member by member; the count has not been read yet.
     Counted { kind: u8 },
-    /// Member by member; the member stands here whose score is not there yet.
+    /// Reading member by member; `member` holds one whose score has not arrived yet.
     Members { kind: u8, left: u64, member: Option<Vec<u8>>, set: SortedSet },
 }
 
@@ -112,7 +112,7 @@ fn binary_score(scanner: &mut Scanner) -> Scan<f64> {
 
 /// A score as text of at most 24 bytes, with its length before it.
 fn text_score(scanner: &mut Scanner) -> Scan<f64> {
-    /// The longest that is read; a token has to fit the scanner's.
+    /// The longest score text that is accepted: the token must fit the scanner's limit.
     const LONGEST: usize = 26;
     scanner.token(|bytes| {
         let Some((&length, rest)) = bytes.split_first() else { return Ok(None) };
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn small_ones_were_ziplists() {
-        // Members `a` and `b`, each after the length of what stands before it; then the scores 5 and 1.5.
+        // Members `a` and `b`, each preceded by the length of the previous entry, with the scores 5 and 1.5.
         let ziplist = b"\x18\0\0\0\x12\0\0\0\x04\0\x00\x01a\x03\xf6\x02\x01b\x03\x031.5\xff";
         let mut value = [&[12, ziplist.len() as u8][..], ziplist].concat();
         assert_eq!(read(&value).unwrap(), "listpack b=1.5 a=5");

@@ -1,4 +1,4 @@
-//! Streams: their nodes, then what is known of the whole, then the consumer groups.
+//! Streams: their nodes, then the stream's metadata, then the consumer groups.
 //!
 //! ```text
 //! nodes:     count, then for each its ID (a string of 16 bytes) and its listpack
@@ -89,7 +89,7 @@ fn encode_consumer<E>(
     pause(out)
 }
 
-/// Stands for a count of entries read that nobody knows: -1.
+/// The value -1, which marks an unknown count of entries read.
 const NOT_KNOWN: u64 = u64::MAX;
 
 fn id(out: &mut Encoder, id: StreamId) {
@@ -102,7 +102,7 @@ const HAS_PRODUCERS: &str = "the stream has records of XADD IDMP, which this ser
 const HAS_RELEASED: &str = "the stream has entries that XNACK has released, which this server does not hold. Claim or acknowledge \
     them at the source, and save again.";
 
-/// A stream being read. It has a place of its own, since it is larger than what other types need.
+/// A stream being read. Its state is boxed, since it is larger than that of other types.
 pub(super) struct Reader(Box<Loading>);
 
 impl Reader {
@@ -124,14 +124,14 @@ impl Reader {
 struct Loading {
     kind: u8,
     stream: Stream,
-    /// Numbers that belong together, of which some may still be missing.
+    /// The numbers read so far of a sequence that belongs together.
     numbers: Vec<u64>,
     groups_left: u64,
     group: Option<LoadedGroup>,
     step: Step,
 }
 
-/// What comes next.
+/// The part of the stream to read next.
 #[derive(Clone, Copy)]
 enum Step {
     NodeCount,
@@ -143,7 +143,7 @@ enum Step {
         left: u64,
         id: StreamId,
     },
-    /// What is known of the whole, and the number of groups.
+    /// The stream's metadata, and the number of groups.
     Whole,
     /// A group's name.
     Groups,
@@ -185,7 +185,7 @@ enum Step {
 /// A group whose pending entries have no consumers yet.
 struct LoadedGroup {
     group: Group,
-    /// In the order of their IDs.
+    /// The group's pending entries, in the order of their IDs.
     pending: Vec<LoadedPending>,
     /// Names of the consumers read so far.
     consumers: Vec<Vec<u8>>,
@@ -195,7 +195,7 @@ struct LoadedPending {
     id: StreamId,
     delivered_ms: i64,
     deliveries: u64,
-    /// Index of its consumer.
+    /// The index of the entry's consumer.
     consumer: Option<usize>,
 }
 
@@ -205,7 +205,7 @@ impl Loading {
         Loading { kind, stream, numbers, groups_left: 0, group: None, step: Step::NodeCount }
     }
 
-    /// Reads so many numbers.
+    /// Reads `N` numbers.
     fn numbers<const N: usize>(&mut self, scanner: &mut Scanner) -> Scan<[u64; N]> {
         while self.numbers.len() < N {
             self.numbers.push(scanner.number()?);
@@ -338,7 +338,7 @@ impl Loading {
         }
     }
 
-    /// Reads what is known of the whole stream, and the number of groups.
+    /// Reads the stream's metadata, and the number of groups.
     fn read_whole(&mut self, scanner: &mut Scanner) -> Scan<()> {
         let id = |ms, seq| StreamId { ms, seq };
         // The length and the first ID follow from the nodes.
@@ -374,7 +374,7 @@ impl Loading {
         Ok(pending)
     }
 
-    /// Gives what is pending to its consumers, and the group to the stream.
+    /// Assigns the pending entries to their consumers, and adds the group to the stream.
     fn end_group(&mut self, scanner: &Scanner) -> Scan<()> {
         let LoadedGroup { mut group, pending, consumers } =
             self.group.take().expect("a group's name comes before all else of it");

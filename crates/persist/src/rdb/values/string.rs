@@ -9,10 +9,10 @@ use super::super::encode::{Encoder, Head};
 use super::super::scan::{Piece, Scan, Scanner};
 use super::super::{encoding, kind};
 
-/// Longer strings are compressed in pieces of so many bytes, none of which has to be brought together with the others.
+/// Longer strings are compressed in pieces of this many bytes, so that they never have to be made contiguous.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Stands before a length of eight bytes.
+/// The marker byte before an eight-byte length.
 const LENGTH_64: u8 = 0x81;
 
 /// Writes a long string.
@@ -33,7 +33,7 @@ fn compressed(encoder: &mut Encoder, blob: &Blob) -> bool {
     let Some(mut compressor) = encoder.compressor.take() else { return false };
     let (before, length) = (encoder.out.len(), blob.len());
     encoder.out.extend_from_slice(&[encoding::MARK | encoding::LZF, LENGTH_64]);
-    // How long the compressed form is, is known at its end.
+    // Reserve room for the compressed length, which is known only at the end.
     let packed_length = encoder.out.len();
     encoder.out.extend_from_slice(&[0; 8]);
     encoder.length(length as u64);
@@ -58,7 +58,7 @@ pub(super) fn read(scanner: &mut Scanner) -> Scan<Value> {
         text => match text.with_bytes(canonical_int) {
             Some(number) => Value::Int(number),
             None => match text.into_vec() {
-                // Cut into chunks here, and not under the engine's lock.
+                // Split a long string into chunks here, not under the engine's lock.
                 long if long.len() > FLAT_MAX => Value::Blob(Box::new(long.into())),
                 short => Value::Bytes(short),
             },

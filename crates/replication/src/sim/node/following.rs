@@ -42,7 +42,7 @@ impl World {
         }
     }
 
-    /// Bytes from a master to its replica.
+    /// Delivers bytes from a master to its replica.
     pub(in super::super) fn take_from_master(&mut self, who: usize, id: ConnId, bytes: &[u8]) {
         let node = &mut self.nodes[who];
         if node.master_conn == Some(id) {
@@ -93,7 +93,7 @@ impl World {
                 }
                 MasterEvent::Stream => self.apply_stream(who),
             }
-            // Closing drops what is left of the connection; a new one may have begun.
+            // Closing drops the connection's remaining bytes; a new connection may have begun.
             if self.nodes[who].link_state().is_none_or(|state| state == LinkState::Connecting) {
                 input = &[];
             }

@@ -12,13 +12,13 @@ use super::pages::Pages;
 use super::reserve;
 use crate::memory::{Ahead, prefetch_whole};
 
-/// Entries of a bucket, on average, at which there comes one more.
+/// The average number of entries per bucket at which a bucket is added.
 const LOAD: usize = 32;
 
-/// An entry is mostly within so many of its [`guess`].
+/// An entry is usually within this many positions of its [`guess`].
 const NEAR: usize = 6;
 
-/// Bits of a position.
+/// The number of bits in a scan position.
 const POSITION_BITS: u32 = 32;
 
 /// One member: bits of its hash, and its leaf.
@@ -52,7 +52,7 @@ impl Index {
             .map(|entry| entry.leaf)
     }
 
-    /// Starts loading the entries of these hashes.
+    /// Prefetches the entries of these hashes.
     pub(super) fn prefetch(&self, hashes: &[u32]) {
         let buckets: Ahead<_> = hashes.iter().map(|hash| self.buckets.get(self.bucket_of(*hash))).collect();
         buckets.iter().for_each(|bucket| prefetch_whole(*bucket));
@@ -62,13 +62,13 @@ impl Index {
         }
     }
 
-    /// Starts loading the entries that a new one of this hash will move.
+    /// Prefetches the entries that inserting this hash will move.
     pub(super) fn prefetch_behind(&self, hash: u32) {
         let bucket = self.buckets.get(self.bucket_of(hash));
         prefetch_whole(&bucket[guess(bucket, hash)..]);
     }
 
-    /// A member came into `leaf`.
+    /// Records that a member was added to `leaf`.
     pub(super) fn insert(&mut self, hash: u32, leaf: u32) {
         let bucket = self.buckets.get_mut(self.bucket_of(hash));
         reserve(bucket, 1);
@@ -79,7 +79,7 @@ impl Index {
         }
     }
 
-    /// A member left `leaf` and the set.
+    /// Records that a member was removed from `leaf` and from the set.
     pub(super) fn remove(&mut self, hash: u32, leaf: u32) {
         let bucket = self.buckets.get_mut(self.bucket_of(hash));
         let Some(at) = place_of(bucket, Entry { hash, leaf }) else {
@@ -91,13 +91,14 @@ impl Index {
             bucket.shrink_to(bucket.len() + bucket.len() / 8);
         }
         self.len -= 1;
-        // Half the load, so that a member that comes and goes does not split and join a bucket each time.
+        // Shrink only at half the load, so that adding and removing one member does not split and join a bucket each
+        // time.
         if self.buckets.len() > 1 && self.len < self.buckets.len() * LOAD / 2 {
             self.join();
         }
     }
 
-    /// A member moved from one leaf to another.
+    /// Records that a member moved from one leaf to another.
     pub(super) fn relocate(&mut self, hash: u32, from: u32, to: u32) {
         let bucket = self.buckets.get_mut(self.bucket_of(hash));
         let entry = place_of(bucket, Entry { hash, leaf: from }).map(|at| &mut bucket[at]);
@@ -118,7 +119,7 @@ impl Index {
             let entries = self.buckets.get(bucket).iter().copied();
             let mut ahead: Vec<_> = entries.filter(|entry| position(entry) >= from).collect();
             ahead.sort_by_key(position);
-            // A cursor cannot part entries that share a position.
+            // A cursor cannot separate entries that share a position.
             for alike in ahead.chunk_by(|a, b| a.hash == b.hash) {
                 if found >= count {
                     return position(&alike[0]);
@@ -133,7 +134,7 @@ impl Index {
 
     /// Bytes that the index takes.
     pub(super) fn memory_usage(&self) -> usize {
-        // Buckets are filled to a few bytes of a size class, an eighth at most beyond what they hold.
+        // Buckets are rounded up to a size class, at most an eighth more than they hold.
         self.buckets.memory_usage() + self.len * size_of::<Entry>() * 17 / 16
     }
 
@@ -172,7 +173,7 @@ impl Index {
         }
     }
 
-    /// Takes the last bucket away, and puts its entries back to where they came from.
+    /// Removes the last bucket, and merges its entries back into the bucket that it was split from.
     fn join(&mut self) {
         let origin = self.origin();
         let entries = self.buckets.pop().unwrap_or_default();
@@ -183,13 +184,13 @@ impl Index {
     }
 }
 
-/// About where the entries of a hash lie: a bucket is in the order of its hashes, and those are spread evenly.
+/// Estimates the index of a hash's entries in a bucket, which is sorted by evenly spread hashes.
 #[inline]
 fn guess(bucket: &[Entry], hash: u32) -> usize {
     ((u64::from(hash) * bucket.len() as u64) >> u32::BITS) as usize
 }
 
-/// Where the entries of a hash begin.
+/// The index at which the entries of a hash begin.
 #[inline]
 fn first_of(bucket: &[Entry], hash: u32) -> usize {
     let (before, behind) = bucket.split_at(guess(bucket, hash));

@@ -21,7 +21,7 @@ impl<'a> Iter<'a> {
     }
 }
 
-/// The member of a rank: in the leaf that was read last, or in the one that takes its place.
+/// The member at a rank, from the cached leaf, or from the leaf that then replaces it in the cache.
 #[inline]
 fn read<'a>(set: &'a Ranked, known: &mut Option<(&'a Leaf, usize)>, rank: usize) -> Option<(&'a [u8], f64)> {
     let (leaf, first) = match *known {

@@ -5,11 +5,12 @@
 //!  \------------ as they came ---------/ \------------------- in order ---------------------/
 //! ```
 //!
-//! A member's seat is its number among the members as they lie. So a write moves the few marks behind the members, and leaves most of the
-//! leaf's cache lines alone.
+//! A member's seat is its index in storage order. So a write moves only the small arrays after the members, and leaves
+//! most of the leaf's cache lines alone.
 //!
-//! Neighbours have scores that are alike, so a leaf keeps only the bytes in which its scores differ ([`Frame`]): none
-//! where all are equal, two or three for consecutive integers. A tag is eight bits of the member's hash, for a quick no.
+//! Neighbours have similar scores, so a leaf keeps only the bytes in which its scores differ ([`Frame`]): none where
+//! all are equal, two or three for consecutive integers. A tag is eight bits of the member's hash, to reject mismatches
+//! quickly.
 
 use std::hint::select_unpredictable;
 use std::ops::Range;
@@ -18,13 +19,13 @@ use super::{Bound, Member, reserve};
 use crate::bytes::{places_of, same};
 use crate::memory::{prefetch_compared, prefetch_whole};
 
-/// Most members of a leaf.
+/// The maximum number of members in a leaf.
 pub(super) const MAX_MEMBERS: usize = 64;
-/// Most bytes of the members of a leaf with more than one, so that a huge one is alone and is never copied for the sake
-/// of another.
+/// The maximum bytes of members in a leaf with more than one, so that a huge member is alone and is never copied for
+/// the sake of another.
 pub(super) const MAX_BYTES: usize = 4096;
 
-/// Bytes of an end, a tag and a seat.
+/// The bytes per member for its end offset, its tag and its storage index.
 const MARKS: usize = 4;
 
 /// Members in order of score and bytes.
@@ -35,7 +36,7 @@ pub(super) struct Leaf {
     count: u8,
 }
 
-/// Where the parts behind the members begin.
+/// The offsets of the arrays that follow the members' bytes.
 struct Parts {
     ends: usize,
     scores: usize,
@@ -43,21 +44,21 @@ struct Parts {
     seats: usize,
 }
 
-/// The bytes in which the scores of a leaf differ, and what the others are.
+/// The encoding of a leaf's scores: the bytes in which they differ, and the value of the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-// Without padding a leaf fits into a smaller size class.
+// Packed, so that a leaf fits into a smaller size class.
 #[repr(C, packed)]
 struct Frame {
     /// The bits that all scores share; zero where they differ.
     common: u64,
-    /// How many bytes are kept of each.
+    /// The number of bytes stored for each score.
     width: u8,
-    /// How many lower bytes are not.
+    /// The number of low bytes of each score that are not stored.
     skipped: u8,
 }
 
 impl Frame {
-    /// The frame of scores that are `bits` but for bits that are set in `differing`.
+    /// The frame for scores that equal `bits` except in the bits that are set in `differing`.
     fn new(bits: u64, differing: u64) -> Self {
         if differing == 0 {
             return Frame { common: bits, width: 0, skipped: 0 };
@@ -68,7 +69,7 @@ impl Frame {
         Frame { common: bits & !frame.mask(), ..frame }
     }
 
-    /// The bits that are kept.
+    /// The mask of the score bits that are stored.
     #[inline]
     fn mask(self) -> u64 {
         let kept = u64::MAX.checked_shr(64 - 8 * u32::from(self.width)).unwrap_or(0);
@@ -84,7 +85,7 @@ impl Frame {
         Frame::new(score.to_bits(), self.mask() | (score.to_bits() ^ self.common))
     }
 
-    /// Writes the kept bytes of a score into `out`, which is as long as they are.
+    /// Writes the stored bytes of a score into `out`, which has exactly their length.
     fn write(self, score: f64, out: &mut [u8]) {
         let skipped = usize::from(self.skipped);
         out.copy_from_slice(&score.to_bits().to_le_bytes()[skipped..skipped + out.len()]);
@@ -100,7 +101,7 @@ impl Leaf {
         leaf
     }
 
-    /// A leaf with the members of ranges of others, which follow each other in order.
+    /// Builds a leaf from ranges of other leaves, which follow each other in order.
     pub(super) fn join(parts: &[(&Leaf, Range<usize>)]) -> Self {
         let members = || parts.iter().flat_map(|(leaf, range)| range.clone().map(move |at| (*leaf, at)));
         let first = members().next().map_or(0, |(leaf, at)| leaf.score(at).to_bits());
@@ -129,22 +130,22 @@ impl Leaf {
         usize::from(self.count)
     }
 
-    /// Starts loading scores and members.
+    /// Prefetches the leaf's scores and members.
     pub(super) fn prefetch(&self) {
         prefetch_whole(&self.bytes[..]);
     }
 
-    /// Starts loading what a search or a write reads: the marks, and the end of the last member.
+    /// Prefetches what a search or a write reads: the arrays after the members, and the end of the last member.
     pub(super) fn prefetch_marks(&self) {
         prefetch_whole(&self.bytes[self.text_len().saturating_sub(32)..]);
     }
 
-    /// Starts loading the members with this tag.
+    /// Prefetches the members with this tag.
     pub(super) fn prefetch_tagged(&self, tag: u8) {
         self.tagged(tag).for_each(|at| prefetch_whole(self.member(at)));
     }
 
-    /// Starts loading the member that a new one of this score will be compared with, if they tie.
+    /// Prefetches the member that a new one with this score will be compared with, if their scores tie.
     pub(super) fn prefetch_rival(&self, score: f64) {
         let score_at = self.scores();
         let lower = partition(0..self.len() - 1, |at| score_at(at) < score);
@@ -153,7 +154,7 @@ impl Leaf {
         }
     }
 
-    /// Bytes of all members.
+    /// The total size of all members in bytes.
     pub(super) fn text_len(&self) -> usize {
         self.parts().ends
     }
@@ -163,7 +164,7 @@ impl Leaf {
         size_of::<usize>() + size_of::<Self>() + self.bytes.capacity()
     }
 
-    /// Whether a member of `len` bytes may join those that are here.
+    /// Whether a member of `len` bytes fits into this leaf.
     pub(super) fn admits(&self, len: usize) -> bool {
         self.len() < MAX_MEMBERS && self.text_len().saturating_add(len) <= MAX_BYTES
     }
@@ -173,11 +174,11 @@ impl Leaf {
         self.scores()(at)
     }
 
-    /// [`Leaf::score`], for several looks.
+    /// [`Leaf::score`] as a closure, for several reads.
     #[inline(always)]
     fn scores(&self) -> impl Fn(usize) -> f64 {
         let (Frame { common, width, skipped }, mask) = (self.frame, self.frame.mask());
-        // The word is read so that its kept bytes are in their place.
+        // Read each word at an offset that puts the stored bytes in their final position.
         let (start, width, skipped) = (self.parts().scores, usize::from(width), usize::from(skipped));
         move |at| {
             let from = start + width * at;
@@ -194,24 +195,24 @@ impl Leaf {
         &self.bytes[self.span(self.seat(at))]
     }
 
-    /// Where a member with this tag and these bytes is.
+    /// The index of the member with this tag and these bytes.
     #[inline]
     pub(super) fn find(&self, tag: u8, member: &[u8]) -> Option<usize> {
         self.tagged(tag).find(|&at| same(self.member(at), member))
     }
 
-    /// Where members with this tag are.
+    /// The indices of the members with this tag.
     #[inline(always)]
     pub(super) fn tagged(&self, tag: u8) -> impl Iterator<Item = usize> + use<> {
         places_of(tag, &self.bytes, self.parts().tags..self.parts().seats)
     }
 
-    /// How many members lie before a place in the order.
+    /// The number of members before a bound.
     pub(super) fn count_before(&self, bound: &Bound<'_>) -> usize {
         let score_at = self.scores();
         let is_before = |at: usize| bound.is_after(score_at(at), || self.member(at));
         let Some(score) = bound.score() else { return partition(0..self.len(), is_before) };
-        // Scores decide nearly always, and without a look at the members.
+        // Scores nearly always decide, without reading the members.
         let lower = partition(0..self.len(), |at| score_at(at) < score);
         if lower == self.len() || score_at(lower) != score {
             return lower;
@@ -222,7 +223,7 @@ impl Leaf {
         partition(lower..self.len(), is_before)
     }
 
-    /// Adds a member before the one at `at`. The caller has asked [`Self::admits`].
+    /// Adds a member before the one at `at`. The caller has checked [`Self::admits`].
     pub(super) fn insert(&mut self, at: usize, new: &Member<'_>) {
         if !self.frame.holds(new.score) {
             self.widen(self.frame.with(new.score));
@@ -233,7 +234,7 @@ impl Leaf {
         let [member, end, score, tag, its_seat] = open_gaps(&mut self.bytes, gaps);
         let bytes = &mut self.bytes[..];
         bytes[member..][..len].copy_from_slice(new.bytes);
-        // Of a huge member, which is alone, the end is not read.
+        // The end offset of a huge member may overflow, but it is alone in its leaf, so that offset is never read.
         bytes[end..][..2].copy_from_slice(&((ends + len) as u16).to_le_bytes());
         self.frame.write(new.score, &mut bytes[score..][..width]);
         (bytes[tag], bytes[its_seat]) = (new.tag(), seat);
@@ -247,7 +248,7 @@ impl Leaf {
         let (mut span, of_last) = (self.span(seat), self.span(last));
         let bytes = &mut self.bytes;
         if span.len() == of_last.len() {
-            // The last member takes the seat, and no other moves.
+            // The last stored member fills the gap, so no other member moves.
             bytes.copy_within(of_last.clone(), span.start);
             let moved = places_of(last as u8, bytes, seats..bytes.len()).next().expect("every seat is taken");
             bytes[seats + moved] = seat as u8;
@@ -266,7 +267,7 @@ impl Leaf {
         }
     }
 
-    /// Writes all scores anew in a frame that holds them.
+    /// Re-encodes all scores in a frame that holds them.
     fn widen(&mut self, frame: Frame) {
         let (count, width, Parts { scores, tags, .. }) = (self.len(), usize::from(frame.width), self.parts());
         let mut bytes = Vec::new();
@@ -298,7 +299,7 @@ impl Leaf {
         self.bytes[self.parts().seats + at].into()
     }
 
-    /// Where the member of a seat lies.
+    /// The byte range of the member with this storage index.
     #[inline]
     fn span(&self, seat: usize) -> Range<usize> {
         let ends = self.bytes[self.text_len()..].as_chunks().0;
@@ -307,7 +308,7 @@ impl Leaf {
     }
 }
 
-/// The word that has `kept` behind so many `skipped` bytes.
+/// Builds a word in which `kept` follows `skipped` low bytes.
 #[cold]
 fn word_of(kept: &[u8], skipped: usize) -> u64 {
     let mut word = [0; 8];
@@ -315,7 +316,8 @@ fn word_of(kept: &[u8], skipped: usize) -> u64 {
     u64::from_le_bytes(word)
 }
 
-/// Makes room at several places, each given with its length, in rising order. Returns where the gaps begin then.
+/// Opens gaps at several offsets, each given with its length, in ascending order. Returns where the gaps begin
+/// afterwards.
 #[inline(always)]
 fn open_gaps<const N: usize>(bytes: &mut Vec<u8>, gaps: [(usize, usize); N]) -> [usize; N] {
     let (mut end, mut shift) = (bytes.len(), gaps.iter().map(|(_, len)| len).sum());
@@ -330,7 +332,7 @@ fn open_gaps<const N: usize>(bytes: &mut Vec<u8>, gaps: [(usize, usize); N]) -> 
     starts
 }
 
-/// Takes bytes out at several places, given as for [`open_gaps`].
+/// Removes bytes at several offsets, given as for [`open_gaps`].
 #[inline(always)]
 fn close_gaps<const N: usize>(bytes: &mut Vec<u8>, gaps: [(usize, usize); N]) {
     let mut shift = 0;
@@ -342,8 +344,8 @@ fn close_gaps<const N: usize>(bytes: &mut Vec<u8>, gaps: [(usize, usize); N]) {
     bytes.truncate(bytes.len() - shift);
 }
 
-/// The first place in a range for which `is_before` does not hold; it holds for all places up to there. No branch
-/// depends on what is compared, which a processor could not predict.
+/// The first index in a range for which `is_before` is false; it is true for all earlier ones. The search is
+/// branchless, since a processor could not predict the comparisons.
 #[inline]
 fn partition(range: Range<usize>, is_before: impl Fn(usize) -> bool) -> usize {
     let (mut from, mut left) = (range.start, range.len());

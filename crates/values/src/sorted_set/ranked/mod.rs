@@ -7,9 +7,10 @@
 //!  index:  hash of a member ─► bucket ─► "leaf 7" ┘                            score of a member
 //! ```
 //!
-//! Members stand in the leaves alone, packed side by side, so a range reads few cache lines. The index names the leaf
-//! of each member in eight bytes; the leaf confirms. Together that is some 20 bytes a member besides the member itself.
-//! When a leaf is split, the index learns of the members that moved: as many as were added since the last split.
+//! Members are stored only in the leaves, packed side by side, so a range reads few cache lines. The index names the
+//! leaf of each member in eight bytes; the leaf confirms. Together that is some 20 bytes a member besides the member
+//! itself. When a leaf is split, the index is updated for the members that moved: as many as were added since the last
+//! split.
 //!
 //! `clone()` copies the handles of three roots. A write after it copies what it touches: a leaf, a bucket's page, and
 //! the branches above them.
@@ -39,11 +40,11 @@ pub use super::bound::Bound;
 use crate::memory::{Ahead, prefetch_whole, size_class};
 use crate::unshared;
 
-/// Most children of a branch.
+/// The maximum number of children of a branch.
 const FANOUT: usize = 32;
-/// A branch with fewer children looks for a neighbour to join.
+/// A branch with fewer children than this tries to merge with a neighbour.
 const SPARSE_BRANCH: usize = FANOUT / 4;
-/// A leaf with fewer members looks for a neighbour to join.
+/// A leaf with fewer members than this tries to merge with a neighbour.
 const SPARSE_LEAF: usize = leaf::MAX_MEMBERS / 4;
 
 /// A member with its score, and 32 bits of its hash.
@@ -52,7 +53,7 @@ struct Member<'a> {
     score: f64,
     bytes: &'a [u8],
     hash: u32,
-    /// The leaf that it was taken out of, which the index still names.
+    /// The leaf that the member was taken out of, which the index still names.
     indexed: Option<u32>,
 }
 
@@ -66,7 +67,7 @@ impl<'a> Member<'a> {
     }
 }
 
-/// The bits of a hash that leaves keep. The index looks at the lowest ones first.
+/// The bits of a hash that leaves keep. The index uses the lowest ones first.
 fn tag_of(hash: u32) -> u8 {
     (hash >> 24) as u8
 }
@@ -74,22 +75,22 @@ fn tag_of(hash: u32) -> u8 {
 /// A leaf, or a branch with what lies under it.
 #[derive(Debug, Clone)]
 struct Child {
-    /// The least score.
+    /// The lowest score in this subtree.
     first: f64,
-    /// Number of members.
+    /// The number of members in this subtree.
     count: usize,
-    /// The first leaf.
+    /// The id of the subtree's first leaf.
     head: u32,
     /// The children of a branch.
     below: Option<Arc<Vec<Child>>>,
 }
 
-/// Where to descend to.
+/// The target of a descent through the tree.
 #[derive(Debug, Clone, Copy)]
 enum Place<'a> {
-    /// The leaf of a member, or the one that it belongs into.
+    /// The leaf that holds a member, or that would hold it.
     Order(Bound<'a>),
-    /// The leaf of a rank.
+    /// The leaf that holds a rank.
     Rank(usize),
 }
 
@@ -106,7 +107,7 @@ impl Ranked {
         Ranked { root: Arc::default(), store: Store::new(seed) }
     }
 
-    /// Number of members.
+    /// The number of members in this subtree.
     pub fn len(&self) -> usize {
         self.store.len()
     }
@@ -121,22 +122,22 @@ impl Ranked {
         self.store.find(&self.store.member(0.0, member)).map(|found| found.score)
     }
 
-    /// Starts loading the leaves of `members` and of `scores`.
+    /// Prefetches the leaves of `members` and of `scores`.
     pub fn prefetch(&self, members: &[&[u8]], scores: impl Iterator<Item = f64>) {
         let old = self.store.prefetch_members(members);
         let ways = self.prefetch_branches(scores);
         let leaf = |(score, children): &(f64, &[Child])| child_of_score(children, *score).head;
-        // Scores alone are asked for by ranges, which read many members.
+        // Only range queries ask for scores without members, and they read many members.
         let part = if members.is_empty() { Leaf::prefetch } else { Leaf::prefetch_marks };
         let new = self.store.prefetch_leaves(ways.iter().map(leaf), part);
         if !ways.is_empty() && !members.is_empty() {
-            // Members that get a new score are counted out of the branches above their old place.
+            // Also prefetch the branches above the members' old positions: a new score lowers their counts.
             self.prefetch_branches(old.iter().map(|leaf| leaf.score(0).next_up()));
             new.iter().zip(&ways).for_each(|(leaf, (score, _))| leaf.prefetch_rival(*score));
         }
     }
 
-    /// Starts loading the branch above the leaf of each score. All descend together, a level at a time.
+    /// Prefetches the branch above the leaf of each score. All descend together, a level at a time.
     fn prefetch_branches(&self, scores: impl Iterator<Item = f64>) -> Ahead<(f64, &[Child])> {
         let scores = scores.filter(|_| !self.is_empty());
         let mut ways: Ahead<(f64, &[Child])> = scores.map(|score| (score, &self.root[..])).collect();
@@ -201,7 +202,7 @@ impl Ranked {
         }
     }
 
-    /// How many members lie before a place in the order: the rank of what follows it.
+    /// The number of members before a bound, which is the rank of the member after it.
     pub fn count_before(&self, bound: &Bound<'_>) -> usize {
         let (mut children, mut before) = (&*self.root, 0);
         loop {
@@ -215,7 +216,7 @@ impl Ranked {
         }
     }
 
-    /// The member of a rank.
+    /// The member at a rank, with its score.
     pub fn get(&self, rank: usize) -> Option<(&[u8], f64)> {
         let (leaf, at) = self.locate(rank)?;
         Some((leaf.member(at), leaf.score(at)))
@@ -233,7 +234,7 @@ impl Ranked {
         self.store.scan(cursor, count.max(1), visit)
     }
 
-    /// Bytes that the set takes, judged from its first `samples` leaves (0: all of them).
+    /// The set's memory in bytes, estimated from its first `samples` leaves (0: all of them).
     pub fn memory_usage(&self, samples: usize) -> usize {
         let samples = if samples == 0 { usize::MAX } else { samples };
         let (mut members, mut bytes, mut taken) = (0, 0, 0);
@@ -247,7 +248,7 @@ impl Ranked {
         size_of::<Self>() + leaves as usize + self.store.memory_usage()
     }
 
-    /// The leaf of a rank, and the place in it.
+    /// The leaf that holds a rank, and the index in it.
     fn locate(&self, rank: usize) -> Option<(&Leaf, usize)> {
         if rank >= self.len() {
             return None;
@@ -262,7 +263,8 @@ impl Ranked {
         }
     }
 
-    /// Gives a member another score. Where that leads out of its leaf, the member is taken out instead, to be added again.
+    /// Changes a member's score. If it then no longer belongs in its leaf, the member is taken out instead, to be added
+    /// again.
     fn change_score(&mut self, new: &Member<'_>, old: Found) -> bool {
         self.descend(Place::Order(Bound::behind(old.score, new.bytes)), |store, children, at, _| {
             debug_assert_eq!(children[at].head, old.id, "order and index lead to the same leaf");
@@ -281,8 +283,9 @@ impl Ranked {
         })
     }
 
-    /// Lets `edit` change a leaf, whose number in the order it is given with its parent's children and the place in the leaf;
-    /// settles the branches above. The set must not be empty.
+    /// Descends to a leaf and lets `edit` change it, then rebalances the branches above. `edit` gets the children of
+    /// the leaf's parent, the leaf's index among them and, in a descent by rank, the rank within the leaf. The set must
+    /// not be empty.
     fn descend<R>(
         &mut self,
         place: Place<'_>,
@@ -309,13 +312,13 @@ impl Child {
         Child { first: leaf.score(0), count: leaf.len(), head: id, below: None }
     }
 
-    /// A branch of children, at least one.
+    /// Builds a branch from one or more children.
     fn branch(children: Vec<Child>) -> Self {
         let count = children.iter().map(|child| child.count).sum();
         Child { first: children[0].first, count, head: children[0].head, below: Some(Arc::new(children)) }
     }
 
-    /// After a leaf changed.
+    /// Recomputes this child's summary after its leaf changed.
     fn refresh(&mut self, store: &Store) {
         *self = Child::leaf(self.head, store);
     }
@@ -339,7 +342,7 @@ fn descend<R>(
     result
 }
 
-/// How many children begin before a place.
+/// The number of children that begin before a bound.
 fn children_before(store: &Store, children: &[Child], bound: &Bound<'_>) -> usize {
     let lower = bound.score().map_or(0, |score| scores_below(children, score));
     let is_before = |child: &Child| bound.is_after(child.first, || store.leaf(child.head).member(0));
@@ -349,19 +352,19 @@ fn children_before(store: &Store, children: &[Child], bound: &Bound<'_>) -> usiz
     }
 }
 
-/// How many children begin with a lower score.
+/// The number of children that begin with a lower score.
 #[inline(always)]
 fn scores_below(children: &[Child], score: f64) -> usize {
     children.partition_point(|child| child.first < score)
 }
 
-/// The child that a score belongs into, but for equal scores.
+/// The child in which a score belongs, ignoring ties with equal scores.
 #[inline]
 fn child_of_score(children: &[Child], score: f64) -> &Child {
     &children[scores_below(children, score).saturating_sub(1)]
 }
 
-/// The child that holds a rank, which becomes the rank in it.
+/// The index of the child that holds `rank`. Converts `rank` to the rank within that child.
 fn child_of_rank(children: &[Child], rank: &mut usize) -> usize {
     let found = children.iter().position(|child| {
         let here = *rank < child.count;

@@ -7,16 +7,17 @@ use triomphe::Arc;
 
 use crate::unshared;
 
-/// Bits of an item's number that a level looks at. Two levels serve two million members, and the upper one stays in the cache.
+/// The bits of an item's index that each level uses. Two levels serve two million members, and the upper one stays in
+/// the cache.
 const BITS: u32 = 8;
-/// Items of a page, and children of a branch.
+/// The number of items in a page, and of children in a branch.
 const FANOUT: usize = 1 << BITS;
 
 /// An array of `T` that grows and shrinks at its end.
 #[derive(Debug)]
 pub(super) struct Pages<T> {
     root: Arc<Page<T>>,
-    /// Levels of branches above the pages.
+    /// The number of branch levels above the pages.
     height: u32,
     len: usize,
 }
@@ -47,7 +48,7 @@ impl<T: Clone> Pages<T> {
     /// The item numbered `index`.
     ///
     /// # Panics
-    /// If there is none.
+    /// Panics if there is no such item.
     #[inline]
     pub(super) fn get(&self, index: usize) -> &T {
         let (mut page, mut level) = (&*self.root, self.height);
@@ -64,7 +65,7 @@ impl<T: Clone> Pages<T> {
     /// The item numbered `index`, to be changed.
     ///
     /// # Panics
-    /// If there is none.
+    /// Panics if there is no such item.
     #[inline]
     pub(super) fn get_mut(&mut self, index: usize) -> &mut T {
         let (mut page, mut level) = (&mut self.root, self.height);
@@ -88,7 +89,7 @@ impl<T: Clone> Pages<T> {
         self.len += 1;
     }
 
-    /// Takes the last item away.
+    /// Removes and returns the last item.
     pub(super) fn pop(&mut self) -> Option<T> {
         if self.len == 0 {
             return None;
@@ -133,7 +134,7 @@ impl<T> Page<T> {
     }
 }
 
-/// Adds an item under a page, or gives it back if all is full.
+/// Adds an item under a page, or returns it if that subtree is full.
 fn push<T: Clone>(page: &mut Arc<Page<T>>, level: u32, item: T) -> Result<(), T> {
     if page.is_full() {
         return Err(item);

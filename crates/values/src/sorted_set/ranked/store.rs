@@ -1,7 +1,7 @@
 //! The leaves of a large sorted set by number, and the index that leads to them: all but the order.
 //!
 //! Leaves have numbers, because the index has to name them in four bytes and a copy of a leaf must not change its name.
-//! Whatever moves members from leaf to leaf goes through here, so that index and leaves agree.
+//! All code that moves members from leaf to leaf goes through here, so that index and leaves agree.
 
 use std::ops::Range;
 
@@ -16,7 +16,7 @@ use crate::bytes::hash_of;
 use crate::memory::{Ahead, prefetch, prefetch_whole};
 use crate::unshared;
 
-/// A number of a leaf, in use or free for the next one.
+/// The slot for a leaf number: in use, or free for the next leaf.
 #[derive(Debug, Clone)]
 enum Slot {
     Leaf(Arc<Leaf>),
@@ -33,7 +33,7 @@ impl Slot {
     }
 }
 
-/// A member of the set: its leaf, its place there, and its score.
+/// A member that was found: its leaf, its index there, and its score.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Found {
     pub(super) id: u32,
@@ -41,13 +41,13 @@ pub(super) struct Found {
     pub(super) score: f64,
 }
 
-/// Leaves and index.
+/// The leaves of a sorted set, and the index from members to leaves.
 #[derive(Debug, Clone)]
 pub(super) struct Store {
     slots: Pages<Slot>,
     free: Option<u32>,
     index: Index,
-    /// Members in all leaves.
+    /// The number of members in all leaves.
     len: usize,
     hasher: RandomState,
 }
@@ -98,7 +98,7 @@ impl Store {
         })
     }
 
-    /// Starts loading `members`, and gives the leaves that are likely to hold them.
+    /// Prefetches `members`, and returns the leaves that are likely to hold them.
     pub(super) fn prefetch_members(&self, members: &[&[u8]]) -> Ahead<&Leaf> {
         let hashes: Ahead<_> = members.iter().map(|member| self.hash(member)).collect();
         self.index.prefetch(&hashes);
@@ -114,7 +114,7 @@ impl Store {
         leaves
     }
 
-    /// Starts loading a `part` of these leaves.
+    /// Prefetches a `part` of these leaves.
     pub(super) fn prefetch_leaves(&self, ids: impl Iterator<Item = u32>, part: fn(&Leaf)) -> Ahead<&Leaf> {
         let slots: Ahead<_> = ids.map(|id| self.slots.get(id as usize)).collect();
         slots.iter().for_each(|slot| prefetch(*slot));
@@ -124,13 +124,13 @@ impl Store {
         leaves
     }
 
-    /// Adds a member that is not there to leaf `id`, which has room, before the one at `at`.
+    /// Adds a new member to leaf `id`, which has room, before the one at `at`.
     pub(super) fn insert(&mut self, id: u32, at: usize, new: &Member<'_>) {
         self.leaf_mut(id).insert(at, new);
         self.enter(new, id);
     }
 
-    /// Adds a member that is not there as a leaf of its own, and returns that.
+    /// Adds a new member in a leaf of its own, and returns that leaf's id.
     pub(super) fn insert_alone(&mut self, new: &Member<'_>) -> u32 {
         let id = self.name(Leaf::of(new));
         self.enter(new, id);
@@ -146,7 +146,7 @@ impl Store {
         }
     }
 
-    /// Puts a member that stays within its leaf to its new place there.
+    /// Moves a member to its new position within the same leaf.
     pub(super) fn move_within(&mut self, old: Found, new: &Member<'_>) {
         let leaf = self.leaf_mut(old.id);
         leaf.remove(old.at);
@@ -160,7 +160,8 @@ impl Store {
         self.take_out(old);
     }
 
-    /// The same for a member that comes back at once, as [`Member::indexed`]: the index keeps its entry.
+    /// Removes a member from its leaf but keeps its index entry, because it is re-added at once with
+    /// [`Member::indexed`] set.
     pub(super) fn take_out(&mut self, old: Found) {
         self.len -= 1;
         if self.leaf(old.id).len() > 1 {
@@ -183,7 +184,7 @@ impl Store {
         self.replace(id, rest);
     }
 
-    /// Moves the members from `at` on into a new leaf, and returns that.
+    /// Moves the members from `at` on into a new leaf, and returns that leaf's id.
     pub(super) fn split(&mut self, id: u32, at: usize) -> u32 {
         let whole = self.leaf(id);
         let (left, right) = (Leaf::join(&[(whole, 0..at)]), Leaf::join(&[(whole, at..whole.len())]));
@@ -193,11 +194,11 @@ impl Store {
         new
     }
 
-    /// Puts two neighbours into one leaf, if they fit well, and returns that; the other one is gone.
+    /// Merges two neighbouring leaves if they fit well into one, and returns its id; the other leaf is freed.
     pub(super) fn join(&mut self, left: u32, right: u32) -> Option<u32> {
         let (first, second) = (self.leaf(left), self.leaf(right));
         let (before, behind) = (first.len(), second.len());
-        // Some room is left, so that the next members do not split it again.
+        // Leave some room, so that the next members do not split the merged leaf again.
         if before + behind > MAX_MEMBERS * 3 / 4 || first.text_len() + second.text_len() > MAX_BYTES * 3 / 4 {
             return None;
         }
@@ -210,7 +211,7 @@ impl Store {
         Some(kept)
     }
 
-    /// Tells the index that members of a leaf have come from another.
+    /// Updates the index for members that have moved into a leaf from another.
     fn relocate(&mut self, id: u32, range: Range<usize>, from: u32) {
         let leaf = self.leaf(id);
         let hashes: Vec<u32> = range.map(|at| self.hash(leaf.member(at))).collect();
@@ -229,7 +230,7 @@ impl Store {
         })
     }
 
-    /// Bytes of the index and of what stands between it and the leaves.
+    /// The memory in bytes of the index, and of the structures between it and the leaves.
     pub(super) fn memory_usage(&self) -> usize {
         self.index.memory_usage() + self.slots.memory_usage()
     }
@@ -252,7 +253,7 @@ impl Store {
         *self.slots.get_mut(id as usize) = Slot::Leaf(Arc::new(leaf));
     }
 
-    /// Takes back the number of an empty leaf.
+    /// Frees the number of an empty leaf.
     pub(super) fn free(&mut self, id: u32) {
         *self.slots.get_mut(id as usize) = Slot::Free { next: self.free };
         self.free = Some(id);

@@ -15,7 +15,7 @@ fn contents(set: &Ranked) -> Model {
     set.range(0..set.len()).map(|(member, score)| (score, member.to_vec())).collect()
 }
 
-/// Looks at everything that the tree says of itself.
+/// Checks the tree's invariants and contents against the model.
 fn check(set: &Ranked, model: &Model) {
     assert_eq!(set.len(), model.len());
     assert_eq!(&contents(set), model);
@@ -39,7 +39,7 @@ fn check(set: &Ranked, model: &Model) {
     assert_eq!((set.get(model.len()), set.count_before(&Bound::END)), (None, model.len()));
 }
 
-/// The invariants of branches; returns the height.
+/// Checks the invariants of branches. Returns the height.
 fn check_children(set: &Ranked, children: &[Child], root: bool) -> usize {
     assert!(children.len() <= FANOUT && (root || !children.is_empty()));
     let heights = children.iter().map(|child| {
@@ -64,7 +64,7 @@ enum Step {
     Insert(Vec<u8>, f64),
     Remove(Vec<u8>),
     RemoveRange(prop::sample::Index, usize),
-    /// Many members at once, from a score on, up or down.
+    /// Adds many members at once, with scores going up or down from a given one.
     Run {
         from: u32,
         count: u32,

@@ -2,14 +2,14 @@
 
 use crate::commands::spec::{CommandSpec, Flags, Group, command, flag, flags, integer, one_of, string};
 
-/// What the subcommands have in common; those for administrators have more.
+/// The flags that all ACL subcommands share; the administrative ones have more.
 const PLAIN: Flags = flags![NOSCRIPT LOADING STALE SENTINEL];
 const ADMIN: Flags = flags![ADMIN NOSCRIPT LOADING STALE SENTINEL];
 
-/// All nodes have to have the same users.
+/// The tips of subcommands that change users: all nodes must have the same users.
 const EVERYWHERE: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
 
-/// `ACL`.
+/// The spec of `ACL`.
 pub static ACL: CommandSpec = command(
     "acl",
     -2,
@@ -35,7 +35,7 @@ pub static ACL: CommandSpec = command(
     &ACL_WHOAMI,
 ]);
 
-/// `ACL CAT`.
+/// The spec of `ACL CAT`.
 pub static ACL_CAT: CommandSpec = command(
     "cat",
     -2,
@@ -48,7 +48,7 @@ pub static ACL_CAT: CommandSpec = command(
 .flags(PLAIN)
 .args(&[string("category").optional()]);
 
-/// `ACL DELUSER`.
+/// The spec of `ACL DELUSER`.
 pub static ACL_DELUSER: CommandSpec = command(
     "deluser",
     -3,
@@ -62,7 +62,7 @@ pub static ACL_DELUSER: CommandSpec = command(
 .tips(EVERYWHERE)
 .args(&[string("username").multiple()]);
 
-/// `ACL DRYRUN`.
+/// The spec of `ACL DRYRUN`.
 pub static ACL_DRYRUN: CommandSpec = command(
     "dryrun",
     -4,
@@ -75,14 +75,14 @@ pub static ACL_DRYRUN: CommandSpec = command(
 .flags(ADMIN)
 .args(&[string("username"), string("command"), string("arg").optional().multiple()]);
 
-/// `ACL GENPASS`.
+/// The spec of `ACL GENPASS`.
 pub static ACL_GENPASS: CommandSpec =
     command("genpass", -2, Group::Server, "6.0.0", "O(1)", "Makes a secret that can serve as a password.")
         .of("acl")
         .flags(PLAIN)
         .args(&[integer("bits").optional()]);
 
-/// `ACL GETUSER`.
+/// The spec of `ACL GETUSER`.
 pub static ACL_GETUSER: CommandSpec = command(
     "getuser",
     3,
@@ -95,13 +95,13 @@ pub static ACL_GETUSER: CommandSpec = command(
 .flags(ADMIN)
 .args(&[string("username")]);
 
-/// `ACL HELP`.
+/// The spec of `ACL HELP`.
 pub static ACL_HELP: CommandSpec =
     command("help", 2, Group::Server, "6.0.0", "O(1)", "Explains the subcommands of ACL.")
         .of("acl")
         .flags(flags![LOADING STALE SENTINEL]);
 
-/// `ACL LIST`.
+/// The spec of `ACL LIST`.
 pub static ACL_LIST: CommandSpec = command(
     "list",
     2,
@@ -113,7 +113,7 @@ pub static ACL_LIST: CommandSpec = command(
 .of("acl")
 .flags(ADMIN);
 
-/// `ACL LOAD`.
+/// The spec of `ACL LOAD`.
 pub static ACL_LOAD: CommandSpec = command(
     "load",
     2,
@@ -125,7 +125,7 @@ pub static ACL_LOAD: CommandSpec = command(
 .of("acl")
 .flags(ADMIN);
 
-/// `ACL LOG`.
+/// The spec of `ACL LOG`.
 pub static ACL_LOG: CommandSpec = command(
     "log",
     -2,
@@ -138,7 +138,7 @@ pub static ACL_LOG: CommandSpec = command(
 .flags(ADMIN)
 .args(&[one_of("operation", &[integer("count"), flag("reset", "RESET")]).optional()]);
 
-/// `ACL SAVE`.
+/// The spec of `ACL SAVE`.
 pub static ACL_SAVE: CommandSpec = command(
     "save",
     2,
@@ -151,7 +151,7 @@ pub static ACL_SAVE: CommandSpec = command(
 .flags(ADMIN)
 .tips(EVERYWHERE);
 
-/// `ACL SETUSER`.
+/// The spec of `ACL SETUSER`.
 pub static ACL_SETUSER: CommandSpec = command(
     "setuser",
     -3,
@@ -165,13 +165,13 @@ pub static ACL_SETUSER: CommandSpec = command(
 .tips(EVERYWHERE)
 .args(&[string("username"), string("rule").optional().multiple()]);
 
-/// `ACL USERS`.
+/// The spec of `ACL USERS`.
 pub static ACL_USERS: CommandSpec =
     command("users", 2, Group::Server, "6.0.0", "O(N) in the users", "Lists the names of all users.")
         .of("acl")
         .flags(ADMIN);
 
-/// `ACL WHOAMI`.
+/// The spec of `ACL WHOAMI`.
 pub static ACL_WHOAMI: CommandSpec =
     command("whoami", 2, Group::Server, "6.0.0", "O(1)", "Tells as which user this connection is logged in.")
         .of("acl")

@@ -2,7 +2,7 @@
 
 use crate::commands::spec::{CommandSpec, Group, acl, block, command, flag, flags, integer, one_of, string};
 
-/// `AUTH`.
+/// The spec of `AUTH`.
 pub static AUTH: CommandSpec = command(
     "auth",
     -2,
@@ -29,14 +29,14 @@ pub static CLIENT_CACHING: CommandSpec = command(
 .acl(acl![CONNECTION])
 .args(&[one_of("mode", &[flag("yes", "YES"), flag("no", "NO")])]);
 
-/// `CLIENT GETNAME`.
+/// The spec of `CLIENT GETNAME`.
 pub static CLIENT_GETNAME: CommandSpec =
     command("getname", 2, Group::Connection, "2.6.9", "O(1)", "Tells the name of this connection.")
         .of("client")
         .flags(flags![NOSCRIPT LOADING STALE SENTINEL])
         .acl(acl![CONNECTION]);
 
-/// `CLIENT GETREDIR`.
+/// The spec of `CLIENT GETREDIR`.
 pub static CLIENT_GETREDIR: CommandSpec = command(
     "getredir",
     2,
@@ -49,14 +49,14 @@ pub static CLIENT_GETREDIR: CommandSpec = command(
 .flags(flags![NOSCRIPT LOADING STALE SENTINEL])
 .acl(acl![CONNECTION]);
 
-/// `CLIENT HELP`.
+/// The spec of `CLIENT HELP`.
 pub static CLIENT_HELP: CommandSpec =
     command("help", 2, Group::Connection, "5.0.0", "O(1)", "Explains the subcommands of CLIENT.")
         .of("client")
         .flags(flags![LOADING STALE SENTINEL])
         .acl(acl![CONNECTION]);
 
-/// `CLIENT ID`.
+/// The spec of `CLIENT ID`.
 pub static CLIENT_ID: CommandSpec = command(
     "id",
     2,
@@ -69,7 +69,7 @@ pub static CLIENT_ID: CommandSpec = command(
 .flags(flags![NOSCRIPT LOADING STALE SENTINEL])
 .acl(acl![CONNECTION]);
 
-/// `CLIENT INFO`.
+/// The spec of `CLIENT INFO`.
 pub static CLIENT_INFO: CommandSpec =
     command("info", 2, Group::Connection, "6.2.0", "O(1)", "Describes this connection in one line.")
         .of("client")
@@ -77,7 +77,7 @@ pub static CLIENT_INFO: CommandSpec =
         .acl(acl![CONNECTION])
         .tips(&["nondeterministic_output"]);
 
-/// `CLIENT KILL`.
+/// The spec of `CLIENT KILL`.
 pub static CLIENT_KILL: CommandSpec = command(
     "kill",
     -3,
@@ -120,7 +120,7 @@ pub static CLIENT_KILL: CommandSpec = command(
     ],
 )]);
 
-/// `CLIENT LIST`.
+/// The spec of `CLIENT LIST`.
 pub static CLIENT_LIST: CommandSpec = command(
     "list",
     -2,
@@ -149,7 +149,7 @@ pub static CLIENT_LIST: CommandSpec = command(
     integer("client-id").token("ID").since("6.2.0").optional().multiple(),
 ]);
 
-/// `CLIENT NO-EVICT`.
+/// The spec of `CLIENT NO-EVICT`.
 pub static CLIENT_NO_EVICT: CommandSpec = command(
     "no-evict",
     3,
@@ -163,7 +163,7 @@ pub static CLIENT_NO_EVICT: CommandSpec = command(
 .acl(acl![CONNECTION])
 .args(&[one_of("enabled", &[flag("on", "ON"), flag("off", "OFF")])]);
 
-/// `CLIENT PAUSE`.
+/// The spec of `CLIENT PAUSE`.
 pub static CLIENT_PAUSE: CommandSpec =
     command("pause", -3, Group::Connection, "3.0.0", "O(1)", "Holds up the commands of clients for a time.")
         .of("client")
@@ -174,7 +174,7 @@ pub static CLIENT_PAUSE: CommandSpec =
             one_of("mode", &[flag("write", "WRITE"), flag("all", "ALL")]).since("6.2.0").optional(),
         ]);
 
-/// `CLIENT REPLY`.
+/// The spec of `CLIENT REPLY`.
 pub static CLIENT_REPLY: CommandSpec = command(
     "reply",
     3,
@@ -188,7 +188,7 @@ pub static CLIENT_REPLY: CommandSpec = command(
 .acl(acl![CONNECTION])
 .args(&[one_of("action", &[flag("on", "ON"), flag("off", "OFF"), flag("skip", "SKIP")])]);
 
-/// `CLIENT SETINFO`.
+/// The spec of `CLIENT SETINFO`.
 pub static CLIENT_SETINFO: CommandSpec = command(
     "setinfo",
     4,
@@ -203,7 +203,7 @@ pub static CLIENT_SETINFO: CommandSpec = command(
 .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
 .args(&[one_of("attr", &[string("libname").token("LIB-NAME"), string("libver").token("LIB-VER")])]);
 
-/// `CLIENT SETNAME`.
+/// The spec of `CLIENT SETNAME`.
 pub static CLIENT_SETNAME: CommandSpec =
     command("setname", 3, Group::Connection, "2.6.9", "O(1)", "Gives this connection a name.")
         .of("client")
@@ -234,7 +234,7 @@ pub static CLIENT_TRACKING: CommandSpec = command(
     flag("noloop", "NOLOOP").optional(),
 ]);
 
-/// `CLIENT TRACKINGINFO`.
+/// The spec of `CLIENT TRACKINGINFO`.
 pub static CLIENT_TRACKINGINFO: CommandSpec = command(
     "trackinginfo",
     2,
@@ -247,7 +247,7 @@ pub static CLIENT_TRACKINGINFO: CommandSpec = command(
 .flags(flags![NOSCRIPT LOADING STALE SENTINEL])
 .acl(acl![CONNECTION]);
 
-/// `CLIENT UNBLOCK`.
+/// The spec of `CLIENT UNBLOCK`.
 pub static CLIENT_UNBLOCK: CommandSpec = command(
     "unblock",
     -3,
@@ -264,7 +264,7 @@ pub static CLIENT_UNBLOCK: CommandSpec = command(
     one_of("unblock-type", &[flag("timeout", "TIMEOUT"), flag("error", "ERROR")]).optional(),
 ]);
 
-/// `CLIENT UNPAUSE`.
+/// The spec of `CLIENT UNPAUSE`.
 pub static CLIENT_UNPAUSE: CommandSpec = command(
     "unpause",
     2,
@@ -277,7 +277,7 @@ pub static CLIENT_UNPAUSE: CommandSpec = command(
 .flags(flags![ADMIN NOSCRIPT LOADING STALE SENTINEL])
 .acl(acl![CONNECTION]);
 
-/// `HELLO`.
+/// The spec of `HELLO`.
 pub static HELLO: CommandSpec = command(
     "hello",
     -1,
@@ -298,7 +298,7 @@ pub static HELLO: CommandSpec = command(
 )
 .optional()]);
 
-/// `PING`.
+/// The spec of `PING`.
 pub static PING: CommandSpec =
     command("ping", -1, Group::Connection, "1.0.0", "O(1)", "Answers PONG, or what it was given.")
         .flags(flags![FAST SENTINEL])

@@ -2,7 +2,7 @@
 
 use crate::commands::spec::{ArgumentType, ChannelArgs, CommandSpec, Group, arg, command, flags, string};
 
-/// `PSUBSCRIBE`.
+/// The spec of `PSUBSCRIBE`.
 pub static PSUBSCRIBE: CommandSpec = command(
     "psubscribe",
     -2,
@@ -15,7 +15,7 @@ pub static PSUBSCRIBE: CommandSpec = command(
 .channels(ChannelArgs::AllPatterns)
 .args(&[arg("pattern", ArgumentType::Pattern).multiple()]);
 
-/// `PUBLISH`.
+/// The spec of `PUBLISH`.
 pub static PUBLISH: CommandSpec = command(
     "publish",
     3,
@@ -28,7 +28,7 @@ pub static PUBLISH: CommandSpec = command(
 .channels(ChannelArgs::First)
 .args(&[string("channel"), string("message")]);
 
-/// `PUNSUBSCRIBE`.
+/// The spec of `PUNSUBSCRIBE`.
 pub static PUNSUBSCRIBE: CommandSpec = command(
     "punsubscribe",
     -1,
@@ -40,14 +40,14 @@ pub static PUNSUBSCRIBE: CommandSpec = command(
 .flags(flags![PUBSUB NOSCRIPT LOADING STALE SENTINEL])
 .args(&[arg("pattern", ArgumentType::Pattern).optional().multiple()]);
 
-/// `SUBSCRIBE`.
+/// The spec of `SUBSCRIBE`.
 pub static SUBSCRIBE: CommandSpec =
     command("subscribe", -2, Group::Pubsub, "2.0.0", "O(N) in the channels given", "Subscribes to channels.")
         .flags(flags![PUBSUB NOSCRIPT LOADING STALE SENTINEL])
         .channels(ChannelArgs::All)
         .args(&[string("channel").multiple()]);
 
-/// `UNSUBSCRIBE`.
+/// The spec of `UNSUBSCRIBE`.
 pub static UNSUBSCRIBE: CommandSpec = command(
     "unsubscribe",
     -1,

@@ -1,10 +1,10 @@
-//! Commands about the server: its commands, what it reports of itself, and its end.
+//! Commands about the server: its commands, its self-reports, and its shutdown.
 
 use crate::commands::spec::{
     ArgumentType, CommandSpec, Group, acl, arg, command, flag, flags, one_of, string,
 };
 
-/// `COMMAND`.
+/// The spec of `COMMAND`.
 pub static COMMAND: CommandSpec = command(
     "command",
     -1,
@@ -26,14 +26,14 @@ pub static COMMAND: CommandSpec = command(
     &COMMAND_LIST,
 ]);
 
-/// `COMMAND COUNT`.
+/// The spec of `COMMAND COUNT`.
 pub static COMMAND_COUNT: CommandSpec =
     command("count", 2, Group::Server, "2.8.13", "O(1)", "Counts the commands.")
         .of("command")
         .flags(flags![LOADING STALE SENTINEL])
         .acl(acl![CONNECTION]);
 
-/// `COMMAND DOCS`.
+/// The spec of `COMMAND DOCS`.
 pub static COMMAND_DOCS: CommandSpec = command(
     "docs",
     -2,
@@ -48,7 +48,7 @@ pub static COMMAND_DOCS: CommandSpec = command(
 .tips(&["nondeterministic_output_order"])
 .args(&[string("command-name").optional().multiple()]);
 
-/// `COMMAND GETKEYS`.
+/// The spec of `COMMAND GETKEYS`.
 pub static COMMAND_GETKEYS: CommandSpec = command(
     "getkeys",
     -3,
@@ -62,7 +62,7 @@ pub static COMMAND_GETKEYS: CommandSpec = command(
 .acl(acl![CONNECTION])
 .args(&[string("command"), string("arg").optional().multiple()]);
 
-/// `COMMAND GETKEYSANDFLAGS`.
+/// The spec of `COMMAND GETKEYSANDFLAGS`.
 pub static COMMAND_GETKEYSANDFLAGS: CommandSpec = command(
     "getkeysandflags",
     -3,
@@ -76,14 +76,14 @@ pub static COMMAND_GETKEYSANDFLAGS: CommandSpec = command(
 .acl(acl![CONNECTION])
 .args(&[string("command"), string("arg").optional().multiple()]);
 
-/// `COMMAND HELP`.
+/// The spec of `COMMAND HELP`.
 pub static COMMAND_HELP: CommandSpec =
     command("help", 2, Group::Server, "5.0.0", "O(1)", "Explains the subcommands of COMMAND.")
         .of("command")
         .flags(flags![LOADING STALE SENTINEL])
         .acl(acl![CONNECTION]);
 
-/// `COMMAND INFO`.
+/// The spec of `COMMAND INFO`.
 pub static COMMAND_INFO: CommandSpec = command(
     "info",
     -2,
@@ -98,7 +98,7 @@ pub static COMMAND_INFO: CommandSpec = command(
 .tips(&["nondeterministic_output_order"])
 .args(&[string("command-name").optional().multiple()]);
 
-/// `COMMAND LIST`.
+/// The spec of `COMMAND LIST`.
 pub static COMMAND_LIST: CommandSpec = command(
     "list",
     -2,
@@ -122,7 +122,7 @@ pub static COMMAND_LIST: CommandSpec = command(
 .token("FILTERBY")
 .optional()]);
 
-/// `INFO`.
+/// The spec of `INFO`.
 pub static INFO: CommandSpec =
     command("info", -1, Group::Server, "1.0.0", "O(1)", "Reports figures of the node, by section.")
         .flags(flags![LOADING STALE SENTINEL])
@@ -130,7 +130,7 @@ pub static INFO: CommandSpec =
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
         .args(&[string("section").optional().multiple()]);
 
-/// `SHUTDOWN`.
+/// The spec of `SHUTDOWN`.
 pub static SHUTDOWN: CommandSpec = command(
     "shutdown",
     -1,
@@ -147,7 +147,7 @@ pub static SHUTDOWN: CommandSpec = command(
     flag("abort", "ABORT").since("7.0.0").optional(),
 ]);
 
-/// `ROLE`.
+/// The spec of `ROLE`.
 pub static ROLE: CommandSpec =
     command("role", 1, Group::Server, "2.8.12", "O(1)", "Describes the node's role in replication.")
         .flags(flags![NOSCRIPT LOADING STALE FAST SENTINEL])

@@ -1,4 +1,4 @@
-//! The syntax of `redis.conf`: one directive a line. What is kept is kept byte by byte.
+//! The syntax of `redis.conf`: one directive a line. Unchanged lines are kept byte for byte.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ pub(super) fn rewritten(old: &[u8], path: &Path, wanted: &[Wanted], key_of: KeyO
         if body.is_empty() { Vec::new() } else { body.split(|b| *b == b'\n').collect() };
     let signed = old_lines.iter().any(|line| line.trim_ascii() == GENERATED.as_bytes());
     let classified = old_lines.into_iter().enumerate().map(|(index, line)| {
-        // A line that is no directive, or not a whole one, is none of ours.
+        // A line that is not a complete directive is left as it is.
         let directive = parse_line(line, &file, index + 1).ok().flatten();
         match directive.and_then(|directive| key_of(&directive)) {
             Some(key) => Old::State(key, line),

@@ -17,7 +17,7 @@ pub(super) fn is_json(text: &str) -> bool {
 /// The text of the file with `wanted` in it.
 ///
 /// # Errors
-/// A value that no directive has.
+/// The file has a value that no directive can have.
 pub(super) fn rewritten(
     old: &str,
     path: &Path,
@@ -41,7 +41,7 @@ pub(super) fn rewritten(
             None => members.push((name, vec![value])),
         }
     }
-    // What has to come last takes its whole list there.
+    // A directive that has to come last takes its whole list to the end.
     members.sort_by_key(|(name, _)| wanted.iter().any(|line| line.last && line.name() == name));
     let lines: Vec<String> = members
         .iter()
@@ -52,7 +52,7 @@ pub(super) fn rewritten(
     Ok(new)
 }
 
-/// What follows the directive's name on a line of `redis.conf`.
+/// The text after the directive's name on a line of `redis.conf`.
 fn value_of(directive: &Directive) -> String {
     let line = directive.to_line();
     line.split_once(' ').map_or(String::new(), |(_, value)| value.to_string())

@@ -1,4 +1,4 @@
-//! Both syntaxes, and JSON.
+//! Tests of rewriting `redis.conf` syntax, YAML and JSON.
 
 use super::*;
 
@@ -6,7 +6,7 @@ fn line(key: &str, text: &str) -> Wanted {
     Wanted { key: key.into(), text: text.into(), only_if_present: false, last: false }
 }
 
-/// As a Sentinel has it: the option with its master, or the name alone.
+/// A directive's key as a Sentinel has it: the option with its master, or the name alone.
 fn key_of(directive: &Directive) -> Option<String> {
     let arg =
         |n: usize| directive.args.get(n).map(|arg| String::from_utf8_lossy(arg).replace("slave", "replica"));
@@ -141,7 +141,7 @@ fn a_value_that_yaml_would_take_for_something_else_is_read_back_as_it_is() {
     let words = "null Null NULL ~ true False TRUE yes no on y 0 007 -1 +1 1.0 1e3 0x1f 0o7 1_000 .inf .nan inf NaN \
                  4294967296 340282366920938463463374607431768211456 1:30 2026-01-01 - --- ? a: #a *a &a !a [a] {a} << = | >";
     for word in words.split(' ') {
-        // One text, words, and a list.
+        // Try a directive with one text, one with words, and one with a list.
         for name in ["requirepass", "cluster-announce-hostname", "user"] {
             for (file, old) in [("n.yaml", ""), ("n.json", "{}")] {
                 let wanted = [line(name, &format!("{name} {word}"))];

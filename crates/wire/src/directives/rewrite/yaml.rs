@@ -7,10 +7,10 @@
 //!   - known-replica mymaster 10.0.0.2 6379
 //! ```
 //!
-//! A list that already has this form is kept line by line, with its comments. Any other form that YAML
-//! has for the same directives becomes such a list at the first rewrite, which keeps the comments
-//! that have lines of their own. Keys whose directives do not change are not touched. What was written is read
-//! back before it leaves: a file of a form that is not understood here is refused, not damaged.
+//! A list that already has this form is kept line by line, with its comments. Any other form that YAML has for the same
+//! directives becomes such a list at the first rewrite, which keeps the comments that have lines of their own. Keys
+//! whose directives do not change are not touched. The new text is read back before it is returned: a file of a form
+//! that is not understood here is refused, not damaged.
 
 use std::ops::Range;
 use std::path::Path;
@@ -42,7 +42,7 @@ pub(super) fn rewritten(
         let own: Vec<Wanted> = wanted.iter().filter(|line| line.name() == name).cloned().collect();
         let managed = !own.is_empty() || before.iter().any(|d| d.name == name && key_of(d).is_some());
         if managed {
-            // The lines have moved with every section before this one.
+            // Parse again: rewriting earlier sections has moved the lines.
             let directives = parse_again(&text.join("\n"), path)?;
             rewrite_section(&mut text, name, &directives, own, key_of);
         }
@@ -71,7 +71,7 @@ fn rewrite_section(
     mut lines: Vec<Wanted>,
     key_of: KeyOf<'_>,
 ) {
-    // A key stands once, so all of its directives come last or none.
+    // A key appears only once, so all of its directives come last or none.
     let last = lines.iter().any(|line| line.last);
     lines.iter_mut().for_each(|line| line.last = false);
     let signed = text.iter().any(|line| line.trim() == GENERATED);
@@ -125,7 +125,7 @@ fn section_of(text: &[String], name: &str) -> Option<Range<usize>> {
     Some(start..end)
 }
 
-/// Whether a key of the top level stands on the line. A list may stand as far to the left as its key.
+/// Whether the line starts a top-level key. A list may be indented as little as its key.
 fn starts_entry(line: &str) -> bool {
     !is_blank_or_comment(line)
         && !line.starts_with([' ', '\t'])
@@ -140,11 +140,11 @@ fn is_blank_or_comment(line: &str) -> bool {
     line.is_empty() || line.starts_with('#')
 }
 
-/// A section taken apart.
+/// A parsed section of the YAML file.
 struct Section {
     header: String,
     lines: Vec<Old<Item>>,
-    /// It is a list with one directive a line, and nothing else.
+    /// The section is a list with one directive a line, and nothing else.
     listed: bool,
     indent: String,
 }
@@ -209,7 +209,7 @@ fn rendered(line: New<'_, Item>, name: &str, repeatable: bool, indent: &str, lis
     if repeatable { format!("{indent}- {value}{remark}") } else { format!("{name}: {value}{remark}") }
 }
 
-/// The comment at the end of a line, if that is what it surely is.
+/// The comment at the end of a line, if it is certainly a comment.
 fn remark(line: &str) -> Option<String> {
     let at = line.find(" #").filter(|_| !line.contains(['"', '\'']))?;
     Some(format!("  {}", line[at..].trim_start()))
@@ -231,7 +231,7 @@ pub(super) fn whole_number(text: &str) -> bool {
     text.parse::<u32>().is_ok_and(|number| number.to_string() == text)
 }
 
-/// Reads the new text back: it must say what the old one said, and what is wanted.
+/// Reads the new text back: it must have the old text's other directives, and the wanted ones.
 pub(super) fn verify(
     before: &[Directive],
     new: &str,

@@ -11,7 +11,7 @@ const LIMITS: Limits = Limits {
     authenticated: true,
 };
 
-/// What the bytes mean: the requests in them, then why it ends.
+/// The result of parsing some bytes: the requests in them, and the error that ends them, if any.
 type Meaning = (Vec<Vec<Vec<u8>>>, Result<(), ProtocolError>);
 
 /// Parses `bytes` as a connection would that reads them in pieces ending at `cuts`.

@@ -213,7 +213,7 @@ proptest! {
                 in_pieces = decoder.decode(&bytes[..end]);
             }
         }
-        // Text, since a NaN is not equal to itself.
+        // Compare as text, since a NaN is not equal to itself.
         prop_assert_eq!(format!("{whole:?}"), format!("{in_pieces:?}"));
     }
 

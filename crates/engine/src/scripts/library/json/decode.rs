@@ -13,7 +13,7 @@ pub(super) fn decode(lua: &mut Stack<'_>, settings: &Settings) -> Result<usize, 
     if reader.peek() == END { Ok(1) } else { Err(reader.unexpected("the end")) }
 }
 
-/// What is read behind the text. A zero within the text ends it too.
+/// The byte that is read past the end of the text. A zero within the text ends it too.
 const END: u8 = 0;
 
 struct Reader<'t> {
@@ -85,7 +85,7 @@ impl Reader<'_> {
         self.skip(b':', "colon")
     }
 
-    /// The next byte that is no white space.
+    /// The next byte that is not white space.
     fn peek(&mut self) -> u8 {
         while matches!(self.byte(0), b' ' | b'\t' | b'\n' | b'\r') {
             self.at += 1;
@@ -111,7 +111,7 @@ impl Reader<'_> {
         found
     }
 
-    /// Reads a scalar, or names what stands in its place.
+    /// Reads a scalar, or fails with the name of the token that was found instead.
     fn scalar(&mut self) -> Result<Scalar, &'static str> {
         match self.byte(0) {
             b'{' => Err("T_OBJ_BEGIN"),
@@ -131,7 +131,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Unless that is switched off, also what C reads and JSON does not have: `+1`, `01`, `0x1f`, `inf`, `nan`.
+    /// Reads a number. Unless that is switched off, it also accepts forms that C reads and JSON lacks: `+1`, `01`,
+    /// `0x1f`, `inf`, `nan`.
     fn number(&mut self) -> Option<Scalar> {
         let rest = &self.text[self.at..];
         let len =
@@ -177,7 +178,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// The letter of one or two `\uXXXX`, and their length.
+    /// The character of one or two `\uXXXX` escapes, and their length.
     fn unicode(&self) -> Option<(char, usize)> {
         let units = self.text[self.at..].chunks_exact(6).map_while(|escape| {
             let mut digits = escape.strip_prefix(b"\\u")?.iter();

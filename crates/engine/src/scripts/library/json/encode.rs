@@ -109,7 +109,7 @@ impl Writer<'_> {
     }
 }
 
-/// Writes a number as C's `%g` does with so many digits, 1 to 17.
+/// Writes a number as C's `%g` does with a precision of `digits`, 1 to 17.
 fn write_number(number: f64, digits: usize, out: &mut Vec<u8>) {
     if let Some(integer) = whole(number).filter(|n| (1..10u64.pow(digits as u32)).contains(&n.unsigned_abs()))
     {

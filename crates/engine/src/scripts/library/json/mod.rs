@@ -33,19 +33,19 @@ enum Switch {
     Null,
 }
 
-/// What scripts have set. As in Redis, it holds for later scripts too.
+/// The `cjson` settings that scripts have made. As in Redis, they hold for later scripts too.
 #[derive(Debug)]
 pub struct Settings {
     encode_depth: usize,
     decode_depth: usize,
     precision: usize,
-    /// Only read back: no result depends on it.
+    /// This setting is only read back: no result depends on it.
     keeps_buffer: Switch,
     encodes_invalid: Switch,
     decodes_invalid: Switch,
     /// A sparse list is written as an object; otherwise it is an error.
     converts_sparse: Switch,
-    /// A list is sparse if its highest index is beyond `sparse_safe`, and beyond so many times its count.
+    /// A list is sparse if its highest index exceeds both `sparse_safe` and this many times its count.
     sparse_ratio: usize,
     sparse_safe: usize,
 }
@@ -70,7 +70,7 @@ fn one_arg<'s, 'l>(lua: &'s mut Stack<'l>) -> Result<&'s mut Stack<'l>, Raise> {
     if lua.args() == 1 { Ok(lua) } else { Err(lua.bad_arg(1, "expected 1 argument")) }
 }
 
-/// Sets a number if the argument is given, and returns the number.
+/// Sets a numeric setting if the argument is given, and returns the setting.
 fn count(lua: &mut Stack<'_>, at: usize, setting: &mut usize, least: i32, most: i32) -> Result<usize, Raise> {
     if let Some(value) = lua.optional_integer(at)? {
         if !(least.into()..=most.into()).contains(&value) {

@@ -1,4 +1,4 @@
-//! Compiles and calls Lua code, and looks at the calls that are under way.
+//! Compiles and calls Lua code, and inspects the call stack.
 
 use std::ffi::{CStr, CString, c_int};
 
@@ -6,11 +6,11 @@ use mlua_sys as ffi;
 
 use super::{Failure, Host, Stack};
 
-/// Lua's lexer counts in 32 bits.
+/// The maximum size of a source text, since Lua's lexer counts in 32 bits.
 const SOURCE_BYTES: usize = 1 << 29;
 
 impl Stack<'_> {
-    /// Pushes the function that `source` is the body of.
+    /// Compiles `source`, and pushes it as a function.
     ///
     /// # Errors
     /// The compiler's message.
@@ -19,7 +19,8 @@ impl Stack<'_> {
             return Err("only source text of at most 512 MB can be compiled".into());
         }
         let name = CString::new(name.split(|byte| *byte == 0).next().unwrap_or_default()).unwrap_or_default();
-        // The parser does not protect the name from the collector (CVE-2025-49844). Strings are unique, so this copy does.
+        // The parser does not protect the name from the collector (CVE-2025-49844). Strings are interned, so this copy
+        // does.
         let at = self.push_bytes(name.as_bytes());
         self.grow();
         self.side.heap.may_refuse.set(true);
@@ -34,8 +35,8 @@ impl Stack<'_> {
         Err(message)
     }
 
-    /// Calls the value at `function` with all above it. The results, or the first one alone, take their place; so does an error,
-    /// after the function at `handler` has seen it.
+    /// Calls the value at `function` with all values above it. The results, or the first one alone, replace them; so
+    /// does an error, after the function at `handler` has seen it.
     #[inline]
     pub fn call(
         &mut self,
@@ -61,7 +62,7 @@ impl Stack<'_> {
         }
     }
 
-    /// What Lua knows of the call so many levels further out; 0 is the running function.
+    /// Lua's debug record of the call `level` frames up the stack; 0 is the running function.
     fn frame(&self, level: usize) -> Option<ffi::lua_Debug> {
         // SAFETY: the struct holds numbers and raw pointers only.
         let mut frame: ffi::lua_Debug = unsafe { std::mem::zeroed() };
@@ -70,22 +71,23 @@ impl Stack<'_> {
         found.then_some(frame)
     }
 
-    /// Pushes a variable of the call so many levels further out, counted from 1, and returns its name.
+    /// Pushes a local variable, counted from 1, of the call `level` frames up the stack, and returns its name.
     pub fn push_local(&mut self, level: usize, number: u16) -> Option<String> {
         let frame = self.frame(level)?;
         self.grow();
         let name = api!(self.lua_getlocal(&frame, number.into()));
         self.top -= usize::from(name.is_null());
-        // SAFETY: it is a C string that lives as long as the call.
+        // SAFETY: the name is a C string that lives as long as the call.
         (!name.is_null()).then(|| unsafe { CStr::from_ptr(name) }.to_string_lossy().into_owned())
     }
 
-    /// Of the call so many levels further out: the name by which it was called, its source, and its line if it is Lua code.
+    /// Describes the call `level` frames up the stack: the name by which it was called, its source, and its line if it
+    /// is Lua code.
     pub fn caller(&self, level: usize) -> Option<(String, String, Option<usize>)> {
         let frame = self.frame(level)?;
         let [name, source] = [frame.name, frame.source].map(|text| match text.is_null() {
             true => "?".into(),
-            // SAFETY: Lua has set it to a C string that lives as long as the call.
+            // SAFETY: Lua has set the pointer to a C string that lives as long as the call.
             false => unsafe { CStr::from_ptr(text) }.to_string_lossy().into_owned(),
         });
         Some((name, source, frame.currentline.try_into().ok()))
