@@ -183,6 +183,8 @@ impl Reply {
     /// A verbatim string with its three-letter format; a bulk string in RESP2.
     pub fn verbatim(&mut self, format: &str, text: &[u8]) {
         debug_assert_eq!(format.len(), 3);
+        // Such texts vary by a few bytes from one call to the next, which must not double the buffer.
+        self.buf.reserve((text.len() + 32).next_multiple_of(1024));
         if !self.resp3() {
             return self.bulk(text);
         }
@@ -271,6 +273,16 @@ mod tests {
             String::from_utf8(reply.buf).unwrap()
         };
         (text(Protocol::Resp2), text(Protocol::Resp3))
+    }
+
+    #[test]
+    fn a_text_that_is_a_little_longer_than_the_last_fits_the_same_buffer() {
+        let mut reply = Reply::new(Protocol::Resp2);
+        for len in [5400, 5450] {
+            reply.buf.clear();
+            reply.verbatim("txt", &vec![b'x'; len]);
+            assert_eq!(reply.buf.capacity(), 6 * 1024);
+        }
     }
 
     #[track_caller]
