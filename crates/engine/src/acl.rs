@@ -3,7 +3,7 @@
 //! The rules themselves are in `wire`; here they are applied to the command table and the clients. A session holds its
 //! user and one flag, whether that user may do everything: for such a client the gate only tests the flag. A changed
 //! user is a new value, so code that changes one hands it to the sessions that have the old one
-//! ([`Engine::user_changed`]); no check looks a user up by name.
+//! (`Engine::user_changed`); no check looks a user up by name.
 
 use std::sync::{Arc, LazyLock};
 

@@ -15,7 +15,7 @@
 //! - `Branch::starts` has a bit for the first slot of each child; bit 0 is set; a child's run of
 //!   slots is a power of two long and aligned to its length;
 //! - a child's recorded count is the number of entries under it;
-//! - a leaf with more than one entry holds at most [`leaf::MAX_ENTRIES`] of them in at most [`leaf::MAX_BYTES`] bytes,
+//! - a leaf with more than one entry holds at most `leaf::MAX_ENTRIES` of them in at most `leaf::MAX_BYTES` bytes,
 //!   so that a huge entry is alone in its leaf and is never copied for the sake of another.
 
 mod ahead;

@@ -3,7 +3,7 @@
 //! `used_memory`, eviction and MEMORY USAGE must speak of the same bytes, and must know them without asking
 //! the allocator's own statistics, which are slow to refresh. So every allocation and release adds its usable size (the size
 //! class that jemalloc rounds a request up to) to a counter of the thread, which goes to a global one whenever it has
-//! grown beyond [`BATCH_BYTES`]. The size class is computed, not asked for: a few instructions and no cache miss.
+//! grown beyond `BATCH_BYTES`. The size class is computed, not asked for: a few instructions and no cache miss.
 //! jemalloc is asked only for alignments above 16.
 //!
 //! A program installs it with one line; libraries and their tests do without, so that

@@ -4,10 +4,10 @@
 //! weight is what the value counts in (bytes, elements), and every branch knows the weight of each
 //! of its children, so finding the leaf of an offset takes one short scan a level. `clone()`
 //! copies the root's handle; from then on a write copies the leaf it changes and the path above it
-//! ([`unshared`]), whichever of the two copies writes.
+//! (`unshared`), whichever of the two copies writes.
 //!
 //! Invariants:
-//! - all leaves lie at one depth; a branch has 1 to [`FANOUT`] children; a root branch has at
+//! - all leaves lie at one depth; a branch has 1 to `FANOUT` children; a root branch has at
 //!   least 2;
 //! - a child's recorded weight is the sum of the weights under it;
 //! - no leaf has a weight of zero.

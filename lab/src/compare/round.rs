@@ -1,6 +1,6 @@
 //! One round, in a process of its own: a fresh deployment, its cost, load and faults, recovery, the check.
 //!
-//! The process reads its [`Order`] from its folder, prints its steps, and leaves what it [`Measured`] there. What the
+//! The process reads its `Order` from its folder, prints its steps, and leaves what it `Measured` there. What the
 //! system does wrong goes into the figures. An error means that the lab could not measure.
 
 use std::collections::BTreeMap;

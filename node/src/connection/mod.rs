@@ -5,7 +5,7 @@
 //! after the hole is sent and nothing more is executed until the hole's task is done.
 //!
 //! Replies that have to wait for the disk (`appendfsync always`) or for the in-sync set hold up nobody: the connection goes on with the client's next
-//! commands, until [`HELD_BYTES`] of replies wait.
+//! commands, until `HELD_BYTES` of replies wait.
 //!
 //! A client's commands are carried out even if it does not stay to read the answers: the end of its input comes after
 //! its last command, and a socket that takes no more bytes ends the writing, not the reading. Only a client that waits

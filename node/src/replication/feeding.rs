@@ -1,6 +1,6 @@
 //! Carries out the outputs of the replication feed, and keeps the output sides of all replicas.
 //!
-//! All of it happens under the engine's lock and waits for nothing: slow work becomes a [`Job`] that the task of the
+//! All of it happens under the engine's lock and waits for nothing: slow work becomes a `Job` that the task of the
 //! control thread starts.
 
 use std::collections::HashMap;

@@ -5,7 +5,7 @@
 //! has then put it into every replica's socket first, on whichever thread it and the replica live. So a SIGKILL between
 //! the two loses no acknowledged write, unless a replica's socket was full. Only then does the task that owns the
 //! socket take over, since it alone can wait for room. It also takes over from a thread that has written
-//! [`TURN_BYTES`], so that neither a client nor the waiters for the engine's lock wait for a replica to catch up. A
+//! `TURN_BYTES`, so that neither a client nor the waiters for the engine's lock wait for a replica to catch up. A
 //! queue between threads, or a wake-up of the replica's task with a pause in the hope that it runs in time, would give
 //! no such order.
 //!

@@ -111,7 +111,7 @@ pub enum Input {
         /// The address's current state.
         state: AddressState,
     },
-    /// Another host claimed an address (ARP or neighbour advertisement), also in answer to [`Output::Probe`].
+    /// Another host claimed an address (ARP or neighbour advertisement), also in answer to a probe.
     Claimed {
         /// The address's index.
         index: usize,

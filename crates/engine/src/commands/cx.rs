@@ -31,7 +31,7 @@ pub struct Cx<'e> {
     /// The row of the table.
     pub command: &'static Command,
     /// The command must not block, since it is part of an atomic step: see
-    /// [`Caller::may_wait`](super::execute::Caller::may_wait) of its caller.
+    /// `Caller::may_wait` of its caller.
     pub in_exec: bool,
 }
 

@@ -1,7 +1,7 @@
 //! HyperLogLog commands: strings that estimate how many distinct elements were added to them.
 //!
 //! The string's bytes are those that Redis makes of the same commands, so that it can be read, saved and replicated as any
-//! string; [`sketch`] describes them. The estimate is kept in the string until a register changes.
+//! string; `sketch` describes them. The estimate is kept in the string until a register changes.
 
 mod estimate;
 mod sketch;

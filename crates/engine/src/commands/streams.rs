@@ -1,7 +1,7 @@
 //! Stream commands: XADD and its relatives, and consumer groups.
 //!
 //! A group's reads are replicated by their outcome: XREADGROUP, XCLAIM and XAUTOCLAIM become an XCLAIM that says which
-//! consumer has which entries since when ([`effects`]).
+//! consumer has which entries since when (`effects`).
 
 mod add;
 mod claim;

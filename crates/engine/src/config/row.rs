@@ -74,9 +74,9 @@ pub trait Binding: Sync {
     fn set(&self, config: &mut Config, args: &[&[u8]], source: Source) -> Result<(), ValueError>;
     /// The field's value as `CONFIG GET` prints it.
     fn show(&self, config: &Config) -> Vec<u8>;
-    /// The text after the name on the field's lines in a file: see [`Codec::lines`].
+    /// The text after the name on the field's lines in a file: see `Codec::lines`.
     fn lines(&self, config: &Config) -> Vec<Vec<u8>>;
-    /// See [`Codec::anew`].
+    /// See `Codec::anew`.
     fn anew(&self) -> Option<&'static [u8]>;
     /// Gives the field of `to` the value that it has in `from`.
     fn copy(&self, from: &Config, to: &mut Config);

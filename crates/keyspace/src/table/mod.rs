@@ -2,10 +2,10 @@
 //!
 //! # Structure
 //!
-//! A *bucket* is one cache line with up to seven objects and a byte of each one's hash ([`bucket`]). The design of the
+//! A *bucket* is one cache line with up to seven objects and a byte of each one's hash (`bucket`). The design of the
 //! buckets comes from Valkey's hash table. A lookup computes the hash, loads one bucket, and follows the one pointer
 //! whose tag matches: two cache misses. A bucket that overflows grows a chain of child buckets. Buckets live in
-//! segments of 64 KiB ([`segments`]).
+//! segments of 64 KiB (`segments`).
 //!
 //! # Growing and shrinking
 //!
@@ -31,15 +31,15 @@
 //! A bucket is chosen by the low bits of the hash. Read backwards ([`Table::position`]), they become the high bits
 //! of a number: each bucket then holds the objects of one contiguous range of positions, and growing or shrinking
 //! divides or joins neighbouring ranges. A cursor that is a position stays true whatever happens to the table
-//! in between; [`visit`] builds SCAN, the snapshot's walk and sampling on that. (The reverse-binary cursor of SCAN
+//! in between; `visit` builds SCAN, the snapshot's walk and sampling on that. (The reverse-binary cursor of SCAN
 //! is Pieter Noordhuis's idea; reversed bits make it small numbers.)
 //!
-//! # Invariants of the unsafe code here and in [`visit`]
+//! # Invariants of the unsafe code here and in `visit`
 //!
 //! - `segments` holds the chains' heads; `children` counts the buckets behind them; each object lies in the chain that
 //!   `index_of` gives for its hash, once.
 //! - `len` counts objects, `expiring` the expiry bits that are set. `expiring_buckets` has exactly the chains with such a bit.
-//! - A [`Place`] is used before the next change of the table, under the borrow under which it was found.
+//! - A `Place` is used before the next change of the table, under the borrow under which it was found.
 
 #![allow(unsafe_code)]
 

@@ -1,6 +1,6 @@
 //! A stream: entries in the order of their IDs, and the groups that read them.
 //!
-//! The [`Log`] has the entries: listpacks ([`node`]) in a rope. A [`Group`] knows how far it has read, and what of it is
+//! The [`Log`] has the entries: listpacks (`node`) in a rope. A [`Group`] knows how far it has read, and what of it is
 //! still pending. `clone()` shares all of it, so that a snapshot freezes a stream of any size at no cost.
 
 mod groups;

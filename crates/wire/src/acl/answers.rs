@@ -102,7 +102,7 @@ fn selector(selector: &Selector, reply: &mut Reply) {
     }
 }
 
-/// ACL CAT [category].
+/// ACL CAT \[category\].
 ///
 /// # Errors
 /// There is no such category.
@@ -167,7 +167,7 @@ pub fn log(log: &mut Log, argument: Option<&[u8]>, now_ms: i64, reply: &mut Repl
     Ok(())
 }
 
-/// How many hexadecimal digits ACL GENPASS [bits] answers with.
+/// How many hexadecimal digits ACL GENPASS \[bits\] answers with.
 ///
 /// # Errors
 /// The number of bits is not an integer between 1 and 4096.

@@ -6,7 +6,7 @@
 //!
 //! A request is answered while it is being sent: the kernel works in the sender's context and has queued its answer
 //! when `send` returns. So a request waits for nothing but the kernel's own locks, and the socket never blocks; should
-//! an answer be missing all the same, [`ANSWER_LIMIT`] ends the wait.
+//! an answer be missing all the same, `ANSWER_LIMIT` ends the wait.
 
 pub mod message;
 
