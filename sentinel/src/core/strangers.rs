@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 
 use super::info::Info;
-use super::link::LinkKey;
+use super::link::{ConnState, LinkKey};
 use super::model::{Master, Role, Target};
 use super::timers::Ms;
 use super::{Core, Level};
@@ -87,7 +87,7 @@ pub struct Process {
     /// It has been a replica in this deployment, so it is ours wherever it is pointed later.
     is_ours: bool,
     evidence: Option<Evidence>,
-    /// When it was first seen, or last seen loading.
+    /// When it was first seen, last seen loading, or lost its unknown replicas.
     ready_at: Ms,
     /// When the INFO was asked for that it answered last.
     alive_at: Ms,
@@ -95,6 +95,8 @@ pub struct Process {
     is_explained: bool,
     /// The address was the master's, and no replica of ours has answered there since.
     pub(super) is_at_former_master: bool,
+    /// The address was the master's at some time, so the files of our own replicas may name it.
+    address_was_master: bool,
 }
 
 impl Master {
@@ -119,6 +121,7 @@ impl Core {
                 evidence: ran_beside.then_some(Evidence::RanBeside),
                 ready_at: now,
                 is_at_former_master: process.is_at_former_master,
+                address_was_master: process.address_was_master,
                 ..Process::default()
             };
         }
@@ -132,6 +135,7 @@ impl Core {
         }
         let upstream = info.master_host.as_deref().zip(info.master_port);
         let follows_master = upstream.is_some_and(|(host, port)| master.me.addr.is(host, port));
+        process.address_was_master |= process.is_at_former_master;
         if follows_master {
             (process.is_ours, process.is_at_former_master, process.evidence) = (true, false, None);
         }
@@ -148,10 +152,18 @@ impl Core {
         }
         process.evidence.take_if(|evidence| *evidence == Evidence::UnknownMaster);
         // Replicas that are unknown here may have been started with a former master's address in their files.
-        let has_unknown_replicas = !process.is_at_former_master
+        let has_unknown_replicas = !process.address_was_master
             && info.replicas.iter().any(|line| !master.has_node_at(&line.addr.0, line.addr.1));
+        if !has_unknown_replicas
+            && process.evidence.take_if(|evidence| *evidence == Evidence::UnknownReplicas).is_some()
+        {
+            // They may only be restarting, so the grace begins anew.
+            process.ready_at = now;
+        }
         let found = match upstream {
-            Some((host, port)) => (!master.has_node_at(host, port)).then_some(Evidence::UnknownMaster),
+            // A replica that has not synchronised may know our own master by another name.
+            Some((host, port)) => (process.has_synchronised && !master.has_node_at(host, port))
+                .then_some(Evidence::UnknownMaster),
             None => has_unknown_replicas.then_some(Evidence::UnknownReplicas),
         };
         process.evidence = process.evidence.or(found);
@@ -207,8 +219,23 @@ impl Core {
         };
         let process = &link.process;
         let has_history =
-            process.has_synchronised || (process.is_master && deployment.shares_history_with(process));
-        process.has_keys == Some(false) && !has_history && !deployment.is_empty()
+            (process.has_synchronised || process.is_master) && deployment.shares_history_with(process);
+        process.has_keys == Some(false)
+            && !has_history
+            && !deployment.is_empty()
+            && !self.are_all_up_and_empty(m)
+    }
+
+    /// Whether every known node answers and has no keys, so that no node with data is left to wait for.
+    fn are_all_up_and_empty(&self, m: usize) -> bool {
+        let master = &self.masters[m];
+        std::iter::once(&master.me).chain(master.replicas.values().map(|replica| &replica.me)).all(|node| {
+            self.links.get(&node.link).is_some_and(|link| {
+                matches!(link.commands, ConnState::Up { since, .. } if link.process.alive_at >= since)
+                    && !link.loading
+                    && link.process.has_keys == Some(false)
+            })
+        })
     }
 
     /// Logs once for each process why a replica is left alone or passed over.
@@ -228,7 +255,7 @@ impl Core {
             )
         } else if master.o_down_since.is_some() && !self.has_set(m) && self.has_nothing(m, key) {
             format!(
-                "{name} is not promoted: it is empty and has not synchronised, so the other nodes of {of} would lose their data \
+                "{name} is not promoted: it is empty and has not copied the master, so the other nodes of {of} would lose their data \
                  to it. Bring back a node that has the data, or go on without them: SENTINEL FAILOVER {of}"
             )
         } else {

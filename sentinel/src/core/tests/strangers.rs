@@ -205,3 +205,73 @@ fn the_first_keys_of_a_deployment_are_noticed_within_a_second() {
     replace(&mut solo, 1, never_synchronised(NO_KEYS));
     assert_eq!(promoted_after_kill(&mut solo), [0; 0]);
 }
+
+#[test]
+fn a_master_whose_unknown_replicas_have_left_is_converted_after_the_grace() {
+    let mut solo = deployment(3, KEYS);
+    replace(&mut solo, 2, foreign_master(UNKNOWN_REPLICA));
+    run_in_agreement(&mut solo, 15);
+    solo.infos.insert(node(2), foreign_master(""));
+    run_in_agreement(&mut solo, 6);
+    assert!(is_left_alone(&solo, 2));
+    run_in_agreement(&mut solo, 15);
+    assert!(!is_left_alone(&solo, 2));
+}
+
+#[test]
+fn new_replicas_do_not_make_a_stranger_of_a_node_that_was_once_the_master() {
+    let mut solo = deployment(3, KEYS);
+    let promoted = history('b', Some(('a', 900))) + KEYS;
+    solo.kill(&node(0));
+    solo.infos.insert(node(1), master_info(1, 900) + &promoted);
+    solo.hello(0, 3, 1, 3);
+    solo.run(3_000);
+    solo.infos.insert(node(0), replica_info(0, 1, 900) + &promoted);
+    solo.up.insert(node(0));
+    solo.run(11_000);
+    assert!(is_left_alone(&solo, 0));
+    replace(&mut solo, 0, foreign_master(UNKNOWN_REPLICA));
+    for _ in 0..12 {
+        (0..2).for_each(|n| solo.hello(n, 3, 1, 3));
+        solo.run(1_000);
+    }
+    assert!(!is_left_alone(&solo, 0));
+}
+
+#[test]
+fn a_restarted_replica_that_names_its_master_otherwise_is_promoted() {
+    let mut solo = deployment(2, KEYS);
+    let info =
+        never_synchronised(KEYS).replace(&format!("master_host:{}", node(0)), "master_host:db.example");
+    assert!(info.contains("db.example"));
+    replace(&mut solo, 1, info);
+    assert_eq!(promoted_after_kill(&mut solo), [1]);
+}
+
+#[test]
+fn a_replica_that_has_copied_another_empty_node_is_not_promoted() {
+    let mut solo = deployment(3, KEYS);
+    solo.kill(&node(0));
+    solo.infos.insert(node(1), master_info(7, 50) + &history('f', None) + NO_KEYS);
+    solo.infos.insert(node(2), replica_info(8, 1, 50) + &history('f', None) + NO_KEYS);
+    solo.run(1_100);
+    (1..3).for_each(|n| solo.reset(&node(n)));
+    assert_eq!(promoted_after_kill(&mut solo), [0; 0]);
+}
+
+#[test]
+fn an_empty_replica_is_promoted_once_every_node_is_back_and_empty() {
+    let mut solo = deployment(2, KEYS);
+    replace(&mut solo, 1, never_synchronised(NO_KEYS));
+    // The master was restarted as a replica of its own replica.
+    replace(
+        &mut solo,
+        0,
+        replica_info(7, 1, 1).replace("status:up", "status:down") + &history('e', None) + NO_KEYS,
+    );
+    solo.agree(2);
+    solo.run_to("+odown");
+    solo.answers.clear();
+    solo.run_to("+try-failover");
+    assert_eq!(promoted(&mut solo), [1]);
+}
