@@ -13,7 +13,7 @@ use redis::{
 use crate::error::{LabError, Result};
 
 /// The timeout for a test's own commands; generous, since machines that run tests are busy.
-pub const PATIENT: Duration = Duration::from_secs(10);
+pub const LONG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Connects to `addr`; connecting and every later answer may take `limit` at most.
 pub async fn connect(addr: SocketAddr, limit: Duration) -> RedisResult<MultiplexedConnection> {

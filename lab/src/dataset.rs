@@ -11,7 +11,7 @@ use rand::{Rng, SeedableRng};
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, Value};
 
-use crate::client::{self, PATIENT};
+use crate::client::{self, LONG_TIMEOUT};
 use crate::error::{LabError, Result};
 use crate::server::Server;
 use crate::wait;
@@ -157,7 +157,7 @@ pub async fn churn(addr: SocketAddr, count: usize, seed: u64) -> Result<()> {
 pub async fn assert_same(master: &Server, replica: &Server) -> Result<()> {
     let what = format!("{} has the contents of {}", replica.name(), master.name());
     // Expiry by the clock and the stream's last bytes take a moment; a real difference stays.
-    wait::until(&what, PATIENT, async || {
+    wait::until(&what, LONG_TIMEOUT, async || {
         let there = contents(master.addr()).await.map_err(|error| error.to_string())?;
         let here = contents(replica.addr()).await.map_err(|error| error.to_string())?;
         match difference(&there, &here) {
@@ -269,7 +269,7 @@ fn sorted(value: Value, width: usize) -> String {
 }
 
 async fn open(addr: SocketAddr) -> Result<MultiplexedConnection> {
-    client::connect(addr, PATIENT).await.map_err(LabError::redis(format!("connecting to {addr}")))
+    client::connect(addr, LONG_TIMEOUT).await.map_err(LabError::redis(format!("connecting to {addr}")))
 }
 
 /// The beginning of a command, for messages.

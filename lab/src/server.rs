@@ -10,7 +10,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use redis::FromRedisValue;
 
-use crate::client::{self, PATIENT, Role};
+use crate::client::{self, LONG_TIMEOUT, Role};
 use crate::error::{LabError, Result};
 use crate::ports::PortLease;
 use crate::process::{Process, describe};
@@ -30,12 +30,12 @@ pub struct ServerSpec {
     verb: Option<&'static str>,
     settings: Settings,
     core: Option<usize>,
-    place: Place,
+    place: Location,
 }
 
 /// Where a server runs. By default: on a free port of this process's loopback.
 #[derive(Debug, Clone, Default)]
-pub struct Place {
+pub struct Location {
     /// The server's address, on a host of its own. It listens on all addresses of that host.
     pub addr: Option<SocketAddr>,
     /// The name by which other servers shall know that host.
@@ -44,7 +44,7 @@ pub struct Place {
     pub prefix: Vec<String>,
 }
 
-impl Place {
+impl Location {
     /// Starts a program at this place.
     pub fn spawn(
         &self,
@@ -91,12 +91,12 @@ impl ServerSpec {
             verb: None,
             settings,
             core: None,
-            place: Place::default(),
+            place: Location::default(),
         }
     }
 
     /// Sets where the server runs.
-    pub fn at(self, place: Place) -> ServerSpec {
+    pub fn at(self, place: Location) -> ServerSpec {
         ServerSpec { place, ..self }
     }
 
@@ -259,7 +259,7 @@ impl Server {
 
     /// Sends one command over a new connection, with a generous timeout.
     pub async fn ask<T: FromRedisValue>(&self, words: &[&str]) -> Result<T> {
-        client::ask(self.addr(), PATIENT, words).await
+        client::ask(self.addr(), LONG_TIMEOUT, words).await
     }
 
     /// The fields of one section of INFO.
@@ -333,7 +333,7 @@ impl Server {
     pub(crate) async fn terminate_with_status(&mut self) -> Result<ExitStatus> {
         let mut process = self.process.take().ok_or_else(|| self.not_running())?;
         process.signal(Signal::SIGTERM)?;
-        process.ended(PATIENT).await
+        process.ended(LONG_TIMEOUT).await
     }
 
     /// The server's exit status, if it exited by itself. From then on it does not count as up.

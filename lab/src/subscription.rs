@@ -60,7 +60,7 @@ impl Subscription {
             tasks.spawn(listen(shared.clone(), index, addr));
         }
         let count = sentinels.len();
-        wait::until("every Sentinel has our subscription", client::PATIENT, async || {
+        wait::until("every Sentinel has our subscription", client::LONG_TIMEOUT, async || {
             let subscribed = shared.subscribed.load(Ordering::Relaxed);
             if subscribed == count { Ok(()) } else { Err(format!("{subscribed} of {count}")) }
         })

@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use redoubt_lab::client::{self, PATIENT};
+use redoubt_lab::client::{self, LONG_TIMEOUT};
 use redoubt_lab::cluster::LIMIT;
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::wait;
@@ -72,7 +72,7 @@ async fn up_names_a_port_that_serves_until_the_lab_is_killed() {
             break addr.parse().unwrap();
         }
     };
-    let write = async || client::ask::<()>(addr, PATIENT, &["SET", "greeting", "hello"]).await;
+    let write = async || client::ask::<()>(addr, LONG_TIMEOUT, &["SET", "greeting", "hello"]).await;
     write().await.unwrap();
     up.kill().await.unwrap();
     wait::until("the node is gone", LIMIT, async || write().await.err().ok_or("it serves")).await.unwrap();

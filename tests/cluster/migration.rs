@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client::{self, PATIENT};
+use redoubt_lab::client::{self, LONG_TIMEOUT};
 use redoubt_lab::cluster::{Cluster, LIMIT, Shape};
 use redoubt_lab::server::Server;
 use redoubt_lab::wait;
@@ -93,7 +93,7 @@ async fn count_up(mut at: SocketAddr, stop: Arc<AtomicBool>) -> u64 {
     let (mut count, mut both) = (0, redis::pipe());
     both.atomic().incr("{hello}count", 1).rpush("{hello}log", "x");
     loop {
-        let mut connection = client::connect(at, PATIENT).await.unwrap();
+        let mut connection = client::connect(at, LONG_TIMEOUT).await.unwrap();
         while let Ok(counts) = both.query_async::<(u64, u64)>(&mut connection).await {
             count += 1;
             assert_eq!(counts, (count, count));
@@ -285,7 +285,7 @@ async fn a_kill_around_the_handover_leaves_one_owner_with_all_keys() {
         run(&cluster.nodes[from], "CLUSTER MIGRATION RESUME ALL").await;
         newest(&cluster.nodes[from], |job| job["state"] != "snapshotting").await;
         cluster.nodes[replica].thaw().unwrap();
-        let mut watcher = client::connect(cluster.nodes[from].addr(), PATIENT).await.unwrap();
+        let mut watcher = client::connect(cluster.nodes[from].addr(), LONG_TIMEOUT).await.unwrap();
         let list = client::cmd(&["CLUSTER", "GETSLOTMIGRATIONS"]);
         let began = Instant::now();
         while list.query_async::<Vec<Job>>(&mut watcher).await.unwrap()[0]["state"] == "waiting-to-pause" {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client::{self, PATIENT};
+use redoubt_lab::client::{self, LONG_TIMEOUT};
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::server::{Server, ServerSpec};
 use redoubt_lab::wait;
@@ -31,7 +31,7 @@ async fn users(server: &Server) -> Vec<String> {
 
 /// Runs commands on one connection, logged in as `user`. Returns the last one's answer or error.
 async fn as_user(server: &Server, user: &str, password: &str, words: &[&str]) -> Result<String, String> {
-    let mut connection = client::connect(server.addr(), PATIENT).await.unwrap();
+    let mut connection = client::connect(server.addr(), LONG_TIMEOUT).await.unwrap();
     let login = client::cmd(&["AUTH", user, password]).query_async::<()>(&mut connection).await;
     login.map_err(|error| error.to_string())?;
     client::cmd(words)
@@ -90,7 +90,7 @@ async fn an_acl_file_is_saved_and_loaded() {
 
     // A client logged in as one of those users gets its answer and then loses the connection.
     std::fs::write(&file, saved.replace("user eve", "user mallory")).unwrap();
-    let mut ops = client::connect(server.addr(), PATIENT).await.unwrap();
+    let mut ops = client::connect(server.addr(), LONG_TIMEOUT).await.unwrap();
     client::cmd(&["AUTH", "ops", "pw"]).query_async::<()>(&mut ops).await.unwrap();
     client::cmd(&["ACL", "LOAD"]).query_async::<()>(&mut ops).await.unwrap();
     assert!(client::cmd(&["PING"]).query_async::<String>(&mut ops).await.unwrap_err().is_io_error());

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client::{self, PATIENT};
+use redoubt_lab::client::{self, LONG_TIMEOUT};
 use redoubt_lab::process::Process;
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::server::{Server, ServerSpec};
@@ -123,7 +123,7 @@ type Acknowledged = Vec<(u64, Instant)>;
 /// One key counts the writes and the other is set, so the two differ if any write before the last is lost or doubled.
 async fn write(addr: std::net::SocketAddr, writer: usize, after: u64) -> Acknowledged {
     let mut acknowledged = Vec::new();
-    let Ok(mut connection) = client::connect(addr, PATIENT).await else { return acknowledged };
+    let Ok(mut connection) = client::connect(addr, LONG_TIMEOUT).await else { return acknowledged };
     for n in after + 1.. {
         let mut pipe = redis::pipe();
         if writer.is_multiple_of(2) {
@@ -249,7 +249,7 @@ async fn a_file_that_ends_anywhere_is_loaded_right_or_refused() {
     let mut node = ServerSpec::with_file("node", &program, &lines).start(&scratch).await.unwrap();
     let writer = tokio::spawn(write(node.addr(), 0, 0));
     let enough = async || if read_back(&node).await[0].0 > 20 { Ok(()) } else { Err("too few") };
-    wait::until("more than a kilobyte is written", PATIENT, enough).await.unwrap();
+    wait::until("more than a kilobyte is written", LONG_TIMEOUT, enough).await.unwrap();
     node.kill().unwrap();
     writer.await.unwrap();
     let written = node.dir().join(FOLDER);
@@ -276,8 +276,9 @@ async fn a_file_that_ends_anywhere_is_loaded_right_or_refused() {
         let left = &text[..(size - lost) as usize];
         let is_whole = left.ends_with("EXEC\r\n");
         if !is_whole {
-            let ended = Process::run_to_end(&program, &[file.display().to_string()], scratch.path(), PATIENT)
-                .unwrap();
+            let ended =
+                Process::run_to_end(&program, &[file.display().to_string()], scratch.path(), LONG_TIMEOUT)
+                    .unwrap();
             assert_eq!(ended.code, Some(1));
             assert!(
                 ended.output.contains("Unexpected end of file reading the append only file"),

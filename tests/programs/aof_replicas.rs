@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use redoubt_lab::client::{self, PATIENT};
+use redoubt_lab::client::{self, LONG_TIMEOUT};
 use redoubt_lab::server::Server;
 use redoubt_lab::wait;
 
@@ -24,7 +24,7 @@ async fn follow(replica: &Server, master: &Server) {
 /// Writes data that show if they are lost, doubled or put into another database. One command is longer than a segment
 /// of the stream.
 async fn write(master: &Server) {
-    let mut connection = client::connect(master.addr(), PATIENT).await.unwrap();
+    let mut connection = client::connect(master.addr(), LONG_TIMEOUT).await.unwrap();
     let mut pipe = redis::pipe();
     pipe.cmd("SELECT").arg(3).append("long", "x".repeat(100_000)).incr("n", 1);
     pipe.query_async::<()>(&mut connection).await.unwrap();

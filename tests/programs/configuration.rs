@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client::{self, PATIENT};
+use redoubt_lab::client::{self, LONG_TIMEOUT};
 use redoubt_lab::ports::PortLease;
 use redoubt_lab::process::Process;
 use redoubt_lab::scratch::Scratch;
@@ -25,7 +25,7 @@ fn node() -> PathBuf {
 
 /// Sends the commands with which a Sentinel promotes a node.
 async fn promote(server: &Server) {
-    let mut connection = client::connect(server.addr(), PATIENT).await.unwrap();
+    let mut connection = client::connect(server.addr(), LONG_TIMEOUT).await.unwrap();
     let mut transaction = redis::pipe();
     transaction.atomic();
     transaction.add_command(client::cmd(&["SLAVEOF", "NO", "ONE"]));
@@ -68,19 +68,19 @@ async fn a_node_configured_in_yaml_remembers_its_promotion() {
     let start = async || {
         let args = [file.display().to_string()];
         let process = Process::spawn(&node(), &args, None, scratch.path(), &log).unwrap();
-        let ping = async || client::ask::<String>(lease.addr(), PATIENT, &["PING"]).await;
+        let ping = async || client::ask::<String>(lease.addr(), LONG_TIMEOUT, &["PING"]).await;
         wait::until("the node answers", Duration::from_secs(20), ping).await.unwrap();
         process
     };
     let mut process = start().await;
-    client::ask::<()>(lease.addr(), PATIENT, &["REPLICAOF", "NO", "ONE"]).await.unwrap();
-    client::ask::<()>(lease.addr(), PATIENT, &["CONFIG", "REWRITE"]).await.unwrap();
+    client::ask::<()>(lease.addr(), LONG_TIMEOUT, &["REPLICAOF", "NO", "ONE"]).await.unwrap();
+    client::ask::<()>(lease.addr(), LONG_TIMEOUT, &["CONFIG", "REWRITE"]).await.unwrap();
     process.kill().unwrap();
     drop(process);
     let written = std::fs::read_to_string(&file).unwrap();
     assert!(written.starts_with("# mine\n") && !written.contains("replicaof"), "{written}");
     let _process = start().await;
-    client::ask::<()>(lease.addr(), PATIENT, &["SET", "new", "1"]).await.unwrap();
+    client::ask::<()>(lease.addr(), LONG_TIMEOUT, &["SET", "new", "1"]).await.unwrap();
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client::{self, PATIENT};
+use redoubt_lab::client::{self, LONG_TIMEOUT};
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::server::{Server, ServerSpec};
 use redoubt_lab::{dataset, wait};
@@ -60,7 +60,7 @@ fn failover<'a>(target: &'a Server, port: &'a mut String) -> Vec<&'a str> {
 /// last, and the longest time that a write took, refusals included.
 async fn count_up(servers: [std::net::SocketAddr; 2], stop: Arc<AtomicBool>) -> (i64, Duration) {
     let (mut at, mut count, mut longest) = (0, 0, Duration::ZERO);
-    let mut connection = client::connect(servers[at], PATIENT).await.unwrap();
+    let mut connection = client::connect(servers[at], LONG_TIMEOUT).await.unwrap();
     let incr = client::cmd(&["INCR", "counter"]);
     let mut asked = std::time::Instant::now();
     while !stop.load(Ordering::Relaxed) {
@@ -74,7 +74,7 @@ async fn count_up(servers: [std::net::SocketAddr; 2], stop: Arc<AtomicBool>) -> 
             Err(error) => {
                 assert_eq!(error.code(), Some("READONLY"), "{error}");
                 at = 1 - at;
-                connection = client::connect(servers[at], PATIENT).await.unwrap();
+                connection = client::connect(servers[at], LONG_TIMEOUT).await.unwrap();
             }
         }
     }
@@ -243,7 +243,7 @@ async fn a_node_that_ends_takes_no_write_that_its_file_lacks() {
     // Saving takes four tenths of a second, during which a client goes on.
     let addr = node.addr();
     let writer = tokio::spawn(async move {
-        let mut connection = client::connect(addr, PATIENT).await.unwrap();
+        let mut connection = client::connect(addr, LONG_TIMEOUT).await.unwrap();
         let (incr, mut count) = (client::cmd(&["INCR", "counter"]), 0);
         while let Ok(value) = incr.query_async::<i64>(&mut connection).await {
             count = value;

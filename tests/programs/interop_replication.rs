@@ -12,7 +12,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use redoubt_lab::bench::peers;
 use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client::PATIENT;
+use redoubt_lab::client::LONG_TIMEOUT;
 use redoubt_lab::dataset;
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::server::{Server, ServerSpec};
@@ -189,7 +189,7 @@ async fn sync_with_a_size(master: PathBuf, loader: PathBuf) {
 
 fn old_sync(master: &Server) -> Vec<u8> {
     let stream = TcpStream::connect(master.addr()).unwrap();
-    stream.set_read_timeout(Some(PATIENT)).unwrap();
+    stream.set_read_timeout(Some(LONG_TIMEOUT)).unwrap();
     (&stream).write_all(b"SYNC\r\n").unwrap();
     let mut reader = BufReader::new(stream);
     let mut line = String::new();

@@ -35,7 +35,7 @@ async fn the_transaction_that_promotes_takes_effect_as_a_whole() {
     let (master, replica) = pair(&scratch, 1).await;
     let () = master.ask(&["SET", "before", "1"]).await.unwrap();
     replica.catches_up(&master, LINK_LIMIT).await.unwrap();
-    let mut connection = client::connect(replica.addr(), client::PATIENT).await.unwrap();
+    let mut connection = client::connect(replica.addr(), client::LONG_TIMEOUT).await.unwrap();
     let mut transaction = redis::pipe();
     transaction.atomic();
     for words in [
@@ -73,7 +73,7 @@ async fn a_killed_master_leaves_every_acknowledged_write_on_its_replica() {
         for i in 0..WRITERS {
             let (acknowledged, stop, addr) = (acknowledged.clone(), stop.clone(), master.addr());
             writers.spawn(async move {
-                let mut connection = client::connect(addr, client::PATIENT).await.unwrap();
+                let mut connection = client::connect(addr, client::LONG_TIMEOUT).await.unwrap();
                 let count = client::cmd(&["INCR", &format!("counter:{i}")]);
                 while !stop.load(Ordering::Relaxed) {
                     let Ok(value) = count.query_async(&mut connection).await else { return };

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use redoubt_lab::client::PATIENT;
+use redoubt_lab::client::LONG_TIMEOUT;
 use redoubt_lab::{dataset, wait};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -18,7 +18,7 @@ async fn writers_are_slowed_for_a_slow_replica_until_it_has_caught_up() {
     let replica = start(&scratch, "replica", &[]).await;
     let relay = Relay::to(master.addr()).await;
     follow(&replica, relay.port()).await;
-    replica.catches_up(&master, PATIENT).await.unwrap();
+    replica.catches_up(&master, LONG_TIMEOUT).await.unwrap();
     relay.slow_down(Some(Duration::from_millis(200)));
     let delay_ms = async || {
         master
@@ -35,12 +35,12 @@ async fn writers_are_slowed_for_a_slow_replica_until_it_has_caught_up() {
         let took = began.elapsed();
         if before.min(delay_ms().await) >= 15 { Ok(took) } else { Err(before) }
     };
-    let took = wait::until("writers are slowed", 3 * PATIENT, write).await.unwrap();
+    let took = wait::until("writers are slowed", 3 * LONG_TIMEOUT, write).await.unwrap();
     assert!(took >= Duration::from_millis(15), "{took:?}");
     logged(&master, "raise 'client-output-buffer-limit replica 8388608 0 0'").await;
     relay.slow_down(None);
     let is_over = async || if delay_ms().await == 0 { Ok(()) } else { Err("a delay") };
-    wait::until("nobody is slowed", PATIENT, is_over).await.unwrap();
+    wait::until("nobody is slowed", LONG_TIMEOUT, is_over).await.unwrap();
     dataset::assert_same(&master, &replica).await.unwrap();
     assert_eq!(count(&master, "sync_full").await, 1);
 }
@@ -72,7 +72,7 @@ async fn a_command_that_fails_in_a_transaction_ends_a_read_only_replica_if_it_sh
     let master = start(&scratch, "master", &[]).await;
     let replica = start(&scratch, "replica", &["replica-read-only no"]).await;
     follow(&replica, master.port()).await;
-    replica.follows(&master, PATIENT).await.unwrap();
+    replica.follows(&master, LONG_TIMEOUT).await.unwrap();
     let () = replica.ask(&["SET", "list", "a string here"]).await.unwrap();
     let diverge = async |behavior, read_only| {
         let set = ["CONFIG", "SET", "propagation-error-behavior", behavior, "replica-read-only", read_only];
@@ -84,7 +84,7 @@ async fn a_command_that_fails_in_a_transaction_ends_a_read_only_replica_if_it_sh
     };
     for (behavior, read_only) in [("ignore", "yes"), ("panic", "no")] {
         diverge(behavior, read_only).await;
-        replica.catches_up(&master, PATIENT).await.unwrap();
+        replica.catches_up(&master, LONG_TIMEOUT).await.unwrap();
     }
     assert_eq!(count(&replica, "unexpected_error_replies").await, 2);
     diverge("panic-on-replicas", "yes").await;
@@ -117,7 +117,7 @@ async fn a_wait_that_a_change_of_role_ends_counts_as_a_failed_call() {
         let waits = async || {
             (node.info("clients").await.unwrap()["blocked_clients"] == "1").then_some(()).ok_or("nobody")
         };
-        wait::until("a client waits", PATIENT, waits).await.unwrap();
+        wait::until("a client waits", LONG_TIMEOUT, waits).await.unwrap();
         follow(&node, master.port()).await;
     };
     assert!(tokio::join!(node.ask::<()>(&["BLPOP", "list", "0"]), demote).0.is_err());
@@ -136,5 +136,5 @@ async fn what_a_slow_subscriber_has_not_taken_shows_as_omem() {
         let line: String = node.ask(&["CLIENT", "LIST", "TYPE", "pubsub"]).await.unwrap();
         if line.is_empty() || line.contains(" omem=0 ") { Err(line) } else { Ok(()) }
     };
-    wait::until("omem grows", PATIENT, look).await.unwrap();
+    wait::until("omem grows", LONG_TIMEOUT, look).await.unwrap();
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client::PATIENT;
+use redoubt_lab::client::LONG_TIMEOUT;
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::server::{Server, ServerSpec};
 use redoubt_lab::wait;
@@ -135,7 +135,7 @@ async fn a_damaged_snapshot_leaves_a_replica_the_file_that_it_had() {
 /// Mocks a replica that receives a whole snapshot and then disconnects.
 fn take_snapshot(master: SocketAddr) -> std::io::Result<()> {
     let mut stream = TcpStream::connect(master)?;
-    stream.set_read_timeout(Some(PATIENT))?;
+    stream.set_read_timeout(Some(LONG_TIMEOUT))?;
     stream.write_all(b"REPLCONF capa eof\r\n")?;
     let mut reader = BufReader::new(stream.try_clone()?);
     let mut line = String::new();

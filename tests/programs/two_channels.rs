@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use redoubt_lab::client::PATIENT;
+use redoubt_lab::client::LONG_TIMEOUT;
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::server::{Server, ServerSpec};
 use redoubt_lab::{dataset, wait};
@@ -22,7 +22,7 @@ async fn holds(replica: &Server, least: u64) -> u64 {
         let held = info.get("replica_full_sync_buffer_size").or(info.get("replicas_repl_buffer_size"));
         held.and_then(|held| held.parse().ok()).filter(|held| *held >= least).ok_or(format!("{info:?}"))
     };
-    wait::until("the stream waits at the replica", PATIENT, look).await.unwrap()
+    wait::until("the stream waits at the replica", LONG_TIMEOUT, look).await.unwrap()
 }
 
 async fn start_any(scratch: &Scratch, name: &str, program: &Path) -> Server {

@@ -16,7 +16,7 @@ use nix::sys::stat::Mode;
 use nix::unistd::{Pid, getsid, mkfifo};
 use redis::FromRedisValue;
 use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client::{self, PATIENT};
+use redoubt_lab::client::{self, LONG_TIMEOUT};
 use redoubt_lab::ports::PortLease;
 use redoubt_lab::process::Process;
 use redoubt_lab::scratch::Scratch;
@@ -73,7 +73,7 @@ impl Started {
     }
 
     async fn ask<T: FromRedisValue>(&self, words: &[&str]) -> redoubt_lab::Result<T> {
-        client::ask(self.addr(), PATIENT, words).await
+        client::ask(self.addr(), LONG_TIMEOUT, words).await
     }
 
     async fn serves(&self) {

@@ -30,7 +30,7 @@ pub struct Options {
 
 /// The rounds of one program under one fault.
 #[derive(Debug, Serialize)]
-pub struct Series {
+pub struct FaultRounds {
     server: String,
     fault: Fault,
     victims: usize,
@@ -39,7 +39,7 @@ pub struct Series {
 }
 
 /// Runs all rounds, with a line on stderr for each.
-pub async fn run(options: &Options) -> Result<Vec<Series>> {
+pub async fn run(options: &Options) -> Result<Vec<FaultRounds>> {
     let mut results = Vec::new();
     for (contestant, rounds) in &options.contestants {
         results.extend(on_one_cluster(options, contestant, &options.faults, 1, *rounds).await?);
@@ -57,7 +57,7 @@ async fn on_one_cluster(
     faults: &[Fault],
     victims: usize,
     rounds: usize,
-) -> Result<Vec<Series>> {
+) -> Result<Vec<FaultRounds>> {
     let (masters, name) = (3 * victims, &contestant.name);
     eprintln!("{name}: starting {masters} masters and {masters} replicas ...");
     let shape =
@@ -70,7 +70,7 @@ async fn on_one_cluster(
     let mut shards = (0..masters).cycle();
     let mut results = Vec::new();
     for fault in faults.iter().copied() {
-        let mut series = Series { server: name.clone(), fault, victims, masters, rounds: Vec::new() };
+        let mut series = FaultRounds { server: name.clone(), fault, victims, masters, rounds: Vec::new() };
         for number in 1..=rounds {
             let plan = Plan {
                 fault,
@@ -94,7 +94,7 @@ async fn on_one_cluster(
 }
 
 /// Medians and worst rounds, in milliseconds.
-pub fn table(results: &[Series]) -> Table {
+pub fn table(results: &[FaultRounds]) -> Table {
     let mut table = Table::new(&[
         "server",
         "fault",
@@ -106,7 +106,7 @@ pub fn table(results: &[Series]) -> Table {
         "acknowledged",
         "lost",
     ]);
-    for Series { server, fault, victims, masters, rounds } in results {
+    for FaultRounds { server, fault, victims, masters, rounds } in results {
         let beyond = rounds.iter().map(|round| round.beyond_ms);
         table.row(vec![
             server.clone(),

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::table::{Table, figure};
 use super::{Contestant, median};
-use crate::client::{self, PATIENT};
+use crate::client::{self, LONG_TIMEOUT};
 use crate::cluster::reshard::Way;
 use crate::cluster::{Cluster, Shape};
 use crate::error::{LabError, Result};
@@ -147,7 +147,7 @@ fn batches(options: &Options) -> impl Iterator<Item = Vec<String>> {
 }
 
 async fn fill(node: &Server, options: &Options) -> redis::RedisResult<()> {
-    let connection = client::connect(node.addr(), PATIENT).await?;
+    let connection = client::connect(node.addr(), LONG_TIMEOUT).await?;
     // Random bytes, so that no program gains by compressing.
     let value: Vec<u8> = (0..options.value_size).map(|_| rand::random()).collect();
     let send = |batch: Vec<String>| {

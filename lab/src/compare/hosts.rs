@@ -15,7 +15,7 @@ use super::round::Order;
 use super::schedule::Action;
 use crate::error::{LabError, Result};
 use crate::netns::{Host, Net};
-use crate::server::{Place, Server};
+use crate::server::{Location, Server};
 use crate::tool::output_of;
 
 /// The round's folder as its programs see it: short and without blanks, as a Unix socket and LD_PRELOAD need it.
@@ -78,7 +78,7 @@ impl Hosts {
     }
 
     /// The placement of a program on a host, at `port`. On the loopback it takes a free port instead.
-    pub fn place(&self, host: usize, port: u16) -> Place {
+    pub fn place(&self, host: usize, port: u16) -> Location {
         // Events are read from the logs, which do not name their time zone.
         let mut prefix = vec![
             "TZ=UTC0".into(),
@@ -90,7 +90,7 @@ impl Hosts {
         }
         let own = self.net.as_ref().map(|net| net.host(host));
         prefix.extend(own.into_iter().flat_map(Host::prefix));
-        Place {
+        Location {
             addr: own.map(|own| SocketAddr::from((own.address, port))),
             host_name: self.have_names.then(|| name_of(host)),
             prefix,

@@ -16,7 +16,7 @@ use crate::binaries::{find_in_path, vip_hook_built};
 use crate::error::{LabError, Result};
 use crate::netns;
 use crate::process::{Process, describe};
-use crate::server::Place;
+use crate::server::Location;
 use crate::view::View;
 
 /// The default parent folder of runs.
@@ -246,7 +246,7 @@ fn in_a_line(round: &Round) -> String {
 }
 
 /// Checks the rounds' prerequisites before the first begins. Returns the placement for rounds that need namespaces.
-fn prepare(orders: &[&Order]) -> Result<Place> {
+fn prepare(orders: &[&Order]) -> Result<Location> {
     let has = |action| orders.iter().any(|order| order.scenario.has(action));
     let hosts = orders.iter().any(|order| order.has_hosts());
     let path = format!("{}:{SYSTEM_TOOLS}", std::env::var("PATH").unwrap_or_default());
@@ -271,14 +271,14 @@ fn prepare(orders: &[&Order]) -> Result<Place> {
         ));
     }
     let isolating = if hosts { netns::isolating_prefix()? } else { Vec::new() };
-    Ok(Place { prefix: [vec![format!("PATH={path}")], isolating].concat(), ..Place::default() })
+    Ok(Location { prefix: [vec![format!("PATH={path}")], isolating].concat(), ..Location::default() })
 }
 
-fn start(order: &Order, run: &Path, isolated: &Place) -> Result<Process> {
+fn start(order: &Order, run: &Path, isolated: &Location) -> Result<Process> {
     let folder = run.join(&order.folder);
     std::fs::create_dir_all(&folder).map_err(LabError::file("create", &folder))?;
     write_json(&folder.join(ORDER_FILE), order)?;
     let lab = std::env::current_exe().map_err(LabError::io("cannot find the lab's own executable"))?;
-    let place = if order.has_hosts() { isolated } else { &Place::default() };
+    let place = if order.has_hosts() { isolated } else { &Location::default() };
     place.spawn(&lab, &[VERB.into()], None, &folder, &folder.join(LOG_FILE))
 }

@@ -237,8 +237,8 @@ impl Stage {
         let old = &self.nodes()[master];
         if let Some(sentinel) = self.sentinels().iter().find(|sentinel| sentinel.is_up()) {
             let request = async || sentinel.ask::<()>(&["SENTINEL", "FAILOVER", MASTER_NAME]).await;
-            wait::calmly_until("a Sentinel accepts SENTINEL FAILOVER", client::PATIENT, request).await?;
-            return wait::until("the Sentinel names another master", client::PATIENT, async || {
+            wait::calmly_until("a Sentinel accepts SENTINEL FAILOVER", client::LONG_TIMEOUT, request).await?;
+            return wait::until("the Sentinel names another master", client::LONG_TIMEOUT, async || {
                 let named: (String, u16) =
                     sentinel.ask(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER_NAME]).await?;
                 if named == (old.host(), old.port()) {
@@ -255,7 +255,7 @@ impl Stage {
             .map(|node| &self.nodes()[node]);
         let Some(replica) = replicas.find(|replica| replica.is_up()) else { return Ok(()) };
         let () = replica.ask(&["CLUSTER", "FAILOVER"]).await?;
-        old.follows(replica, client::PATIENT).await
+        old.follows(replica, client::LONG_TIMEOUT).await
     }
 }
 

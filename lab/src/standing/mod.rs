@@ -15,7 +15,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::bench::write_json;
-use crate::client::PATIENT;
+use crate::client::LONG_TIMEOUT;
 use crate::error::{LabError, Result};
 use crate::scratch::Scratch;
 use crate::server::Server;
@@ -150,7 +150,7 @@ pub async fn down(id: Option<u32>, all: bool) -> Result<()> {
                 Ok(())
             }
         };
-        wait::until(&format!("{title} has ended"), PATIENT, ended).await?;
+        wait::until(&format!("{title} has ended"), LONG_TIMEOUT, ended).await?;
         println!("{title} has ended");
     }
     for left in Standing::all()?.iter().filter(|standing| !standing.runs() && !standing.record.keep) {

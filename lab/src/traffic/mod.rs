@@ -25,7 +25,7 @@ pub use profile::{Distribution, Kind, Pace, Profile, VALUE_BYTES};
 use redoubt_wire::slots::{SLOT_COUNT, key_slot};
 use tokio::runtime::{Builder, Handle, Runtime};
 
-use crate::client::PATIENT;
+use crate::client::LONG_TIMEOUT;
 use crate::cluster::{Cluster, LIMIT};
 use crate::deployment::Deployment;
 use crate::error::{LabError, Result};
@@ -270,7 +270,7 @@ impl Traffic {
 
     /// What these nodes, one for each key range, hold under the keys of a history.
     pub async fn contents(&self, history: &History, nodes: &[SocketAddr]) -> Result<BTreeMap<u32, Vec<u64>>> {
-        self.read_all(history, &Directory::new(Kind::Cluster, nodes), PATIENT).await
+        self.read_all(history, &Directory::new(Kind::Cluster, nodes), LONG_TIMEOUT).await
     }
 
     async fn read_all(
@@ -280,7 +280,7 @@ impl Traffic {
         limit: Duration,
     ) -> Result<BTreeMap<u32, Vec<u64>>> {
         let mut contents = BTreeMap::new();
-        let reader = Client::new(directory, PATIENT);
+        let reader = Client::new(directory, LONG_TIMEOUT);
         let keys =
             Vec::from_iter(history.requests.iter().map(|request| request.key).collect::<BTreeSet<_>>());
         for batch in keys.chunks(READ_BACK_BATCH) {

@@ -53,7 +53,7 @@ pub struct Courtesy {
 
 impl Courtesy {
     /// For work that nobody waits for: it takes a sixteenth of a busy node's time.
-    pub const PATIENT: Courtesy = Courtesy { rest_per_work: 15, commands: 0, owed_ns: 0 };
+    pub const UNHURRIED: Courtesy = Courtesy { rest_per_work: 15, commands: 0, owed_ns: 0 };
     /// For work during which writes pile up for another node: it takes a third.
     pub const PRESSED: Courtesy = Courtesy { rest_per_work: 2, commands: 0, owed_ns: 0 };
 
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn work_rests_only_for_clients_and_is_never_starved() {
         let rested_ns = |commands_a_step: u64, least_ns: u64| {
-            let (mut courtesy, mut rested_ns) = (Courtesy::PATIENT, 0);
+            let (mut courtesy, mut rested_ns) = (Courtesy::UNHURRIED, 0);
             for step in 1..=1_000 {
                 courtesy.after(50_000, step * commands_a_step, |ns| {
                     rested_ns += ns.max(least_ns);

@@ -170,7 +170,7 @@ impl Shared {
         let (mut delay, mut keys) = (Delay::default(), 0);
         let is_for_file = |purpose| self.lock().engine.figures.facts.persistence.cuts_for(purpose);
         let has_time = is_for_file(Purpose::Save) || is_for_file(Purpose::Rewrite);
-        let mut courtesy = if has_time { Courtesy::PATIENT } else { Courtesy::PRESSED };
+        let mut courtesy = if has_time { Courtesy::UNHURRIED } else { Courtesy::PRESSED };
         loop {
             let asked_ns = clock::monotonic_ns();
             let mut began_ns = asked_ns;

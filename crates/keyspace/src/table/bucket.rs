@@ -238,7 +238,7 @@ unsafe fn free_child(child: NonNull<Bucket>) {
 
 /// An object's location: its bucket and slot.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct BucketSlot {
     pub bucket: NonNull<Bucket>,
     pub slot: usize,
 }
@@ -264,7 +264,7 @@ impl Chain {
 
     /// Finds the object with this tag and key.
     #[inline(always)]
-    pub fn find(&self, tag: u8, key: &[u8]) -> Option<Place> {
+    pub fn find(&self, tag: u8, key: &[u8]) -> Option<BucketSlot> {
         let mut bucket = self.head;
         loop {
             // SAFETY: the chain's buckets live and are not written while it is used; a tag that matches is not 0,
@@ -273,7 +273,7 @@ impl Chain {
                 let line = bucket.as_ref();
                 for slot in line.matching(tag) {
                     if same(line.object(slot).key(), key) {
-                        return Some(Place { bucket, slot });
+                        return Some(BucketSlot { bucket, slot });
                     }
                 }
                 bucket = line.child()?;
@@ -290,12 +290,12 @@ impl Chain {
 
     /// The locations of the objects in the slots that `choose` picks from each bucket; these slots must be occupied.
     #[inline]
-    pub fn places(self, choose: impl Fn(&Bucket) -> SlotSet) -> impl Iterator<Item = Place> {
+    pub fn places(self, choose: impl Fn(&Bucket) -> SlotSet) -> impl Iterator<Item = BucketSlot> {
         self.buckets().flat_map(move |bucket| {
             // SAFETY: as in `buckets`, the chain's buckets live while it is used; the reference ends before the caller
             // gets the location.
             let slots = choose(unsafe { bucket.as_ref() });
-            slots.map(move |slot| Place { bucket, slot })
+            slots.map(move |slot| BucketSlot { bucket, slot })
         })
     }
 
@@ -323,8 +323,8 @@ impl Chain {
     }
 
     /// Removes an object, and keeps the chain packed by moving an object from the last bucket into its slot.
-    pub fn take(&mut self, place: Place, children: &mut usize) -> Object {
-        let Place { mut bucket, slot } = place;
+    pub fn take(&mut self, place: BucketSlot, children: &mut usize) -> Object {
+        let BucketSlot { mut bucket, slot } = place;
         // SAFETY: the table is borrowed exclusively, and each reference ends before the next one is made. `place` holds an
         // object; so does the slot taken from the last bucket, since a child has two or more. A child left with one
         // gives it up and is released, unlinked and empty.

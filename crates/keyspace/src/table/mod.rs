@@ -39,7 +39,7 @@
 //! - `segments` holds the chains' heads; `children` counts the buckets behind them; each object lies in the chain that
 //!   `index_of` gives for its hash, once.
 //! - `len` counts objects, `expiring` the expiry bits that are set. `expiring_buckets` has exactly the chains with such a bit.
-//! - A `Place` is used before the next change of the table, under the borrow under which it was found.
+//! - A `BucketSlot` is used before the next change of the table, under the borrow under which it was found.
 
 #![allow(unsafe_code)]
 
@@ -56,7 +56,7 @@ use ahash::RandomState;
 use redoubt_values::bytes::{hash_of, same};
 use redoubt_values::memory::{Ahead, prefetch};
 
-use self::bucket::{Bucket, Chain, Loose, Place, tag_of};
+use self::bucket::{Bucket, BucketSlot, Chain, Loose, tag_of};
 use self::segments::Segments;
 pub use self::visit::Stats;
 use super::bit_tree::BitTree;
@@ -128,7 +128,7 @@ impl Table {
     /// The object with this key.
     #[inline]
     pub fn find(&self, hash: u64, key: &[u8]) -> Option<&Object> {
-        let Place { bucket, slot } = self.place(hash, key)?;
+        let BucketSlot { bucket, slot } = self.place(hash, key)?;
         // SAFETY: the object was found under the borrow of `self`, which the result extends.
         Some(unsafe { bucket.as_ref().object(slot) })
     }
@@ -155,7 +155,7 @@ impl Table {
             let bucket = self.segments.get(index);
             // SAFETY: the table is borrowed, so its buckets live; the object is read only if the slot has one.
             if unsafe { bucket.as_ref().is_occupied(slot) && same(bucket.as_ref().object(slot).key(), key) } {
-                return Some(self.opened(Place { bucket, slot }));
+                return Some(self.opened(BucketSlot { bucket, slot }));
             }
         }
         let hash = self.hash(key);
@@ -165,7 +165,7 @@ impl Table {
     }
 
     #[inline(always)]
-    fn opened(&mut self, Place { mut bucket, slot }: Place) -> Opened<'_> {
+    fn opened(&mut self, BucketSlot { mut bucket, slot }: BucketSlot) -> Opened<'_> {
         // SAFETY: the callers found the object under the exclusive borrow of `self`, which the result extends; key and
         // expiry do not change.
         let object = unsafe { bucket.as_mut().object_mut(slot) };
@@ -175,7 +175,7 @@ impl Table {
     /// Finds the object with this key, and sets its access field (LRU or LFU).
     #[inline]
     pub fn touch(&mut self, hash: u64, key: &[u8], lru: u32) -> Option<&Object> {
-        let Place { mut bucket, slot } = self.place(hash, key)?;
+        let BucketSlot { mut bucket, slot } = self.place(hash, key)?;
         // SAFETY: the object was found under the exclusive borrow of `self`, which the result extends; key and expiry
         // do not change.
         let object = unsafe { bucket.as_mut().object_mut(slot) };
@@ -366,7 +366,7 @@ impl Table {
     }
 
     #[inline(always)]
-    fn place(&self, hash: u64, key: &[u8]) -> Option<Place> {
+    fn place(&self, hash: u64, key: &[u8]) -> Option<BucketSlot> {
         if self.segments.len() == 0 {
             return None;
         }
@@ -460,7 +460,7 @@ pub struct ObjectMut<'a> {
     table: &'a mut Table,
     /// The chain that `place` lies in.
     index: usize,
-    place: Place,
+    place: BucketSlot,
     /// With per-slot tables: this table's hash slot, and the expiry counts of all slots.
     of_slot: Option<(usize, &'a mut ExpiringSlots)>,
 }

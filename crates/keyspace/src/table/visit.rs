@@ -10,7 +10,7 @@
 use rand::{Rng, RngCore};
 use redoubt_values::steps::step;
 
-use super::bucket::{Bucket, Place, SlotSet};
+use super::bucket::{Bucket, BucketSlot, SlotSet};
 use super::{ObjectMut, Table};
 use crate::object::Object;
 
@@ -94,7 +94,7 @@ impl Table {
         step();
         // SAFETY: `self` is borrowed, and the chosen slots are occupied.
         unsafe {
-            for Place { bucket, slot } in self.chain(index).places(choose) {
+            for BucketSlot { bucket, slot } in self.chain(index).places(choose) {
                 f(bucket.as_ref().object(slot));
             }
         }
@@ -115,7 +115,7 @@ impl Table {
         // SAFETY: the slots are occupied; `self` is borrowed exclusively, and the iterator holds no reference into a
         // bucket between its steps. `f` cannot reach the table, so the chain stays as it is.
         unsafe {
-            for place @ Place { bucket, slot } in self.chain(range.index).places(Bucket::occupied) {
+            for place @ BucketSlot { bucket, slot } in self.chain(range.index).places(Bucket::occupied) {
                 if range.first < from && Self::position(self.hash(bucket.as_ref().object(slot).key())) < from
                 {
                     continue;
@@ -155,7 +155,7 @@ impl Table {
             if count == 0 {
                 return None;
             }
-            let Place { bucket, slot } = places().nth(rng.random_range(0..count))?;
+            let BucketSlot { bucket, slot } = places().nth(rng.random_range(0..count))?;
             Some(bucket.as_ref().object(slot))
         }
     }

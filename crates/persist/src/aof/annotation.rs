@@ -13,7 +13,7 @@ pub enum Annotation {
     Time(i64),
     /// The commands so far produce the dataset at this offset of this replication history. `None`: no partial sync is
     /// possible from here.
-    Place(Option<(ReplId, u64)>),
+    HistoryPoint(Option<(ReplId, u64)>),
     /// An annotation written by another program.
     Unknown,
 }
@@ -26,7 +26,7 @@ impl Annotation {
             number(seconds).map_or(Annotation::Unknown, Annotation::Time)
         } else if let Some(place) = line.strip_prefix(b"#REPL:") {
             // An unreadable position becomes "unknown", so that no partial sync continues from a wrong offset.
-            Annotation::Place(parse_place(place))
+            Annotation::HistoryPoint(parse_place(place))
         } else {
             Annotation::Unknown
         }
@@ -44,7 +44,7 @@ fn number<T: std::str::FromStr>(digits: &[u8]) -> Option<T> {
 
 /// A position in a replication history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct HistoryPoint {
     /// The history's replication id.
     pub replid: ReplId,
     /// The offset in that history.
@@ -82,24 +82,24 @@ pub(super) struct History {
 
 impl History {
     /// The history of a file whose preceding data end at this position.
-    pub(super) fn after(place: Option<Place>) -> History {
+    pub(super) fn after(place: Option<HistoryPoint>) -> History {
         // A writer that appends commands annotates their position first.
         let mut history = History::default();
-        if let Some(Place { replid, offset, db }) = place {
-            history.annotate(Annotation::Place(Some((replid, offset))));
+        if let Some(HistoryPoint { replid, offset, db }) = place {
+            history.annotate(Annotation::HistoryPoint(Some((replid, offset))));
             history.db = Some(db);
         }
         history
     }
 
     /// The current position, if it is known.
-    pub(super) fn place(&self) -> Option<Place> {
+    pub(super) fn place(&self) -> Option<HistoryPoint> {
         let (replid, offset) = self.place?;
-        Some(Place { replid, offset, db: self.db.unwrap_or(0) })
+        Some(HistoryPoint { replid, offset, db: self.db.unwrap_or(0) })
     }
 
     pub(super) fn annotate(&mut self, annotation: Annotation) {
-        if let Annotation::Place(place) = annotation {
+        if let Annotation::HistoryPoint(place) = annotation {
             self.place = place;
             self.doubts = false;
             // A SELECT just before the annotation exists only in the file, and restores the stream's database.
@@ -135,9 +135,9 @@ mod tests {
         let replid = ReplId::parse(id.as_bytes()).unwrap();
         for (line, annotation) in [
             ("#TS:1628217470\r\n".to_owned(), Annotation::Time(1_628_217_470)),
-            (format!("#REPL:{id} 700\r\n"), Annotation::Place(Some((replid, 700)))),
-            ("#REPL:?\r\n".into(), Annotation::Place(None)),
-            ("#REPL:short 7\r\n".into(), Annotation::Place(None)),
+            (format!("#REPL:{id} 700\r\n"), Annotation::HistoryPoint(Some((replid, 700)))),
+            ("#REPL:?\r\n".into(), Annotation::HistoryPoint(None)),
+            ("#REPL:short 7\r\n".into(), Annotation::HistoryPoint(None)),
             ("#TS:soon\n".into(), Annotation::Unknown),
             ("# a word of somebody\r\n".into(), Annotation::Unknown),
         ] {

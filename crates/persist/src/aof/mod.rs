@@ -21,7 +21,7 @@ pub mod scan;
 mod strays;
 pub mod writer;
 
-pub use annotation::{Annotation, Place};
+pub use annotation::{Annotation, HistoryPoint};
 pub use folder::{Folder, FolderError, lock};
 pub use manifest::{BaseFormat, Manifest, ManifestError, Part, manifest_name};
 pub use strays::{Kind, Stray};

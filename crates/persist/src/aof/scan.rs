@@ -24,7 +24,7 @@ use redoubt_wire::quoting::Span;
 use redoubt_wire::resp::number::parse_integer;
 use smallvec::SmallVec;
 
-use super::annotation::{Annotation, History, Place};
+use super::annotation::{Annotation, History, HistoryPoint};
 
 /// The number of bytes read at a time.
 const CHUNK_BYTES: u64 = 256 * 1024;
@@ -117,7 +117,7 @@ impl Scanner {
 
     /// Sets the position in a replication history at which the data before this file end.
     #[must_use]
-    pub fn after(mut self, place: Option<Place>) -> Scanner {
+    pub fn after(mut self, place: Option<HistoryPoint>) -> Scanner {
         self.history = History::after(place);
         self.history_of_whole = self.history;
         self
@@ -179,7 +179,7 @@ impl Scanner {
     }
 
     /// The position in the replication history that corresponds to [`Scanner::whole`], if the file records one.
-    pub fn place(&self) -> Option<Place> {
+    pub fn place(&self) -> Option<HistoryPoint> {
         self.history_of_whole.place()
     }
 

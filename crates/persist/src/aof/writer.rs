@@ -50,7 +50,7 @@ impl Text {
     /// Annotates the replication position that the text has reached here, or that it is unknown.
     fn tell(&mut self, into: &mut Vec<u8>, place: Option<At>) {
         if self.told != place || self.is_doubtful {
-            Annotation::Place(place).write(into);
+            Annotation::HistoryPoint(place).write(into);
             self.told = place;
             self.is_doubtful = false;
         }
@@ -82,8 +82,8 @@ impl Annotation {
     pub fn write(self, into: &mut Vec<u8>) {
         let line = match self {
             Annotation::Time(unix_s) => format!("#TS:{unix_s}\r\n"),
-            Annotation::Place(Some((replid, offset))) => format!("#REPL:{replid} {offset}\r\n"),
-            Annotation::Place(None) => "#REPL:?\r\n".into(),
+            Annotation::HistoryPoint(Some((replid, offset))) => format!("#REPL:{replid} {offset}\r\n"),
+            Annotation::HistoryPoint(None) => "#REPL:?\r\n".into(),
             Annotation::Unknown => return,
         };
         into.extend_from_slice(line.as_bytes());
@@ -136,7 +136,7 @@ impl IncrementWriter {
         if beginning.place.is_some() {
             // Mark the position as unknown first: a reader assumes that a new file continues where the previous one
             // ended, and the SELECT that follows is not in the stream.
-            Annotation::Place(None).write(&mut self.buffer);
+            Annotation::HistoryPoint(None).write(&mut self.buffer);
         }
         if let Some(db) = beginning.db {
             self.text.select(&mut self.buffer, db);

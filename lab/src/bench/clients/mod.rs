@@ -93,7 +93,7 @@ impl Settings {
 
 /// All rounds of one library with one kind of settings, in one mode, under one fault.
 #[derive(Debug, Serialize)]
-pub struct Series {
+pub struct LibraryRounds {
     mode: &'static str,
     library: &'static str,
     version: String,
@@ -103,7 +103,7 @@ pub struct Series {
 }
 
 /// Runs all rounds, with progress on stderr.
-pub async fn run(options: &Options) -> Result<Vec<Series>> {
+pub async fn run(options: &Options) -> Result<Vec<LibraryRounds>> {
     let scratch = Scratch::new(false)?;
     let drivers = &prepare(options, &scratch)?;
     let mut plan = Vec::new();
@@ -136,7 +136,7 @@ pub async fn run(options: &Options) -> Result<Vec<Series>> {
             "none of these libraries could run: install one, or choose another --library or --mode".into(),
         ));
     }
-    let series = gathered.into_iter().map(|((setup, driver, fault, settings), rounds)| Series {
+    let series = gathered.into_iter().map(|((setup, driver, fault, settings), rounds)| LibraryRounds {
         mode: options.setups[setup].mode(),
         library: drivers[driver].library.name,
         version: drivers[driver].version.clone(),
@@ -165,13 +165,13 @@ fn prepare(options: &Options, scratch: &Scratch) -> Result<Vec<Driver>> {
 }
 
 /// A table for each mode, with a row for each library.
-pub fn tables(options: &Options, results: &[Series]) -> Vec<Table> {
+pub fn tables(options: &Options, results: &[LibraryRounds]) -> Vec<Table> {
     let columns: Vec<_> = options
         .faults
         .iter()
         .flat_map(|fault| Settings::BOTH.map(|settings| (*fault, settings.name())))
         .collect();
-    let table = |of_mode: &[Series]| {
+    let table = |of_mode: &[LibraryRounds]| {
         let mut head = vec![format!("{} mode", of_mode[0].mode)];
         head.extend(columns.iter().map(|(fault, settings)| {
             format!("{}, {settings}", if *fault == Fault::Sigstop { "hung" } else { "killed" })

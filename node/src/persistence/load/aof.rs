@@ -14,7 +14,7 @@ use redoubt_engine::config::PropagationErrors;
 use redoubt_engine::load::{ReplayError, Replayer};
 use redoubt_engine::replication::Restored;
 use redoubt_persist::aof::scan::{Damage, Ending, Scanner, Step};
-use redoubt_persist::aof::{Folder, FolderError, Part, Place, lock};
+use redoubt_persist::aof::{Folder, FolderError, HistoryPoint, Part, lock};
 use redoubt_persist::rdb::{RdbError, RdbLoader};
 use redoubt_wire::{notice, warning};
 
@@ -128,7 +128,7 @@ struct Load<'s> {
     delay: Delay,
     failures: u64,
     /// The dataset's position in the replication history, as far as it is known.
-    place: Option<Place>,
+    place: Option<HistoryPoint>,
 }
 
 impl Shared {
@@ -190,7 +190,7 @@ impl Shared {
             warning!("{} commands of the append-only file failed in all", load.failures);
         }
         // After a failed command the dataset differs from that history at this offset, so nobody may continue from it.
-        if let (Some(Place { replid, offset, db }), true, 0) = (load.place, at_start, load.failures) {
+        if let (Some(HistoryPoint { replid, offset, db }), true, 0) = (load.place, at_start, load.failures) {
             self.lock().engine.restore_history(&Restored { replid, offset, db });
         }
         notice!("DB loaded from append only file: {:.3} seconds", started.elapsed().as_secs_f64());
@@ -231,7 +231,8 @@ impl Load<'_> {
         let mut loader = RdbLoader::open(path, &options).map_err(damaged)?;
         let put = Put { keys: Keys::Base, restore: false, before: self.before };
         let figures = self.shared.put_items(&mut loader, put, &Cancel::default()).map_err(damaged)?;
-        self.place = figures.restored().map(|Restored { replid, offset, db }| Place { replid, offset, db });
+        self.place =
+            figures.restored().map(|Restored { replid, offset, db }| HistoryPoint { replid, offset, db });
         Ok(loader.progress().read)
     }
 

@@ -87,7 +87,7 @@ struct Child {
 
 /// The target of a descent through the tree.
 #[derive(Debug, Clone, Copy)]
-enum Place<'a> {
+enum Sought<'a> {
     /// The leaf that holds a member, or that would hold it.
     Order(Bound<'a>),
     /// The leaf that holds a rank.
@@ -170,7 +170,7 @@ impl Ranked {
             let id = self.store.insert_alone(&new);
             self.root = Arc::new(vec![Child::leaf(id, &self.store)]);
         } else {
-            self.descend(Place::Order(new.place()), |store, children, at, _| {
+            self.descend(Sought::Order(new.place()), |store, children, at, _| {
                 insert(store, children, at, &new)
             });
         }
@@ -181,7 +181,7 @@ impl Ranked {
     pub fn remove(&mut self, member: &[u8]) -> Option<f64> {
         let member = self.store.member(0.0, member);
         let old = self.store.find(&member)?;
-        self.descend(Place::Order(Bound::behind(old.score, member.bytes)), |store, children, at, _| {
+        self.descend(Sought::Order(Bound::behind(old.score, member.bytes)), |store, children, at, _| {
             store.remove(old, &member);
             lighten(store, children, at);
         });
@@ -192,7 +192,7 @@ impl Ranked {
     pub fn remove_range(&mut self, range: Range<usize>) {
         let mut left = range.len();
         while left > 0 {
-            left -= self.descend(Place::Rank(range.start), |store, children, at, from| {
+            left -= self.descend(Sought::Rank(range.start), |store, children, at, from| {
                 let id = children[at].head;
                 let to = store.leaf(id).len().min(from + left);
                 store.remove_range(id, from..to);
@@ -266,7 +266,7 @@ impl Ranked {
     /// Changes a member's score. If it then no longer belongs in its leaf, the member is taken out instead, to be added
     /// again.
     fn change_score(&mut self, new: &Member<'_>, old: Found) -> bool {
-        self.descend(Place::Order(Bound::behind(old.score, new.bytes)), |store, children, at, _| {
+        self.descend(Sought::Order(Bound::behind(old.score, new.bytes)), |store, children, at, _| {
             debug_assert_eq!(children[at].head, old.id, "order and index lead to the same leaf");
             let leaf = store.leaf(old.id);
             let (last, place) = (leaf.len() - 1, new.place());
@@ -288,7 +288,7 @@ impl Ranked {
     /// not be empty.
     fn descend<R>(
         &mut self,
-        place: Place<'_>,
+        place: Sought<'_>,
         edit: impl FnOnce(&mut Store, &mut Vec<Child>, usize, usize) -> R,
     ) -> R {
         let root = unshared(&mut self.root);
@@ -327,12 +327,12 @@ impl Child {
 fn descend<R>(
     store: &mut Store,
     children: &mut Vec<Child>,
-    place: Place<'_>,
+    place: Sought<'_>,
     edit: impl FnOnce(&mut Store, &mut Vec<Child>, usize, usize) -> R,
 ) -> R {
     let (at, place, rank) = match place {
-        Place::Order(bound) => (children_before(store, children, &bound).saturating_sub(1), place, 0),
-        Place::Rank(mut rank) => (child_of_rank(children, &mut rank), Place::Rank(rank), rank),
+        Sought::Order(bound) => (children_before(store, children, &bound).saturating_sub(1), place, 0),
+        Sought::Rank(mut rank) => (child_of_rank(children, &mut rank), Sought::Rank(rank), rank),
     };
     let Some(below) = &mut children[at].below else { return edit(store, children, at, rank) };
     let before = store.len();
