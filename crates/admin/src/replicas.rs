@@ -1,6 +1,7 @@
 //! Whether the replicas could take over. CLUSTER NODES lists a replica whether or not it holds any data, so each is asked.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use redoubt_cluster::id::NodeId;
 use redoubt_cluster::message::Flags;
@@ -12,6 +13,8 @@ use super::{Admin, Result};
 /// A replica tries to connect once a second. One that has just been assigned its master, or lost its link, is given
 /// this long.
 const TIME_TO_CONNECT: Duration = Duration::from_secs(3);
+/// A replica that has asked for a snapshot seems to be copying until its master's refusal arrives. It counts as copying after this long.
+const TIME_TO_BE_REFUSED: Duration = Duration::from_millis(500);
 
 /// A problem with a replica.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,17 +38,27 @@ pub(super) struct Finding {
 }
 
 pub(super) fn examine(admin: &Admin, survey: &Survey) -> Vec<Finding> {
-    let mut findings = Vec::new();
+    let (mut findings, mut copying_since) = (Vec::<Finding>::new(), BTreeMap::new());
     // On timeout, keep the last findings.
     let _ = admin.wait_at_most(TIME_TO_CONNECT, || {
-        findings.clear();
+        let mut earlier = std::mem::take(&mut findings);
         let mut may_pass = false;
         for node in survey.nodes.iter().filter(|node| !node.is_master()) {
             let master = node.me.master.and_then(|id| survey.get(id));
             let unknown = |error| Some((Flaw::Detached, format!("cannot be checked. {error}")));
-            if let Some((flaw, text)) = judge(node, master).unwrap_or_else(unknown) {
+            let (id, judged) = (node.me.id, judge(node, master).unwrap_or_else(unknown));
+            if !matches!(judged, Some((Flaw::Copying, _))) {
+                copying_since.remove(&id);
+            } else if copying_since.entry(id).or_insert_with(Instant::now).elapsed() < TIME_TO_BE_REFUSED {
+                may_pass = true;
+                if let Some(at) = earlier.iter().position(|found| found.id == id) {
+                    findings.push(earlier.swap_remove(at));
+                    continue;
+                }
+            }
+            if let Some((flaw, text)) = judged {
                 may_pass |= flaw == Flaw::Detached && master.is_some();
-                findings.push(Finding { id: node.me.id, flaw, text: format!("Replica {node} {text}") });
+                findings.push(Finding { id, flaw, text: format!("Replica {node} {text}") });
             }
         }
         Ok(may_pass.then(String::new))
