@@ -205,6 +205,9 @@ fn comparable(command: &Words, reply: &[u8]) -> String {
         | b"HVALS" => 1,
         b"HSCAN" if command.contains(&b"NOVALUES".to_vec()) => 1,
         b"HGETALL" | b"HSCAN" | b"HRANDFIELD" | b"ZSCAN" => 2,
+        b"HEXPIREAT" | b"HGETEX" | b"HSETEX" if is_about_fields_clause(reply) => {
+            return "a malformed FIELDS clause".into();
+        }
         b"XINFO" => return without_negative_lags(reply),
         _ => return reply.escape_ascii().to_string(),
     };
@@ -214,6 +217,19 @@ fn comparable(command: &Words, reply: &[u8]) -> String {
     elements.sort();
     let head = reply.split(|byte| *byte == b'\r').next().unwrap_or_default();
     format!("{} {elements:?}", head.escape_ascii())
+}
+
+/// Whether a reply refuses a malformed FIELDS clause. Redis 8.8 words these errors differently from 8.2, whose texts a node has.
+fn is_about_fields_clause(reply: &[u8]) -> bool {
+    let texts = [
+        "-ERR unknown argument",
+        "-ERR wrong number of arguments",
+        "-ERR invalid number of fields",
+        "-ERR Mandatory argument FIELDS",
+        "-ERR The `numfields` parameter",
+        "-ERR Number of fields",
+    ];
+    texts.iter().any(|text| reply.starts_with(text.as_bytes()))
 }
 
 /// All strings in a reply, at any depth.

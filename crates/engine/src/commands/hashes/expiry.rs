@@ -330,6 +330,23 @@ mod tests {
     }
 
     #[test]
+    fn a_malformed_fields_clause_is_refused_with_the_texts_of_redis_8_2() {
+        let mut h = aged();
+        for (command, error) in [
+            ("HEXPIREAT h 4102444800 x 1 b", "-ERR Mandatory argument FIELDS"),
+            ("HEXPIREAT h 4102444800 FIELDS 2 b", "-ERR The `numfields` parameter"),
+            ("HGETEX h x 1 b", "-ERR Mandatory argument FIELDS"),
+            ("HGETEX h FIELDS 0 b", "-ERR Number of fields must be"),
+            ("HGETEX h FIELDS 1 b c", "-ERR The `numfields` parameter"),
+            ("HSETEX h x FIELDS 1 b 1", "-ERR unknown argument: x"),
+            ("HSETEX h FIELDS 0 b 1", "-ERR invalid number of fields"),
+            ("HSETEX h FIELDS 2 b 1", "-ERR wrong number of arguments for 'hsetex'"),
+        ] {
+            assert!(h.run(command).starts_with(error), "{command}");
+        }
+    }
+
+    #[test]
     fn no_read_shows_an_expired_field_and_a_replica_deletes_none() {
         for (read, expected) in [
             ("HGET h a", "$-1\r\n"),
