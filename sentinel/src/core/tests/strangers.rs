@@ -269,6 +269,7 @@ fn an_empty_replica_is_promoted_once_every_node_is_back_and_empty() {
         0,
         replica_info(7, 1, 1).replace("status:up", "status:down") + &history('e', None) + NO_KEYS,
     );
+    solo.run(15_000);
     solo.agree(2);
     solo.run_to("+odown");
     solo.answers.clear();
