@@ -3,17 +3,14 @@
 //! A pending entry is stored twice: in the group, with all its details, and by its ID in the consumer that has it. Only
 //! this file changes the two, so that they always agree.
 
-use smallvec::SmallVec;
 use triomphe::Arc;
 
 use super::StreamId;
+use super::named::Named;
 use super::sorted::{Keyed, Sorted};
 
 /// A name, shared by a consumer and all of its pending entries.
 pub type Name = Arc<Box<[u8]>>;
-
-/// A name as it is searched. Most names fit inline, so a search among thousands follows no pointer for each comparison.
-type SearchName = SmallVec<[u8; 24]>;
 
 /// An entry that was delivered and not acknowledged.
 #[derive(Clone, Debug)]
@@ -37,9 +34,11 @@ impl Keyed for Pending {
 }
 
 /// A consumer of a group.
+pub type Consumer = Named<ConsumerState>;
+
+/// All of a consumer but its name.
 #[derive(Clone, Debug)]
-pub struct Consumer {
-    name: SearchName,
+pub struct ConsumerState {
     /// The name again, for the consumer's pending entries to share. The first of them allocates it.
     shared_name: Option<Name>,
     /// When the consumer last tried to read or to claim, in Unix ms.
@@ -49,20 +48,7 @@ pub struct Consumer {
     pending: Sorted<StreamId>,
 }
 
-impl Keyed for Consumer {
-    type Key = [u8];
-
-    fn key(&self) -> &[u8] {
-        self.name()
-    }
-}
-
 impl Consumer {
-    /// The group's name.
-    pub fn name(&self) -> &[u8] {
-        &self.name
-    }
-
     /// The entries that the consumer has not acknowledged.
     pub fn pending(&self) -> &Sorted<StreamId> {
         &self.pending
@@ -70,9 +56,11 @@ impl Consumer {
 }
 
 /// A consumer group.
+pub type Group = Named<GroupState>;
+
+/// All of a group but its name.
 #[derive(Clone, Debug)]
-pub struct Group {
-    name: SearchName,
+pub struct GroupState {
     /// The last entry that was delivered.
     pub last_id: StreamId,
     /// How many entries were ever added up to `last_id`, if that is known.
@@ -81,24 +69,11 @@ pub struct Group {
     consumers: Sorted<Consumer>,
 }
 
-impl Keyed for Group {
-    type Key = [u8];
-
-    fn key(&self) -> &[u8] {
-        self.name()
-    }
-}
-
 impl Group {
     /// A group that has read up to `last_id`.
     pub fn new(name: &[u8], last_id: StreamId, entries_read: Option<u64>) -> Group {
         let (pending, consumers) = (Sorted::default(), Sorted::default());
-        Group { name: SearchName::from_slice(name), last_id, entries_read, pending, consumers }
-    }
-
-    /// The group's name.
-    pub fn name(&self) -> &[u8] {
-        &self.name
+        Named::with_name(name, GroupState { last_id, entries_read, pending, consumers })
     }
 
     /// All entries that are not acknowledged.
@@ -118,8 +93,8 @@ impl Group {
 
     /// Adds a consumer. Returns whether it is new.
     pub fn add_consumer(&mut self, name: &[u8], seen_ms: i64) -> bool {
-        let (name, pending) = (SearchName::from_slice(name), Sorted::default());
-        self.consumers.add(Consumer { name, shared_name: None, seen_ms, active_ms: None, pending })
+        let state = ConsumerState { shared_name: None, seen_ms, active_ms: None, pending: Sorted::default() };
+        self.consumers.add(Named::with_name(name, state))
     }
 
     /// Removes a consumer and its pending entries. Returns how many entries it had.
@@ -154,7 +129,7 @@ impl Group {
 
     /// Makes an entry pending with an existing consumer, whichever had it before. Returns whether the consumer exists.
     pub fn assign(&mut self, id: StreamId, consumer: &[u8], delivered_ms: i64, deliveries: u64) -> bool {
-        let Some(holder) = self.consumers.get_mut(consumer) else { return false };
+        let Some(holder) = self.value.consumers.get_mut(consumer) else { return false };
         holder.pending.insert(id);
         let shared = Arc::clone(holder.shared_name.get_or_insert_with(|| Arc::new(consumer.into())));
         let pending = Pending { id, delivered_ms, deliveries, consumer: shared };
@@ -186,9 +161,17 @@ impl Group {
     /// Bytes that the group takes.
     pub fn memory_usage(&self) -> usize {
         let consumers = self.consumers.iter().map(|consumer| {
-            size_of::<Consumer>() + consumer.name.len() + 32 + consumer.pending.memory_usage()
+            size_of::<Consumer>()
+                + size_of::<ConsumerState>()
+                + consumer.name().len()
+                + 32
+                + consumer.pending.memory_usage()
         });
-        size_of::<Group>() + self.name.len() + self.pending.memory_usage() + consumers.sum::<usize>()
+        size_of::<Group>()
+            + size_of::<GroupState>()
+            + self.name().len()
+            + self.pending.memory_usage()
+            + consumers.sum::<usize>()
     }
 }
 

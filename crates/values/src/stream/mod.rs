@@ -6,15 +6,17 @@
 mod groups;
 mod id;
 mod log;
+mod named;
 mod node;
 mod sorted;
 #[cfg(test)]
 mod tests;
 mod trim;
 
-pub use self::groups::{Consumer, Group, Pending};
+pub use self::groups::{Consumer, ConsumerState, Group, GroupState, Pending};
 pub use self::id::{IdText, StreamId};
 pub use self::log::Log;
+pub use self::named::Named;
 pub use self::node::{Node, NodeLimits, StreamEntry};
 pub use self::sorted::Sorted;
 pub use self::trim::{Trim, TrimTo};

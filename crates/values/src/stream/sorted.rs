@@ -13,6 +13,8 @@ use crate::steps::steps;
 pub trait Keyed: Clone {
     /// The sort key: an ID or a name.
     type Key: Ord + ?Sized;
+    /// The maximum number of items in a chunk.
+    const CHUNK: usize = 64;
 
     /// The key by which the item is sorted.
     fn key(&self) -> &Self::Key;
@@ -60,9 +62,6 @@ impl<T: Keyed> Default for Sorted<T> {
 }
 
 impl<T: Keyed> Sorted<T> {
-    /// The maximum number of items in a chunk. Large items get smaller chunks, since an insertion moves half of one.
-    const CHUNK: usize = if size_of::<T>() <= 48 { 64 } else { 16 };
-
     /// Number of items.
     pub fn len(&self) -> usize {
         self.chunks.weight()
@@ -79,7 +78,7 @@ impl<T: Keyed> Sorted<T> {
         let (begin, Chunk(items)) = found.or_else(|| Some((0, self.chunks.first()?)))?;
         let index = items.partition_point(|item| item.key() < key);
         let item = items.get(index).filter(|item| item.key() == key);
-        Some(Spot { begin, index, is_full: items.len() >= Self::CHUNK, item })
+        Some(Spot { begin, index, is_full: items.len() >= T::CHUNK, item })
     }
 
     /// The rank of the item with this key, if there is one.
@@ -137,8 +136,8 @@ impl<T: Keyed> Sorted<T> {
                 });
             }
             Some(Spot { begin, index, .. }) if begin + index < self.len() => {
-                let behind = self.chunks.update(begin, |chunk, _| chunk.0.split_off(Self::CHUNK / 2));
-                self.chunks.insert(begin + Self::CHUNK / 2, Chunk(behind.unwrap_or_default()));
+                let behind = self.chunks.update(begin, |chunk, _| chunk.0.split_off(T::CHUNK / 2));
+                self.chunks.insert(begin + T::CHUNK / 2, Chunk(behind.unwrap_or_default()));
                 return self.try_add(item);
             }
             // Items that come in order leave full chunks behind.
@@ -174,7 +173,7 @@ impl<T: Keyed> Sorted<T> {
 
     /// The items' memory in bytes, estimated from their number.
     pub fn memory_usage(&self) -> usize {
-        self.len() * size_of::<T>() + self.len().div_ceil(Self::CHUNK) * Rope::<Chunk<T>>::LEAF_OVERHEAD
+        self.len() * size_of::<T>() + self.len().div_ceil(T::CHUNK) * Rope::<Chunk<T>>::LEAF_OVERHEAD
     }
 }
 
@@ -236,6 +235,6 @@ mod tests {
     #[test]
     fn items_that_come_in_order_fill_their_chunks() {
         let set: Sorted<StreamId> = (0..6400).map(|ms| StreamId { ms, seq: 0 }).collect();
-        assert_eq!(set.chunks.leaf_count(), 6400 / Sorted::<StreamId>::CHUNK);
+        assert_eq!(set.chunks.leaf_count(), 6400 / StreamId::CHUNK);
     }
 }
