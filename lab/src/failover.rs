@@ -22,7 +22,7 @@ const FAILOVER_LIMIT: Duration = Duration::from_secs(40);
 /// Redis's Sentinel corrects a returning master only after eight seconds and its next INFO.
 const RETURN_LIMIT: Duration = Duration::from_secs(60);
 
-/// The fault to inject into the master.
+/// What happens to the master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Fault {

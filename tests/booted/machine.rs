@@ -108,7 +108,7 @@ impl Booted {
         inside(self.init, words)
     }
 
-    /// A command that runs in the namespaces of `init`.
+    /// A command that runs in the booted system.
     pub fn command(&self, program: &str) -> Command {
         let mut command = enter(self.init);
         command.arg(program);

@@ -82,7 +82,7 @@ pub enum Reply {
     },
     /// The request was carried out; the text gives the outcome.
     Done {
-        /// The reason, for people.
+        /// The outcome, for people.
         text: String,
     },
     /// The request is not done yet, or could not be done: call again.
@@ -213,7 +213,7 @@ pub enum CallError {
     Absent {
         /// The socket.
         path: String,
-        /// The parser's error.
+        /// The system's error.
         error: std::io::Error,
     },
     /// This user may not use the socket, and so cannot know whether there is an agent.
@@ -228,7 +228,7 @@ pub enum CallError {
         user: u32,
         /// The group that may use the socket.
         group: String,
-        /// The parser's error.
+        /// The system's error.
         error: std::io::Error,
     },
     /// No reply came in time.
@@ -246,7 +246,7 @@ pub enum CallError {
     Silent {
         /// The socket.
         path: String,
-        /// The parser's error.
+        /// The system's error.
         error: std::io::Error,
     },
     /// The reply cannot be parsed.

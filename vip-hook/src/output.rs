@@ -51,7 +51,7 @@ pub fn outcome() -> Result<(), String> {
     }
 }
 
-/// Like the standard library's `println!`, but by way of [`print`](crate::output::print).
+/// Like the standard library's `print!`, but by way of [`print`](crate::output::print).
 #[macro_export]
 macro_rules! print {
     ($($text:tt)*) => { $crate::output::print(::std::format_args!($($text)*)) };
@@ -64,7 +64,7 @@ macro_rules! println {
     ($($text:tt)*) => { $crate::output::print(::std::format_args!("{}\n", ::std::format_args!($($text)*))) };
 }
 
-/// Like the standard library's `eprintln!`, but by way of [`print_error`](crate::output::print_error).
+/// Like the standard library's `eprint!`, but by way of [`print_error`](crate::output::print_error).
 #[macro_export]
 macro_rules! eprint {
     ($($text:tt)*) => { $crate::output::print_error(::std::format_args!($($text)*)) };

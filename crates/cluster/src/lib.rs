@@ -175,12 +175,12 @@ impl Default for Config {
 pub enum Input {
     /// The connection requested with [`Output::Connect`] is established.
     Connected {
-        /// The connection to send on.
+        /// The established connection.
         conn: ConnId,
     },
     /// A peer connected.
     Accepted {
-        /// The connection to send on.
+        /// The accepted connection.
         conn: ConnId,
         /// The local address of the connection, by which the peer knows us.
         local_ip: Text,
@@ -189,12 +189,12 @@ pub enum Input {
     },
     /// A connection could not be made, or ended.
     Disconnected {
-        /// The connection to send on.
+        /// The connection that failed or ended.
         conn: ConnId,
     },
     /// A message arrived.
     Message {
-        /// The connection to send on.
+        /// The connection on which the message arrived.
         conn: ConnId,
         /// The received message.
         message: Arc<Message>,
@@ -234,7 +234,7 @@ pub enum Output {
     },
     /// Close a connection. The driver must pass no further input from it.
     Close {
-        /// The connection to send on.
+        /// The connection to close.
         conn: ConnId,
     },
     /// Send a message.

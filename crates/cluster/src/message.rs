@@ -16,7 +16,7 @@ pub type Text = Arc<str>;
 /// A message on the cluster bus.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Message {
-    /// The information about its sender that every message carries.
+    /// The information about the sender that every message carries.
     pub header: Header,
     /// The part that depends on the message's type.
     pub body: Body,
@@ -89,7 +89,7 @@ pub enum Body {
     },
     /// UPDATE: a node has newer claims than the receiver seems to know.
     Update {
-        /// The forgotten node's id.
+        /// The node that makes the claims.
         node: NodeId,
         /// The epoch of that node's claims.
         config_epoch: u64,
@@ -129,7 +129,7 @@ pub enum Refusal {
 /// A gossip entry about a node other than the sender.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Gossip {
-    /// The forgotten node's id.
+    /// The id of the node that the entry describes.
     pub node: NodeId,
     /// When the PING that the node has not answered was sent, in seconds since 1970, or 0.
     pub ping_sent_s: u32,

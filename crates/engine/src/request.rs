@@ -71,7 +71,7 @@ pub enum Task {
     },
     /// ACL LOAD.
     AclLoad {
-        /// The ACL file to write, relative to the working directory.
+        /// The ACL file to read, relative to the working directory.
         file: PathBuf,
     },
     /// ACL SAVE.

@@ -47,7 +47,7 @@ pub struct Wish {
 /// The in-sync fields of INFO. `Display` writes their lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// The value of `insync_state`.
+    /// `insync_state`.
     pub state: State,
     /// `insync_copy`. While the node loads its files at the start, the id may still change to the one that it had before.
     pub copy: CopyId,

@@ -116,14 +116,14 @@ pub enum SnapshotTarget {
 pub enum FeedOutput {
     /// Write this line to the replica's connection, outside the stream.
     Send {
-        /// The replica to send the file to.
+        /// The replica to write to.
         replica: ReplicaId,
         /// The bytes to write.
         bytes: Vec<u8>,
     },
     /// From now on write to the replica what this reader gives.
     StartStream {
-        /// The replica to send the file to.
+        /// The replica to stream to.
         replica: ReplicaId,
         /// A reader of the stream, positioned at the replica's offset.
         reader: Reader,

@@ -65,7 +65,7 @@ pub struct CountingAllocator;
 unsafe impl GlobalAlloc for CountingAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller upholds `realloc`'s contract, and the arguments are passed on unchanged.
+        // SAFETY: the caller upholds `alloc`'s contract, and the layout is passed on unchanged.
         let p = unsafe { Jemalloc.alloc(layout) };
         if p.is_null() {
             refused(layout.size());
@@ -77,7 +77,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller upholds `realloc`'s contract, and the arguments are passed on unchanged.
+        // SAFETY: the caller upholds `alloc_zeroed`'s contract, and the layout is passed on unchanged.
         let p = unsafe { Jemalloc.alloc_zeroed(layout) };
         if p.is_null() {
             refused(layout.size());
@@ -90,7 +90,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
     #[inline]
     unsafe fn dealloc(&self, p: *mut u8, layout: Layout) {
         count(-(usable_bytes(layout) as isize));
-        // SAFETY: the caller upholds `realloc`'s contract, and the arguments are passed on unchanged.
+        // SAFETY: the caller upholds `dealloc`'s contract, and the arguments are passed on unchanged.
         unsafe { Jemalloc.dealloc(p, layout) }
     }
 

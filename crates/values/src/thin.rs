@@ -56,7 +56,7 @@ pub struct Thin<H: Head> {
 
 // SAFETY: the allocation belongs to this value alone, and a shared one is only read.
 unsafe impl<H: Head> Send for Thin<H> {}
-// SAFETY: a `OneOf` owns an `A`, a `B` or a `C`.
+// SAFETY: the allocation belongs to this value alone, and a shared one is only read.
 unsafe impl<H: Head> Sync for Thin<H> {}
 
 /// The address in a word, without the tag.
@@ -191,7 +191,7 @@ pub struct ThinBox<T, const TAG: usize> {
 
 // SAFETY: a `ThinBox` owns a `T`, as a `Box` does.
 unsafe impl<T: Send, const TAG: usize> Send for ThinBox<T, TAG> {}
-// SAFETY: a `OneOf` owns an `A`, a `B` or a `C`.
+// SAFETY: a `ThinBox` owns a `T`, as a `Box` does.
 unsafe impl<T: Sync, const TAG: usize> Sync for ThinBox<T, TAG> {}
 
 impl<T, const TAG: usize> ThinBox<T, TAG> {
@@ -276,11 +276,11 @@ unsafe impl Word for Never {
 /// What a [`OneOf`] holds.
 #[derive(Debug)]
 pub enum Which<A, B, C> {
-    /// Wraps a value of the first type.
+    /// A value of the first type.
     First(A),
-    /// Wraps a value of the second type.
+    /// A value of the second type.
     Second(B),
-    /// Wraps a value of the third type.
+    /// A value of the third type.
     Third(C),
 }
 

@@ -66,7 +66,7 @@ pub enum LoadError {
         "Fatal error loading the DB from {file}: {error}. Exiting. Mend the file or move it away; it was left as it is."
     )]
     Snapshot {
-        /// The path that was checked.
+        /// The path of the RDB file.
         file: String,
         /// The damage that was found.
         error: RdbError,

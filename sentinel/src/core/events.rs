@@ -11,7 +11,7 @@ use super::{Core, Output};
 pub enum Level {
     /// Only logged, never published.
     Debug,
-    /// Logged at `notice`, and published.
+    /// Logged at `verbose`, and published.
     Verbose,
     /// Logged at `notice`, and published.
     Notice,

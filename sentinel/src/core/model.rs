@@ -262,9 +262,9 @@ pub struct Coming {
 pub struct OwnHello {
     /// The time at which the hello arrived.
     pub at: Ms,
-    /// The peer's current epoch.
+    /// The sender's current epoch.
     pub epoch: u64,
-    /// The peer's config epoch of the master.
+    /// The sender's config epoch of the master.
     pub config_epoch: u64,
 }
 

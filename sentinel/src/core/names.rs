@@ -28,7 +28,7 @@ pub(super) const MAX_WAITING: usize = 256;
 pub(super) struct Name {
     /// The name's last address.
     ip: Option<String>,
-    /// A lookup is under way.
+    /// Whether a lookup is under way.
     asked: bool,
     /// When the name was last looked up, with whatever outcome.
     answered_at: Option<Ms>,

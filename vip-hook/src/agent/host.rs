@@ -12,7 +12,7 @@ use crate::core::types::{Action, AddressState, VirtualAddress};
 pub enum HostEvent {
     /// An address or its interface changed.
     Address {
-        /// The claimed address.
+        /// The address that changed.
         address: VirtualAddress,
         /// The address's current state.
         state: AddressState,

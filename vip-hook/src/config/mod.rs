@@ -55,7 +55,7 @@ pub struct Master {
     pub name: String,
     /// The local node's endpoint.
     pub node: Endpoint,
-    /// The login for the Sentinels.
+    /// The login for the local node.
     pub node_login: Login,
     /// The node's port as the Sentinels know it.
     pub port: u16,

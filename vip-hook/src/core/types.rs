@@ -84,7 +84,7 @@ pub enum Input {
     Node {
         /// The round that asked.
         round: u64,
-        /// The Sentinel's answer.
+        /// The node's reported role.
         role: NodeRole,
     },
     /// A Sentinel's answer to [`Output::AskSentinel`] or [`Output::LookAtSentinel`], or that there was none.

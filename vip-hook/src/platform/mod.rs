@@ -69,7 +69,7 @@ pub struct Platform {
 pub enum Event {
     /// An address or its interface changed; also reported once for each address after [`Platform::configure`].
     Address {
-        /// The claimed address.
+        /// The address that changed.
         address: VirtualAddress,
         /// The address's current state.
         state: AddressState,

@@ -13,7 +13,7 @@ use crate::id::NodeId;
 /// The reply of every version to a verb that it does not know.
 const SYNTAX_ERROR: &str = "ERR syntax error";
 
-/// The kind of request.
+/// The kind of a request between the two nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
     /// To the source: send me these slots.

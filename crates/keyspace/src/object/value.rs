@@ -57,7 +57,7 @@ fn into_word<T>(value: Box<T>) -> *mut () {
 /// # Safety
 /// `word` must come from `into_word` for this type, and must not be used afterwards.
 unsafe fn from_word<T>(word: *mut ()) -> Box<T> {
-    // SAFETY: the caller guarantees that the word has this form, and that access to the value is exclusive.
+    // SAFETY: the caller guarantees that the word came from `into_word` for this type, and is not used again.
     unsafe {
         if is_word::<T>() {
             Box::new(ptr::from_ref(&word).cast::<T>().read())
@@ -158,7 +158,8 @@ macro_rules! values {
             /// For a form stored outside the object, `word` must come from `into_raw` with that form, and must not be
             /// used afterwards.
             pub(super) unsafe fn from_raw(form: Form, word: *mut ()) -> Option<Value> {
-                // SAFETY: the caller guarantees that the word has this form, and that access to the value is exclusive.
+                // SAFETY: the caller guarantees that the word came from `into_raw` with this form, and is not used
+                // again.
                 Some(unsafe {
                     match form {
                         Form::Int | Form::Bytes => return None,
@@ -182,14 +183,15 @@ macro_rules! values {
         }
 
         impl<'a> ValueRef<'a> {
-            /// Mutably borrows the value that the word at `place` represents.
+            /// Borrows the value that the word at `place` represents.
             ///
             /// # Safety
             /// The word must come from `into_raw` with this form. It and the value must stay alive and unchanged for as
             /// long as the result lives.
             #[inline]
             pub(super) unsafe fn from_raw(form: Form, place: *mut u8) -> ValueRef<'a> {
-                // SAFETY: the caller guarantees that the word has this form, and that access to the value is exclusive.
+                // SAFETY: the caller guarantees that the word has this form, and that the value stays unchanged while
+                // it is borrowed.
                 unsafe {
                     match form {
                         Form::Int | Form::Bytes => unreachable!("the caller looked at the form"),

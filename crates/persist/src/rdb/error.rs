@@ -74,7 +74,7 @@ pub enum RdbError {
         doing: &'static str,
         /// The file on which the operation failed.
         path: PathBuf,
-        /// The error that ended the transfer.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The transfer that was being read broke.

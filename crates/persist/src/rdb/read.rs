@@ -51,9 +51,9 @@ impl ReadOptions {
 pub enum Item {
     /// An auxiliary field: `redis-ver`, `ctime`, `repl-id`, … Unknown ones are to be ignored.
     Aux {
-        /// The key's name.
+        /// The field's name.
         name: Vec<u8>,
-        /// The key's value.
+        /// The field's value.
         value: Vec<u8>,
     },
     /// The keys that follow belong to this database.

@@ -113,7 +113,7 @@ pub enum SelectorRule {
 }
 
 impl Rule {
-    /// Parses one word as a rule about a selector.
+    /// Parses one word as a rule about a user.
     ///
     /// # Errors
     /// The reason why the word is not a valid rule, in itself or for this catalog.

@@ -36,10 +36,10 @@ bits! {
     }
 }
 
-/// Where the keys begin.
+/// The part of a key spec that says where the keys begin.
 #[derive(Clone, Copy, Debug)]
 pub enum BeginSearch {
-    /// Only the command itself can tell which arguments are keys.
+    /// Only the command itself can tell where its keys begin.
     Unknown,
     /// The keys begin at this argument, the command's name being 0.
     Index(u16),

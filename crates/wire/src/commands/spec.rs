@@ -190,13 +190,13 @@ pub struct CommandSpec {
     pub flags: Flags,
     /// The command's ACL categories besides those that follow from its flags; see [`Self::categories`].
     pub own_categories: Categories,
-    /// Sets the specs that locate the command's keys.
+    /// The specs that locate the command's keys.
     pub key_specs: &'static [KeySpec],
     /// Finds the keys of a call that the key specs cannot describe.
     pub key_finder: Option<KeyFinder>,
     /// Which arguments are channels that the command publishes or subscribes to.
     pub channels: ChannelArgs,
-    /// Sets the hints for proxies and clients.
+    /// Hints for proxies and clients.
     pub tips: &'static [&'static str],
     /// The command's documentation.
     pub docs: Docs,
@@ -336,9 +336,9 @@ impl CommandSpec {
 bits! {
     /// How often an argument may appear in a call.
     pub struct ArgumentFlags(u8) {
-        /// Marks the argument as optional.
+        /// The argument may be left out.
         OPTIONAL = 0,
-        /// Marks the argument as repeatable.
+        /// The argument may be repeated.
         MULTIPLE = 1,
         /// When the argument is repeated, so is its token.
         MULTIPLE_TOKEN = 2,
@@ -350,7 +350,7 @@ bits! {
 pub enum ArgumentType {
     /// Any string.
     String,
-    /// An integer argument.
+    /// An integer.
     Integer,
     /// A floating point number.
     Double,
@@ -379,11 +379,11 @@ pub struct Argument {
     pub kind: ArgumentType,
     /// The index of the key spec that finds the argument, if it is a key or refers to keys.
     pub key_spec: Option<u8>,
-    /// Sets the keyword that comes before the argument.
+    /// The keyword that comes before the argument.
     pub token: Option<&'static str>,
     /// The version that introduced the argument, if that is later than the command.
     pub since: Option<&'static str>,
-    /// Sets the version since which the argument is deprecated.
+    /// The version since which the argument is deprecated.
     pub deprecated_since: Option<&'static str>,
     /// Whether the argument is optional or may be repeated.
     pub flags: ArgumentFlags,

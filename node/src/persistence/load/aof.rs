@@ -50,7 +50,7 @@ pub enum AofError {
         path.display()
     )]
     Missing {
-        /// The file that holds the command.
+        /// The path of the missing file.
         path: PathBuf,
         /// The operating system's error.
         source: io::Error,
@@ -58,9 +58,9 @@ pub enum AofError {
     /// The RDB at the beginning of a file is damaged.
     #[error("Error reading the RDB base file {}, AOF loading aborted: {error}", path.display())]
     Base {
-        /// The file that holds the command.
+        /// The path of the damaged file.
         path: PathBuf,
-        /// The damage that was found.
+        /// The damage that was found in the RDB.
         error: RdbError,
     },
     /// The file has bytes that are not commands.
@@ -69,7 +69,7 @@ pub enum AofError {
         path.display(), manifest.display()
     )]
     Damaged {
-        /// The file that holds the command.
+        /// The path of the damaged file.
         path: PathBuf,
         /// The damage that was found.
         damage: Damage,
@@ -82,7 +82,7 @@ pub enum AofError {
         path.display(), manifest.display()
     )]
     CutOff {
-        /// The file that holds the command.
+        /// The path of the truncated file.
         path: PathBuf,
         /// The offset up to which the file is whole.
         whole: u64,
@@ -95,7 +95,7 @@ pub enum AofError {
         path.display()
     )]
     CutOffBeforeLast {
-        /// The file that holds the command.
+        /// The path of the truncated file.
         path: PathBuf,
         /// The offset up to which the file is whole.
         whole: u64,

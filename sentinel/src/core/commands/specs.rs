@@ -89,7 +89,7 @@ pub(super) static DEBUG: CommandSpec = sub(
 )
 .args(&[block("data", &[PARAMETER, VALUE]).optional().multiple()]);
 
-/// SENTINEL VOUCH, a Redoubt extension.
+/// SENTINEL EPOCHS, a Redoubt extension.
 pub(super) static EPOCHS: CommandSpec = sub(
     "epochs",
     3,
@@ -117,7 +117,7 @@ pub(super) static FLUSHCONFIG: CommandSpec =
 pub(super) static GET_MASTER_ADDR_BY_NAME: CommandSpec =
     sub("get-master-addr-by-name", 3, "2.8.4", "O(1)", "Tells the address of a master.").args(&[MASTER]);
 
-/// Valkey's name for IS-MASTER-DOWN-BY-ADDR.
+/// Valkey's name for GET-MASTER-ADDR-BY-NAME.
 pub(super) static GET_PRIMARY_ADDR_BY_NAME: CommandSpec =
     sub("get-primary-addr-by-name", 3, "8.0.0", "O(1)", "Tells the address of a primary.")
         .args(&[PRIMARY_NAME]);
@@ -135,7 +135,7 @@ pub(super) static INFO_CACHE: CommandSpec = sub(
 )
 .args(&[string("nodename").multiple()]);
 
-/// SENTINEL VOUCH, a Redoubt extension.
+/// SENTINEL INSYNC, a Redoubt extension.
 pub(super) static INSYNC: CommandSpec = sub(
     "insync",
     -3,

@@ -107,7 +107,7 @@ impl Ranked {
         Ranked { root: Arc::default(), store: Store::new(seed) }
     }
 
-    /// The number of members in this subtree.
+    /// Number of members.
     pub fn len(&self) -> usize {
         self.store.len()
     }
