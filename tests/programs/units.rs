@@ -1,4 +1,4 @@
-//! What `make install` puts under a root: programs, units, snippets and configuration, as systemd's own tools
+//! The files that `make install` installs: programs, units, snippets and configuration, as systemd's own tools
 //! judge them.
 
 use std::collections::BTreeSet;

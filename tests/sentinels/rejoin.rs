@@ -1,4 +1,4 @@
-//! What a master does that is started again: it may have lost its data, or the mastership, meanwhile.
+//! A restarted master under Sentinels: it may have lost its data, or the mastership, meanwhile.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -47,7 +47,7 @@ pub enum Executed {
 pub struct Progress {
     /// The number of requests that have run, each with a whole reply, before the last one that was tried.
     pub before_last: usize,
-    /// What became of the last one.
+    /// The outcome of the last request.
     pub last: Executed,
     /// Where its reply begins.
     pub last_reply: usize,

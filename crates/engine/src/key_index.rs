@@ -167,7 +167,7 @@ impl KeyIndex {
         ticket
     }
 
-    /// Whoever has `ticket` no longer waits for `key`.
+    /// The client that has `ticket` no longer waits for `key`.
     pub fn end_wait(&mut self, db: usize, key: &[u8], ticket: Ticket, on_loss: bool) {
         let (mut was_last, mut was_last_for_loss) = (false, false);
         self.update(db, key, |place| {

@@ -117,7 +117,7 @@ pub struct Engine {
     hands_over: bool,
     /// The atomic slot migrations of this node.
     pub resharding: resharding::Resharding,
-    /// What the driver has to do, in order.
+    /// The outputs that the driver has to carry out, in order.
     outputs: Vec<Output>,
     /// The source of every random choice.
     rng: Xoshiro256PlusPlus,

@@ -116,12 +116,12 @@ impl Clients {
     }
 }
 
-/// What the operator has set. Data commands only read it.
+/// The operator's settings. Data commands only read them.
 #[derive(Debug)]
 pub struct Settings {
     /// The directives in force.
     pub config: Config,
-    /// What DEBUG has set.
+    /// The switches that DEBUG has set.
     pub debug: DebugSwitches,
     /// The seed for hashing the members of sets.
     pub(crate) member_seed: u64,
@@ -158,7 +158,7 @@ impl Default for DebugSwitches {
     }
 }
 
-/// What INFO, SLOWLOG and LATENCY report.
+/// The figures that INFO, SLOWLOG and LATENCY report.
 #[derive(Debug)]
 pub struct Figures {
     /// Counters for INFO.
@@ -228,7 +228,7 @@ impl Running {
     }
 }
 
-/// What the driver lends the engine, which itself reads no clock and opens no connection.
+/// The services that the driver lends the engine, which itself reads no clock and opens no connection.
 #[derive(Debug)]
 pub struct Driver {
     /// Reads the clock of the in-sync set, in ms. It keeps running while the machine is suspended.

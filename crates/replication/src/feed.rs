@@ -431,7 +431,7 @@ impl Feed {
         ids.into_iter().for_each(|id| self.drop_replica(now_ms, id, CloseReason::LineageChanged));
     }
 
-    /// What the node holds is about to be replaced by another history.
+    /// The node's dataset is about to be replaced by another history.
     pub(super) fn drop_history(&mut self, now_ms: u64) {
         self.renew_copy();
         self.disconnect_replicas(now_ms);

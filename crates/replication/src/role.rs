@@ -22,7 +22,7 @@ use super::payload::Framing;
 use crate::master_stream::{StreamCommand, StreamReader};
 use crate::stream::{Audience, Part, Stretch};
 
-/// What happened to the link to the master.
+/// An event on the link to the master.
 #[derive(Clone, Copy, Debug)]
 pub enum Input<'a> {
     /// The connection that `Connect` asked for was made.

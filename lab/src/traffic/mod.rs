@@ -268,7 +268,7 @@ impl Traffic {
         Ok(())
     }
 
-    /// What these nodes, one for each key range, hold under the keys of a history.
+    /// The values that these nodes, one for each key range, hold under the keys of a history.
     pub async fn contents(&self, history: &History, nodes: &[SocketAddr]) -> Result<BTreeMap<u32, Vec<u64>>> {
         self.read_all(history, &Directory::new(Kind::Cluster, nodes), LONG_TIMEOUT).await
     }

@@ -150,7 +150,7 @@ pub struct Link {
     pub knows_of_us: bool,
     /// The state of the role orders sent to the node.
     pub orders: Orders,
-    /// What the node has shown of the deployment that it belongs to.
+    /// The evidence of which deployment the node belongs to.
     pub process: Process,
     /// The commands that the process refuses us.
     pub refusals: Refusals,

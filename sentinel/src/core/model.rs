@@ -510,7 +510,7 @@ pub struct Master {
     pub guard: Option<Guard>,
     /// The facts known about the master's last start.
     pub comeback: Comeback,
-    /// What was seen of its data, under this master and earlier ones.
+    /// The record of the deployment's data, under this master and earlier ones.
     pub deployment: Deployment,
     /// The addresses of this master that we vouched for, and when.
     pub vouched: Vouched,

@@ -16,7 +16,7 @@ use super::{Core, Level};
 
 /// The minimum interval between warnings about a process whose refusals change with every answer.
 const TELL_EVERY_MS: Ms = 10_000;
-/// What has not been refused for this long may have been fixed. What is refused is asked for again sooner.
+/// A refusal that has not recurred for this long may have been fixed: refused requests are retried sooner.
 const STANDS_MS: Ms = 120_000;
 /// The maximum number of characters kept of another process's error text.
 const MAX_TEXT: usize = 500;

@@ -21,7 +21,7 @@ const KEPT_IDS: usize = 64;
 /// An uptime comes in whole seconds of another host's clock, so it counts only beyond this margin.
 const UPTIME_MARGIN_MS: Ms = 3000;
 
-/// What this Sentinel has seen of a deployment's data. It outlives failovers.
+/// This Sentinel's record of a deployment's data. It outlives failovers.
 #[derive(Debug, Default)]
 pub struct Deployment {
     /// Replication ids of its masters and of the replicas that followed them, the latest last.
@@ -74,7 +74,7 @@ impl Evidence {
     }
 }
 
-/// What the process behind a link has shown since its start.
+/// The facts that the process behind a link has shown since its start.
 #[derive(Debug, Default)]
 pub struct Process {
     run_id: Option<String>,

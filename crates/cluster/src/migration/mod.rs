@@ -82,7 +82,7 @@ pub struct Host<'a> {
     pub pause_timeout_ms: Ms,
 }
 
-/// What the driver of a job reports.
+/// An event that the driver of a migration reports.
 #[derive(Debug)]
 pub enum Input {
     /// Handles the other side's answer to [`Next::Ask`]. `Answer::Refused` also represents a failed connection.

@@ -22,7 +22,7 @@ use crate::parts::Settings;
 use crate::request::{Hole, Task};
 use crate::session::Session;
 
-/// What a handler works with: the session that it serves, the row that called it, and methods that reach the engine.
+/// A handler's context: the session that it serves, the row that called it, and methods that reach the engine.
 #[derive(Debug)]
 pub struct Cx<'e> {
     engine: &'e mut Engine,

@@ -11,7 +11,7 @@ use crate::commands::spec::CommandSpec;
 use crate::commands::{help, unknown_form};
 use crate::resp::reply::Reply;
 
-/// What ACL needs from a program.
+/// The parts of a node or Sentinel that the ACL command needs.
 pub trait AclHost: Host {
     /// The user that the caller is logged in as.
     fn caller_user(&self) -> &User;

@@ -10,7 +10,7 @@ use crate::commands::unknown_form;
 use crate::resp::number::parse_integer;
 use crate::resp::reply::Reply;
 
-/// What CLIENT needs from a program.
+/// The parts of a node or Sentinel that the CLIENT command needs.
 pub trait ClientHost: Host {
     /// The program's record of a connection.
     type Client;

@@ -6,7 +6,7 @@ use crate::acl::{DEFAULT_USER, answers};
 use crate::resp::number::parse_integer;
 use crate::resp::reply::{Protocol, Reply};
 
-/// What AUTH and HELLO need from a program.
+/// The parts of a node or Sentinel that AUTH and HELLO need.
 pub trait LoginHost: Host {
     /// Logs the caller in as `user`. If the password is wrong, it returns false and adds an entry to the ACL log that names
     /// `command`, as the client typed it.

@@ -1,4 +1,4 @@
-//! What the model keeps in its file, in the form that both kinds of Sentinel read and write. It is written as a whole,
+//! The model's state file, in the form that both kinds of Sentinel read and write. It is written as a whole,
 //! and waited for, wherever redis-sentinel does so.
 
 use redoubt_sentinel::core::config::Config;

@@ -6,7 +6,7 @@
 //! these start first and are dropped last, since sixteen notifications that hang are no reason to leave clients without
 //! their master.
 //!
-//! What is still to run, or was running when the process ended, outlives a restart (see `Core::write_queue`): a call is
+//! A script that is queued, or was running when the process ended, outlives a restart (see `Core::write_queue`): a call is
 //! made at least once, and perhaps again with the same event id. A client-reconfig-script that a restart left over
 //! waits for two hello periods, in which news of a newer failover would come and cancel it.
 

@@ -1,4 +1,4 @@
-//! What a handler does with keys: finds, opens, stores and deletes objects, and makes a change known.
+//! A handler's access to keys: it finds, opens, stores and deletes objects, and makes a change known.
 //!
 //! All methods work on the session's database, except those that take another (`…_in`). `access.rs` has the rules.
 
@@ -105,7 +105,7 @@ impl Cx<'_> {
         self.engine.take(self.session.db, key)
     }
 
-    /// What the live object at `key` holds.
+    /// The type of the live object at `key`.
     pub(crate) fn live_kind(&self, key: &[u8]) -> Option<Kind> {
         self.engine.live_kind(self.session.db, key)
     }

@@ -156,7 +156,7 @@ impl Cx<'_> {
         &mut self.engine.resharding
     }
 
-    /// What carries the keys of MIGRATE, if the driver has given the engine one.
+    /// The courier that carries the keys of MIGRATE, if the driver has given the engine one.
     pub(crate) fn courier(&self) -> Option<&Arc<dyn Courier>> {
         self.engine.driver.courier.as_ref()
     }

@@ -26,7 +26,7 @@ impl Cx<'_> {
         &self.engine.figures.stats
     }
 
-    /// What the driver knows of the process and its files.
+    /// The facts about the process and its files, which the driver keeps up to date.
     pub(crate) fn facts(&self) -> &Facts {
         &self.engine.figures.facts
     }
