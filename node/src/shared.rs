@@ -19,6 +19,8 @@ use redoubt_engine::commands::client;
 use redoubt_engine::request::{Output, Shutdown};
 use redoubt_engine::session::ClientId;
 use redoubt_keyspace::Trash;
+use redoubt_net::listen::Ports;
+use redoubt_net::tls::Certificates;
 use redoubt_wire::service::{PidFile, Service};
 use redoubt_wire::warning;
 use tokio::sync::mpsc::UnboundedSender;
@@ -47,8 +49,12 @@ pub struct Shared {
     lock_priority: LockPriority,
     /// The second core, to which a slow script lends the engine.
     pub(crate) busy_script: BusyScript,
-    /// The tasks that own the listeners.
-    pub(crate) acceptors: Mutex<Vec<tokio::task::AbortHandle>>,
+    /// The TCP listeners for clients, once they accept.
+    pub(crate) ports: Mutex<Option<Ports>>,
+    /// The task that owns the Unix socket.
+    pub(crate) unix_acceptor: Mutex<Option<tokio::task::JoinHandle<()>>>,
+    /// The certificates of all listeners and links.
+    pub certificates: Certificates,
     /// The file that CONFIG REWRITE writes.
     pub config_file: Option<PathBuf>,
     /// Held by the one CONFIG REWRITE that is under way.
@@ -176,7 +182,9 @@ impl Shared {
             core: Mutex::new(core),
             lock_priority: LockPriority::default(),
             busy_script: BusyScript::default(),
-            acceptors: Mutex::default(),
+            ports: Mutex::default(),
+            unix_acceptor: Mutex::default(),
+            certificates: Certificates::default(),
             config_file,
             rewriting: Mutex::new(()),
             pidfile,

@@ -178,14 +178,15 @@ async fn serve(
     let acl = Acl::at_start(&settings.acl, config.globals.requirepass.as_deref())?;
     let (events, queue) = tokio::sync::mpsc::unbounded_channel();
     settings.maxclients = files_for(settings.maxclients, config.masters.len());
-    let listeners = listener::bind(&settings).map_err(|error| error.to_string())?;
+    let listeners =
+        listener::addresses(&settings).listen(&Default::default()).map_err(|error| error.to_string())?;
     watch_signals(&events)?;
     let pidfile = PidFile::write(settings.pidfile.as_deref(), background);
     log::notice!("Running mode=sentinel, port={}.", settings.port);
     let unixsocket = settings.unixsocket.as_deref().map(absolute);
     let traffic = Arc::default();
-    let facts = Facts::new(listeners.described.clone(), Arc::clone(&traffic));
-    listener::accept(
+    let facts = Facts::new(listener::addresses(&settings).describe(), Arc::clone(&traffic));
+    let _ports = listener::accept(
         listeners,
         Terms {
             keepalive_s: settings.keepalive_s,

@@ -209,7 +209,7 @@ async fn hangs_and_goes_on(stage: &Stage, agent: &Process, from: usize) -> usize
     })
     .await
     .unwrap();
-    assert_eq!(manager.signs_of_life(reloading), [], "nobody else gives them");
+    assert!(manager.signs_of_life(reloading).is_empty(), "nobody else gives them");
     assert!(prober.is_silent_since(hangs + LEASE), "its address outlives the lease");
 
     state.becomes(reader, "{}");

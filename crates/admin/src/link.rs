@@ -229,7 +229,7 @@ fn dial(address: &Address, timeout: Duration) -> io::Result<(Connection, IpAddr)
     candidates.sort_by_key(|candidate| candidate.is_ipv6());
     let mut failure = None;
     for candidate in candidates {
-        match Connection::open([candidate], timeout.min(CONNECT_TIMEOUT), Limits::default()) {
+        match Connection::open([candidate], timeout.min(CONNECT_TIMEOUT), Limits::default(), None) {
             Ok(connection) => {
                 connection.set_timeouts(timeout + GRACE, timeout)?;
                 return Ok((connection, candidate.ip()));

@@ -132,6 +132,8 @@ pub struct Config {
     pub require_full_coverage: bool,
     /// Whether the bus uses TLS (`tls-cluster`). This decides which of the two client ports comes first.
     pub tls: bool,
+    /// Whether a replica follows its master on the TLS port (`tls-replication`).
+    pub tls_replication: bool,
     /// `cluster-announce-ip`, or empty: then our address is the one that others reach us at.
     pub announce_ip: Text,
     /// The announced client port without TLS, or 0.
@@ -160,6 +162,7 @@ impl Default for Config {
             seeds: Vec::new(),
             require_full_coverage: true,
             tls: false,
+            tls_replication: false,
             announce_ip: Text::default(),
             tcp_port: 6379,
             tls_port: 0,
@@ -257,7 +260,7 @@ pub enum Output {
         node: NodeId,
         /// The master's address.
         ip: Text,
-        /// The master's client port: the TLS port if the bus uses TLS.
+        /// The master's client port: the TLS port with `tls-replication`.
         port: u16,
     },
     /// Become a master, and keep the data.
@@ -380,7 +383,11 @@ impl Cluster {
             // Without an announced address, we learn our own from the next PING that arrives.
             self.members[self.me].ip = Text::default();
         }
+        let takes_other_port = config.tls_replication != self.config.tls_replication;
         self.config = config;
+        if takes_other_port {
+            self.follow_master();
+        }
         self.wake_at(now.ms);
         let Config { announce_ip, tcp_port, tls_port, bus_port, hostname, nodename, .. } = &self.config;
         let me = &mut self.members[self.me];

@@ -301,7 +301,7 @@ impl Cluster {
     pub(super) fn follow_master(&mut self) {
         let Some(master) = self.members[self.me].master().map(|master| &self.members[master]) else { return };
         if master.has_address() {
-            let port = if self.config.tls { master.tls_port } else { master.tcp_port };
+            let port = if self.config.tls_replication { master.tls_port } else { master.tcp_port };
             self.out.push_back(Output::Follow { node: master.id, ip: master.ip.clone(), port });
             self.disk.following = true;
         }

@@ -155,7 +155,7 @@ impl Engine {
         match self.clients.acl.users.log_in(user, password) {
             Some(user) => {
                 session.become_user(user);
-                session.authenticated = true;
+                (session.authenticated, session.has_logged_in) = (true, true);
                 true
             }
             None => {
@@ -163,6 +163,20 @@ impl Engine {
                 false
             }
         }
+    }
+
+    /// Logs a new client in as the first of the users `names` that is on. Its certificate has named them. If there is none, the
+    /// client stays the default user, and the log of denials gets an entry.
+    pub fn log_in_by_certificate(&mut self, id: ClientId, names: &[String]) {
+        let Some(mut session) = self.clients.sessions.take(id) else { return };
+        let mut users = names.iter().filter_map(|name| self.clients.acl.users.get(name.as_bytes()));
+        if let Some(user) = users.find(|user| user.is_enabled()).cloned() {
+            session.become_user(user);
+            (session.authenticated, session.has_logged_in) = (true, true);
+        } else if let Some(name) = names.first() {
+            self.log_denial(&session, Reason::TlsCert, Context::TopLevel, name.as_bytes(), name.as_bytes());
+        }
+        self.clients.sessions.put(session);
     }
 
     /// Installs the users that a node starts with, from its configuration or its ACL file.

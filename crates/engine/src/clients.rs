@@ -43,6 +43,10 @@ pub struct Sessions {
 pub struct Census {
     /// The number of clients, excluding replicas.
     pub connected: usize,
+    /// Connections with TLS, including those of replicas and to the master.
+    pub encrypted: usize,
+    /// Connections without TLS, including those of replicas and to the master.
+    pub plain: usize,
     /// Clients that wait for something other than their own input.
     pub blocked: usize,
     /// Clients that wait for keys with a timeout.
@@ -74,6 +78,7 @@ impl Census {
     fn change(&mut self, session: &Session, change: impl Fn(&mut usize, usize)) {
         let has_deadline = session.wait.as_ref().is_some_and(|wait| wait.deadline_ms.is_some());
         change(&mut self.connected, usize::from(session.class != Class::Replica));
+        change(if session.is_tls { &mut self.encrypted } else { &mut self.plain }, 1);
         change(&mut self.blocked, usize::from(session.blocked));
         change(&mut self.waits_with_deadline, usize::from(has_deadline));
         match session.class {

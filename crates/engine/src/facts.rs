@@ -59,12 +59,20 @@ pub struct Process {
     pub config_file: String,
     /// Addresses listened on, each as INFO shows it after `listenerN:`.
     pub listeners: Vec<String>,
+    /// The certificates in force.
+    pub tls: Option<std::sync::Arc<dyn TlsFacts>>,
     /// The process's supervisor, as INFO shows it.
     pub supervisor: &'static str,
     /// The phase of the shutdown in progress, if any.
     pub shutdown: Option<ShutdownPhase>,
     /// The last shutdown failed because the dataset could not be saved, and no save has succeeded since.
     pub cannot_exit: bool,
+}
+
+/// The driver's certificates, which may change without a command.
+pub trait TlsFacts: std::fmt::Debug + Send + Sync {
+    /// Their fields in INFO.
+    fn info(&self) -> Vec<(String, String)>;
 }
 
 /// How far a shutdown has come.

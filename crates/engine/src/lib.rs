@@ -22,6 +22,7 @@ use crate::config::Config;
 
 pub mod access;
 pub mod acl;
+pub mod admission;
 pub mod blocking;
 pub mod clients;
 pub mod cluster;
@@ -201,6 +202,7 @@ impl Engine {
     /// Removes a disconnected client, with its watches, its wait and its subscriptions.
     pub fn disconnect(&mut self, id: ClientId) {
         self.fail_imports_of(id);
+        self.clients.reserved.retain(|other| *other != id);
         let Some(mut session) = self.clients.sessions.take(id) else { return };
         self.clients.unwatch_all(&mut session);
         self.clients.drop_wait(&mut session);

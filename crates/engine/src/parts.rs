@@ -70,6 +70,8 @@ pub struct Clients {
     pub pubsub: PubSub,
     /// The subscriptions to shard channels.
     pub(crate) shard_pubsub: PubSub,
+    /// The clients in reserved places, the oldest first.
+    pub(crate) reserved: Vec<ClientId>,
     /// The clients that have sent MONITOR, in that order.
     pub(crate) monitors: Vec<ClientId>,
     /// The clients that watch keys, wait for them, or have them cached.
@@ -92,6 +94,7 @@ impl Clients {
             sessions: Sessions::default(),
             pubsub: PubSub::default(),
             shard_pubsub: PubSub::default(),
+            reserved: Vec::new(),
             monitors: Vec::new(),
             watch: KeyIndex::default(),
             dirty_watchers: Vec::new(),

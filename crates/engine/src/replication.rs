@@ -322,7 +322,7 @@ fn link(config: &Config, host: &str, port: u16, diskless_load: bool) -> LinkConf
         port,
         user: config.masteruser.clone(),
         password: config.masterauth.clone(),
-        listening_port: if announced == 0 { config.port } else { announced },
+        listening_port: if announced == 0 { config.replica_port() } else { announced },
         announce_ip: config.replica_announce_ip.clone(),
         timeout_ms: u64::from(config.repl_timeout_secs) * 1000,
         diskless_load,

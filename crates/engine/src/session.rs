@@ -14,6 +14,7 @@ use redoubt_wire::resp::reply::Protocol;
 use redoubt_wire::session::tracking::Tracking;
 pub use redoubt_wire::session::{Library, ReplyMode};
 
+use super::admission::Admission;
 use super::blocking::KeyWait;
 use super::commands::Command;
 use super::pubsub::Subscriptions;
@@ -51,6 +52,12 @@ pub struct Session {
     pub protocol: Protocol,
     /// The client may run commands: AUTH succeeded or none was needed.
     pub authenticated: bool,
+    /// The client has logged in at some time, even if RESET has logged it out since.
+    pub has_logged_in: bool,
+    /// The kind of place that the client has.
+    pub admission: Admission,
+    /// The connection is encrypted.
+    pub is_tls: bool,
     /// The user that the client is logged in as.
     user: Arc<User>,
     /// The client's commands need no check against its user's rules.
@@ -137,6 +144,9 @@ impl Session {
             db: 0,
             protocol: Protocol::Resp2,
             authenticated: user.is_open(),
+            has_logged_in: false,
+            admission: Admission::Regular,
+            is_tls: false,
             unrestricted: user.is_unrestricted(),
             user,
             name: Arc::default(),

@@ -3,12 +3,15 @@
 //! These do not use the `redis` crate. They need limits on replies, writes that resume after a timeout, and the raw snapshot that
 //! follows PSYNC. That crate would also bring its own parser and dependencies into the node.
 
-use std::io::{self, BufRead, ErrorKind, Read, Write};
+use std::io::{self, BufRead, ErrorKind, IoSlice, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::os::fd::AsFd;
 use std::time::Duration;
 
 use redoubt_wire::resp::value::{Value, encode_command};
 
+use crate::tls::session::Session;
+use crate::tls::{Certificate, Certificates};
 use crate::values::{Limits, ReadError, ValueReader};
 
 /// A connection to a server. A read or a write that times out fails with [`ErrorKind::TimedOut`].
@@ -22,6 +25,7 @@ pub struct Connection {
 
 impl Connection {
     /// Connects to the first of `addresses` that accepts. `timeout` limits each attempt, and later each read and write.
+    /// With `tls`, the connection is encrypted.
     ///
     /// # Errors
     /// The error of the last attempt; [`ErrorKind::AddrNotAvailable`] if there is no address.
@@ -29,15 +33,29 @@ impl Connection {
         addresses: impl IntoIterator<Item = SocketAddr>,
         timeout: Duration,
         limits: Limits,
+        tls: Option<&Certificates>,
     ) -> io::Result<Connection> {
         let mut stream = Err(ErrorKind::AddrNotAvailable.into());
         for address in addresses {
             stream = stream.or_else(|_: io::Error| TcpStream::connect_timeout(&address, timeout));
         }
-        let connection = Connection { socket: Socket(stream?), replies: ValueReader::new(limits) };
-        connection.socket.0.set_nodelay(true)?;
-        connection.set_timeouts(timeout, timeout)?;
-        Ok(connection)
+        let stream = stream?;
+        stream.set_nodelay(true)?;
+        stream.set_read_timeout(Some(timeout))?;
+        stream.set_write_timeout(Some(timeout))?;
+        let stream = Stream::new(stream, tls).map_err(|error| match error.kind() {
+            ErrorKind::WouldBlock => io::Error::new(
+                ErrorKind::TimedOut,
+                "it does not answer the TLS handshake. Check that the port is one for TLS",
+            ),
+            _ => error,
+        })?;
+        Ok(Connection { socket: Socket(stream), replies: ValueReader::new(limits) })
+    }
+
+    /// The stream, for its addresses and the peer's certificate.
+    pub fn stream(&self) -> &Stream {
+        &self.socket.0
     }
 
     /// Sets how long a read and a write may make no progress.
@@ -45,8 +63,8 @@ impl Connection {
     /// # Errors
     /// A timeout is zero.
     pub fn set_timeouts(&self, read: Duration, write: Duration) -> io::Result<()> {
-        self.socket.0.set_read_timeout(Some(read))?;
-        self.socket.0.set_write_timeout(Some(write))
+        self.socket.0.tcp().set_read_timeout(Some(read))?;
+        self.socket.0.tcp().set_write_timeout(Some(write))
     }
 
     /// Sends one command.
@@ -100,9 +118,74 @@ impl BufRead for Connection {
     }
 }
 
+/// A TCP connection, with or without TLS, that needs no runtime. Its socket may be made non-blocking after the handshake.
+///
+/// With TLS, a write that timed out or would block has to be repeated with the same bytes first. And a read that filled its buffer
+/// may have left input behind that the socket does not show.
+#[derive(Debug)]
+pub struct Stream {
+    socket: TcpStream,
+    tls: Option<Box<Session>>,
+}
+
+impl Stream {
+    /// Takes over a new connection. With `tls`, makes the client's handshake within the socket's timeouts.
+    pub fn new(mut socket: TcpStream, tls: Option<&Certificates>) -> io::Result<Stream> {
+        let Some(certificates) = tls else { return Ok(Stream { socket, tls: None }) };
+        let mut session = Box::new(certificates.connect(socket.peer_addr()?.ip())?);
+        session.handshake(&mut socket)?;
+        Ok(Stream { socket, tls: Some(session) })
+    }
+
+    /// The socket, for its addresses and options.
+    pub fn tcp(&self) -> &TcpStream {
+        &self.socket
+    }
+
+    /// Whether the connection is encrypted.
+    pub fn is_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// The certificate that the server has shown.
+    pub fn peer_certificate(&self) -> Option<Certificate> {
+        self.tls.as_ref()?.peer_certificate()
+    }
+}
+
+impl Read for Stream {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        match &mut self.tls {
+            None => self.socket.read(into),
+            Some(session) => session.read(&mut self.socket, into),
+        }
+    }
+}
+
+impl Write for Stream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match &mut self.tls {
+            None => self.socket.write(bytes),
+            Some(session) => session.write(&mut self.socket, &[IoSlice::new(bytes)]),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        if let Some(session) = &mut self.tls {
+            session.close(self.socket.as_fd());
+        }
+    }
+}
+
 /// A stream whose reads report a timeout by that name.
 #[derive(Debug)]
-struct Socket(TcpStream);
+struct Socket(Stream);
 
 impl Read for Socket {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
@@ -126,7 +209,7 @@ mod tests {
     /// A connection, and the server's end of it.
     fn connected() -> (Connection, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let connection = Connection::open(listener.local_addr(), TIMEOUT, Limits::default()).unwrap();
+        let connection = Connection::open(listener.local_addr(), TIMEOUT, Limits::default(), None).unwrap();
         (connection, listener.accept().unwrap().0)
     }
 

@@ -7,9 +7,17 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
 use tokio::net::{TcpSocket, TcpStream};
 
-/// Connects to the first address of `host` that accepts. `source` is `bind-source-addr`.
-pub async fn to_host(host: &str, port: u16, source: Option<IpAddr>) -> io::Result<TcpStream> {
-    to_any(tokio::net::lookup_host((host, port)).await?, source).await
+use crate::stream::Stream;
+use crate::tls::Certificates;
+
+/// Connects to the first address of `host` that accepts. `source` is `bind-source-addr`. With `tls`, the connection is encrypted.
+pub async fn to_host(
+    host: &str,
+    port: u16,
+    source: Option<IpAddr>,
+    tls: Option<&Certificates>,
+) -> io::Result<Stream> {
+    to_any(tokio::net::lookup_host((host, port)).await?, source, tls).await
 }
 
 /// Connects to the first of `addresses` that accepts; the error is that of the last.
@@ -18,12 +26,14 @@ pub async fn to_host(host: &str, port: u16, source: Option<IpAddr>) -> io::Resul
 pub async fn to_any(
     addresses: impl IntoIterator<Item = SocketAddr>,
     source: Option<IpAddr>,
-) -> io::Result<TcpStream> {
+    tls: Option<&Certificates>,
+) -> io::Result<Stream> {
     let mut failure = no_address();
     for address in addresses {
-        match connect(address, source).await {
-            Ok(stream) => return Ok(stream),
-            Err(error) => failure = error,
+        match (connect(address, source).await, tls) {
+            (Ok(socket), None) => return Ok(socket.into()),
+            (Ok(socket), Some(certificates)) => return Stream::secure(socket, certificates).await,
+            (Err(error), _) => failure = error,
         }
     }
     Err(failure)
@@ -65,9 +75,9 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         for (source, used) in [("127.0.0.7", "127.0.0.7"), ("192.0.2.1", "127.0.0.1"), ("::1", "127.0.0.1")] {
-            let stream = to_host("127.0.0.1", port, source.parse().ok()).await.unwrap();
-            assert_eq!(stream.local_addr().unwrap().ip().to_string(), used);
-            assert!(stream.nodelay().unwrap());
+            let stream = to_host("127.0.0.1", port, source.parse().ok(), None).await.unwrap();
+            assert_eq!(stream.tcp().local_addr().unwrap().ip().to_string(), used);
+            assert!(stream.tcp().nodelay().unwrap());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Sockets as every program of the suite opens them: listening, dialling, reading replies, and the limit of open files.
+//! Sockets as every program of the suite opens them: listening, dialling, TLS, reading replies, and the limit of open files.
 //!
 //! What is said over a socket is the subject of the `wire` crate. Without the default feature `tokio` only the blocking parts remain.
 
@@ -8,4 +8,7 @@ pub mod dial;
 #[cfg(feature = "tokio")]
 pub mod listen;
 pub mod open_files;
+#[cfg(feature = "tokio")]
+pub mod stream;
+pub mod tls;
 pub mod values;

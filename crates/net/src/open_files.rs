@@ -19,9 +19,29 @@ pub fn raise_to(wanted: u64) -> u64 {
     limit()
 }
 
+/// Whether a new connection's descriptor `fd` is one of those that a program keeps for its files and its own links. The system gives
+/// out the lowest that is free.
+pub fn is_among_last(fd: i32) -> bool {
+    is_among_last_of(fd, limit())
+}
+
+fn is_among_last_of(fd: i32, limit: u64) -> bool {
+    const KEPT: u64 = 16;
+    // With a very low limit, clients and the program get half each.
+    u64::try_from(fd).is_ok_and(|fd| fd >= limit - KEPT.min(limit / 2))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_last_descriptors_are_the_programs() {
+        assert!(!is_among_last_of(1007, 1024));
+        assert!(is_among_last_of(1008, 1024));
+        assert!(!is_among_last_of(9, 20));
+        assert!(is_among_last_of(10, 20));
+    }
 
     #[test]
     fn the_limit_goes_up_as_far_as_it_can_and_never_down() {

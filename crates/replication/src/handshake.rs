@@ -95,13 +95,19 @@ impl ReplicaLink {
 
     fn handle_pong(&mut self, now_ms: u64, line: &[u8]) {
         self.retry.saw_master_down.get_or_insert(false);
-        let accepted: [&[u8]; 4] = [b"+", b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted"];
+        // A master with too many clients has reserved places, and gives one away when it sees REPLCONF.
+        let accepted: [&[u8]; 5] =
+            [b"+", b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted", b"-ERR max number of clients"];
         if !accepted.iter().any(|start| line.starts_with(start)) {
             let text = String::from_utf8_lossy(line);
             self.log(Level::Warning, format!("Error reply to PING from master: '{text}'"));
             return self.retry_later(now_ms);
         }
-        self.log(Level::Notice, "Master replied to PING, replication can continue...".into());
+        if line.starts_with(accepted[4]) {
+            self.log(Level::Warning, "The master has reached maxclients: asking for a reserved place".into());
+        } else {
+            self.log(Level::Notice, "Master replied to PING, replication can continue...".into());
+        }
         let LinkConfig { password, listening_port, announce_ip, .. } = self.config.clone();
         if let Some(login) = self.config.login() {
             self.put(LinkOutput::Send(login));

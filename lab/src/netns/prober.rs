@@ -111,7 +111,7 @@ impl Prober {
         let period = since..Instant::now();
         self.wait_for_questions(period.end);
         let record = self.record.lock();
-        let questions = record.questions.iter().filter(|asked| period.contains(asked)).count();
+        let questions = record.questions.iter().filter(|asked| period.contains(*asked)).count();
         questions.saturating_sub(record.heard.iter().filter(|heard| period.contains(&heard.asked)).count())
     }
 

@@ -16,13 +16,15 @@ use redoubt_cluster::{Cluster, ConnId, Input, Ms, NEVER, Now, Output, codec};
 use redoubt_engine::cluster::{Bus, LinkFigures};
 use redoubt_engine::config::Config;
 use redoubt_net::dial;
+use redoubt_net::listen::{Accepted, Ports, Takes};
+use redoubt_net::stream::Stream;
+use redoubt_net::tls::{Audience, Certificates};
 use redoubt_wire::warning;
-use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 
 use super::link::{Frame, Link};
-use super::settings::Settings;
+use super::settings::{self, Settings};
 use crate::clock;
 use crate::fault::Vital;
 
@@ -36,6 +38,8 @@ pub struct ClusterBus {
     state: Mutex<State>,
     me: Weak<ClusterBus>,
     runtime: Handle,
+    certificates: Certificates,
+    ports: Mutex<Ports>,
     disk: mpsc::Sender<(u64, String)>,
     /// The sequence number of the last write of `nodes.conf`, and its result.
     written: watch::Sender<(u64, Result<(), String>)>,
@@ -76,6 +80,7 @@ impl ClusterBus {
         config: &Config,
         conf: Option<NodesConf>,
         runtime: Handle,
+        certificates: &Certificates,
         disk: mpsc::Sender<(u64, String)>,
     ) -> Arc<ClusterBus> {
         let settings = Settings::of(config);
@@ -92,7 +97,9 @@ impl ClusterBus {
         Arc::new_cyclic(|me| ClusterBus {
             state: Mutex::new(state),
             me: me.clone(),
+            ports: Mutex::new(Ports::new(runtime.clone(), certificates.clone(), Audience::Members)),
             runtime,
+            certificates: certificates.clone(),
             disk,
             written: watch::Sender::new((0, Ok(()))),
             ask_at: AtomicU64::new(0),
@@ -103,6 +110,48 @@ impl ClusterBus {
             obeyed: Notify::new(),
             due_sooner: Notify::new(),
         })
+    }
+
+    /// Listens where `config` says, and warns if the bus is then open to the network.
+    pub fn listen(&self, config: &Config) -> Result<(), String> {
+        let (port, takes) = (config.bus_port()?, settings::takes(config));
+        let mut ports = self.ports.lock();
+        let before = ports.addresses();
+        ports.listen(&config.bind, &[(port, takes)], config.tcp_backlog).map_err(|error| {
+            format!("Failed listening on port {port} (cluster), aborting. 'cluster-port' chooses the port of the bus. {error}")
+        })?;
+        let addresses = ports.addresses();
+        if addresses.is_empty() {
+            return Err("No bind address is configured, but it is required for the Cluster bus.".into());
+        }
+        let is_newly_open = |address: &&SocketAddr| !address.ip().is_loopback() && !before.contains(address);
+        if let Some(address) = addresses.iter().find(is_newly_open).filter(|_| takes != Takes::Tls) {
+            warning!(
+                "The cluster bus on {address} takes connections without TLS. No password guards it: whoever reaches that port can \
+                 join the cluster, and take or destroy its data. Set 'tls-cluster yes' (docs/tls.md), or let only the nodes through a firewall."
+            );
+        }
+        Ok(())
+    }
+
+    /// Begins to accept other nodes.
+    pub(super) fn accept(self: &Arc<Self>) {
+        let bus = self.clone();
+        self.ports.lock().start(move |accepted| bus.accepted(accepted));
+    }
+
+    /// Closes the links that are plain or encrypted against the directives in force. Each node opens its own again.
+    pub fn close_links_of_other_kind(&self) {
+        self.turn(|state, now| {
+            let fits = |conn: &ConnId, link: &Link| match conn {
+                ConnId::Out(_) => link.is_tls == state.settings.machine.tls,
+                ConnId::In(_) => state.settings.allows(link.is_tls),
+            };
+            let misfits = state.links.iter().filter(|(conn, link)| !fits(conn, link));
+            for conn in misfits.map(|(conn, _)| *conn).collect::<Vec<_>>() {
+                state.lose(now, conn);
+            }
+        });
     }
 
     /// Waits until all changes so far are in `nodes.conf`, or the write has failed.
@@ -137,13 +186,18 @@ impl ClusterBus {
         self.written.send_modify(|last| *last = (seq, result));
     }
 
-    pub(super) fn accepted(&self, socket: TcpStream) {
-        let (Ok(local), Ok(peer)) = (socket.local_addr(), socket.peer_addr()) else { return };
+    fn accepted(&self, accepted: Accepted) {
+        let (peer, is_tls) = (accepted.peer, accepted.is_tls());
+        let Ok(local) = accepted.tcp().local_addr() else { return };
         let ip = |address: SocketAddr| Text::from(address.ip().to_canonical().to_string());
         self.turn(|state, now| {
+            // The directives may have changed since the connection came in.
+            if !state.settings.allows(is_tls) {
+                return;
+            }
             state.accepted += 1;
             let conn = ConnId::In(state.accepted);
-            self.start_link(state, conn, async { Ok(socket) });
+            self.start_link(state, conn, is_tls, async { accepted.register() });
             state.machine.handle(now, Input::Accepted { conn, local_ip: ip(local), peer_ip: ip(peer) });
         });
     }
@@ -200,7 +254,11 @@ impl ClusterBus {
             match output {
                 Output::Connect { conn, ip, port } => {
                     let source = state.settings.source;
-                    self.start_link(state, conn, async move { dial::to_host(&ip, port, source).await });
+                    let tls = state.settings.machine.tls.then(|| self.certificates.clone());
+                    let is_tls = tls.is_some();
+                    self.start_link(state, conn, is_tls, async move {
+                        dial::to_host(&ip, port, source, tls.as_ref()).await
+                    });
                 }
                 Output::Close { conn } => drop(state.links.remove(&conn)),
                 Output::Send { conn, message } => {
@@ -228,10 +286,11 @@ impl ClusterBus {
         &self,
         state: &mut State,
         conn: ConnId,
-        socket: impl Future<Output = std::io::Result<TcpStream>> + Send + 'static,
+        is_tls: bool,
+        socket: impl Future<Output = std::io::Result<Stream>> + Send + 'static,
     ) {
         let bus = self.me.upgrade().expect("a bus is only made inside an Arc");
-        state.links.insert(conn, Link::start(bus, &self.runtime, conn, socket));
+        state.links.insert(conn, Link::start(bus, &self.runtime, conn, is_tls, socket));
     }
 }
 

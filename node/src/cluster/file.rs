@@ -19,7 +19,8 @@ pub(super) struct NodesFile {
 
 impl NodesFile {
     /// Locks the file and reads it.
-    pub fn open(named: &Path) -> Result<(NodesFile, Option<NodesConf>), String> {
+    /// `tls` is `tls-cluster`, which says what kind the one port in an old file is.
+    pub fn open(named: &Path, tls: bool) -> Result<(NodesFile, Option<NodesConf>), String> {
         let unreadable = |error: std::io::Error| {
             format!(
                 "Loading the cluster node config from {}: {error}. Mend the file, or the directive 'cluster-config-file'.",
@@ -38,7 +39,7 @@ impl NodesFile {
         };
         // Redis takes a node's name in any encoding. Elsewhere in the file such bytes are refused by the parser.
         let text = String::from_utf8_lossy(&bytes);
-        let conf = (!text.is_empty()).then(|| NodesConf::parse(text.trim_start_matches('\u{feff}'), false));
+        let conf = (!text.is_empty()).then(|| NodesConf::parse(text.trim_start_matches('\u{feff}'), tls));
         let conf = conf.transpose().map_err(|error| {
             format!(
                 "{error}. Mend {}, or remove it to start as a new node that knows no cluster.",
@@ -87,14 +88,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("nodes.conf");
         fs::write(&path, STORED).unwrap();
-        let (file, conf) = NodesFile::open(&path).unwrap();
+        let (file, conf) = NodesFile::open(&path, false).unwrap();
         assert_eq!(
             conf.unwrap().to_text(),
             STORED.replace(" connected", " disconnected"),
             "all but the links"
         );
         file.write(STORED).unwrap();
-        assert!(NodesFile::open(&path).unwrap_err().contains("already used by a different"));
+        assert!(NodesFile::open(&path, false).unwrap_err().contains("already used by a different"));
     }
 
     #[test]
@@ -107,10 +108,10 @@ mod tests {
         fs::create_dir(path("folder")).unwrap();
         std::os::unix::fs::symlink(path("unmounted"), path("link")).unwrap();
         for name in ["missing", "empty"] {
-            assert!(NodesFile::open(&path(name)).unwrap().1.is_none(), "{name}");
+            assert!(NodesFile::open(&path(name), false).unwrap().1.is_none(), "{name}");
         }
         for name in ["cut", "binary", "folder", "link"] {
-            let error = NodesFile::open(&path(name)).unwrap_err();
+            let error = NodesFile::open(&path(name), false).unwrap_err();
             assert!(error.contains(path(name).to_str().unwrap()), "{error}");
         }
     }

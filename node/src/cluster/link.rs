@@ -1,6 +1,9 @@
 //! One connection of the bus: a task that passes incoming messages to the state machine, and writes the queued ones.
 
-use std::io::{self, ErrorKind, IoSlice};
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -8,10 +11,9 @@ use std::time::Duration;
 
 use redoubt_cluster::{ConnId, Input, codec};
 use redoubt_net::listen;
+use redoubt_net::stream::Stream;
 use redoubt_wire::{debug, warning};
-use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
-use tokio::net::tcp::{ReadHalf, WriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWrite, ReadHalf, WriteHalf};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
@@ -35,6 +37,8 @@ pub(super) type Frame = Arc<Vec<u8>>;
 /// A connection, seen from the state machine's side. Dropping it closes the connection.
 #[derive(Debug)]
 pub(super) struct Link {
+    /// The connection is encrypted.
+    pub is_tls: bool,
     frames: UnboundedSender<Frame>,
     backlog: Arc<Backlog>,
     task: JoinHandle<()>,
@@ -53,21 +57,25 @@ impl Link {
         bus: Arc<ClusterBus>,
         runtime: &Handle,
         conn: ConnId,
-        socket: impl Future<Output = io::Result<TcpStream>> + Send + 'static,
+        is_tls: bool,
+        socket: impl Future<Output = io::Result<Stream>> + Send + 'static,
     ) -> Link {
         let (frames, queue) = unbounded_channel();
         let backlog = Arc::new(Backlog::default());
         let counted = backlog.clone();
         let task = runtime.spawn(async move {
             let served = async {
-                let mut socket = socket.await?;
+                let socket = socket.await?;
                 listen::tune(&socket, KEEPALIVE_S);
                 if let ConnId::Out(_) = conn {
                     bus.handle(Input::Connected { conn });
                 }
-                let (from, to) = socket.split();
+                let peer = socket.tcp().peer_addr()?;
+                // Until the event loop has looked at a new socket, it would seem stalled.
+                socket.tcp().writable().await?;
+                let (from, to) = tokio::io::split(socket);
                 tokio::select! {
-                    ended = read(&bus, conn, from) => ended,
+                    ended = read(&bus, conn, peer, from) => ended,
                     ended = write(queue, &counted, to) => ended,
                 }
             };
@@ -76,7 +84,7 @@ impl Link {
             }
             bus.disconnected(conn);
         });
-        Link { frames, backlog, task }
+        Link { is_tls, frames, backlog, task }
     }
 
     pub fn send(&self, frame: Frame) {
@@ -102,7 +110,12 @@ impl Drop for Link {
     }
 }
 
-async fn read(bus: &ClusterBus, conn: ConnId, mut socket: ReadHalf<'_>) -> io::Result<()> {
+async fn read(
+    bus: &ClusterBus,
+    conn: ConnId,
+    peer: SocketAddr,
+    mut socket: ReadHalf<Stream>,
+) -> io::Result<()> {
     let mut input = Vec::new();
     let mut deadline = matches!(conn, ConnId::In(_)).then(|| tokio::time::Instant::now() + FIRST_MESSAGE);
     loop {
@@ -122,8 +135,7 @@ async fn read(bus: &ClusterBus, conn: ConnId, mut socket: ReadHalf<'_>) -> io::R
                 Ok(_) => break,
                 Err(error) => {
                     warning!(
-                        "{error}. Closing the link with {}: only nodes belong on this port.",
-                        socket.peer_addr()?
+                        "{error}. Closing the link with {peer}: only nodes belong on this port, and all with the same tls-cluster."
                     );
                     return Ok(());
                 }
@@ -144,26 +156,22 @@ async fn read(bus: &ClusterBus, conn: ConnId, mut socket: ReadHalf<'_>) -> io::R
 async fn write(
     mut queue: UnboundedReceiver<Frame>,
     backlog: &Backlog,
-    socket: WriteHalf<'_>,
+    mut socket: WriteHalf<Stream>,
 ) -> io::Result<()> {
     let mut frames = Vec::new();
-    socket.writable().await?;
     while queue.recv_many(&mut frames, PER_WRITE).await > 0 {
         let mut slices: Vec<IoSlice<'_>> = frames.iter().map(|frame| IoSlice::new(frame)).collect();
         let mut left = &mut slices[..];
         while !left.is_empty() {
-            match socket.try_write_vectored(left) {
-                Ok(count) => {
-                    backlog.bytes.fetch_sub(count, Relaxed);
-                    IoSlice::advance_slices(&mut left, count);
-                }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    backlog.stalled.store(true, Relaxed);
-                    socket.writable().await?;
-                    backlog.stalled.store(false, Relaxed);
-                }
-                Err(error) => return Err(error),
-            }
+            let write = poll_fn(|cx| {
+                let written = Pin::new(&mut socket).poll_write_vectored(cx, left);
+                backlog.stalled.store(written.is_pending(), Relaxed);
+                written
+            });
+            // Only a full socket may leave the write pending, and not tokio's budget for the task.
+            let count = tokio::task::unconstrained(write).await?;
+            backlog.bytes.fetch_sub(count, Relaxed);
+            IoSlice::advance_slices(&mut left, count);
         }
         frames.clear();
     }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use redoubt_engine::commands::migrate::{Courier, Destination, Parcel, Receipt, UNREACHABLE};
 use redoubt_engine::session::ClientId;
+use redoubt_net::tls::Certificates;
 use redoubt_persist::rdb::dump_payload;
 use redoubt_wire::resp::reply::Reply;
 
@@ -21,9 +22,13 @@ use crate::shared::Shared;
 const KEPT: usize = 64;
 const KEPT_FOR: Duration = Duration::from_secs(10);
 
-/// The idle cached connections, the oldest first.
-#[derive(Debug, Default)]
-pub struct Connections(Mutex<Vec<Connection>>);
+/// The connections of MIGRATE.
+#[derive(Debug)]
+pub struct Connections {
+    /// The idle cached connections, the oldest first.
+    idle: Mutex<Vec<Connection>>,
+    certificates: Certificates,
+}
 
 #[derive(Debug)]
 struct Connection {
@@ -74,9 +79,12 @@ impl Courier for Connections {
         let mut kept = self.take(&parcel.to);
         loop {
             let was_kept = kept.is_some();
-            let Ok(mut connection) = kept.take().map_or_else(|| Connection::open(&parcel.to, timeout), Ok)
-            else {
-                return Receipt { confirmed: Vec::new(), error: Some(UNREACHABLE.into()) };
+            let mut connection = match kept.take().map_or_else(|| self.open(&parcel.to, timeout), Ok) {
+                Ok(connection) => connection,
+                Err(error) => {
+                    let cause = if parcel.to.tls { format!(" (with TLS: {error})") } else { String::new() };
+                    return Receipt { confirmed: Vec::new(), error: Some(format!("{UNREACHABLE}{cause}")) };
+                }
             };
             let mut receipt = Receipt::default();
             let Err((doing, error)) = connection.send(parcel, timeout, &mut receipt) else {
@@ -93,23 +101,33 @@ impl Courier for Connections {
     }
 
     fn cached(&self) -> usize {
-        self.0.lock().len()
+        self.idle.lock().len()
     }
 
     fn close_idle(&self) {
-        self.0.lock().retain(|connection| connection.used.elapsed() < KEPT_FOR);
+        self.idle.lock().retain(|connection| connection.used.elapsed() < KEPT_FOR);
     }
 }
 
 impl Connections {
+    /// No connections yet. Those with TLS will use `certificates`.
+    pub fn new(certificates: Certificates) -> Connections {
+        Connections { idle: Mutex::default(), certificates }
+    }
+
+    fn open(&self, to: &Destination, timeout: Duration) -> io::Result<Connection> {
+        let peer = Peer::connect(&to.host, to.port, timeout, to.tls.then_some(&self.certificates))?;
+        Ok(Connection { to: to.clone(), peer, db: 0, used: Instant::now() })
+    }
+
     fn take(&self, to: &Destination) -> Option<Connection> {
-        let mut all = self.0.lock();
+        let mut all = self.idle.lock();
         let at = all.iter().rposition(|connection| connection.to == *to)?;
         Some(all.remove(at))
     }
 
     fn keep(&self, connection: Connection) {
-        let mut all = self.0.lock();
+        let mut all = self.idle.lock();
         if all.len() == KEPT {
             all.remove(0);
         }
@@ -118,11 +136,6 @@ impl Connections {
 }
 
 impl Connection {
-    fn open(to: &Destination, timeout: Duration) -> io::Result<Connection> {
-        let peer = Peer::connect(&to.host, to.port, timeout)?;
-        Ok(Connection { to: to.clone(), peer, db: 0, used: Instant::now() })
-    }
-
     /// Notes the target's answers in `receipt`. An error says what was being done when the connection failed.
     fn send(
         &mut self,

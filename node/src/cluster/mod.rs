@@ -19,8 +19,7 @@ pub use bus::ClusterBus;
 use file::NodesFile;
 use redoubt_cluster::nodes_conf::NodesConf;
 use redoubt_engine::config::{Config, MasterAddress};
-use redoubt_net::listen;
-use tokio::sync::oneshot;
+use redoubt_net::tls::Certificates;
 
 use super::shared::Shared;
 use crate::clock;
@@ -39,26 +38,26 @@ pub struct Opened {
 
 /// Reads `nodes.conf` and writes it back, and listens on the bus's port. If the file says that the node is a replica, `config`
 /// says so too afterwards.
-pub async fn open(config: &mut Config) -> Result<Opened, String> {
-    let port = settings::bus_port(config)?;
+pub async fn open(config: &mut Config, certificates: &Certificates) -> Result<Opened, String> {
+    config.bus_port()?;
     let path = config.dir.join(&config.cluster_config_file);
-    let (file, conf) = NodesFile::open(&path)?;
-    config.replicaof = conf.as_ref().and_then(master_in);
+    let (file, conf) = NodesFile::open(&path, config.tls_cluster)?;
+    config.replicaof = conf.as_ref().and_then(|conf| master_in(conf, config.tls_replication));
     let (go, begins) = mpsc::channel();
-    let (listens, runtime) = oneshot::channel();
-    let (bind, backlog) = (config.bind.clone(), config.tcp_backlog);
-    spawn("cluster-bus", move || match listen_on(&bind, port, backlog) {
-        Ok((runtime, listeners)) => {
-            let _ = listens.send(Ok(runtime.handle().clone()));
+    let (made, runtime) = tokio::sync::oneshot::channel();
+    spawn("cluster-bus", move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => {
+            let _ = made.send(Ok(runtime.handle().clone()));
             if let Ok(bus) = begins.recv() {
-                runtime.block_on(serve(bus, listeners));
+                runtime.block_on(serve(bus));
             }
         }
-        Err(error) => drop(listens.send(Err(error))),
+        Err(error) => drop(made.send(Err(format!("Can't start the runtime of the cluster bus: {error}")))),
     })?;
     let runtime = runtime.await.map_err(|_| "The thread of the cluster bus has ended")??;
     let (disk, writes) = mpsc::channel();
-    let bus = ClusterBus::new(config, conf, runtime, disk);
+    let bus = ClusterBus::new(config, conf, runtime, certificates, disk);
+    bus.listen(config)?;
     let writer = bus.clone();
     spawn("cluster-file", move || {
         for (seq, text) in writes {
@@ -121,10 +120,10 @@ async fn bring_orders(shared: Arc<Shared>, bus: Arc<ClusterBus>) {
     }
 }
 
-fn master_in(conf: &NodesConf) -> Option<MasterAddress> {
+fn master_in(conf: &NodesConf, tls: bool) -> Option<MasterAddress> {
     let master = conf.myself()?.master?;
     let line = conf.nodes.iter().find(|node| node.id == master && !node.ip.is_empty())?;
-    Some(MasterAddress { host: line.ip.to_string(), port: line.tcp_port })
+    Some(MasterAddress { host: line.ip.to_string(), port: if tls { line.tls_port } else { line.tcp_port } })
 }
 
 fn spawn(name: &'static str, work: impl FnOnce() + Send + 'static) -> Result<(), String> {
@@ -135,32 +134,9 @@ fn spawn(name: &'static str, work: impl FnOnce() + Send + 'static) -> Result<(),
     thread.map(drop).map_err(|error| format!("Can't start the thread {name}: {error}"))
 }
 
-fn listen_on(
-    bind: &[String],
-    port: u16,
-    backlog: u32,
-) -> Result<(tokio::runtime::Runtime, Vec<tokio::net::TcpListener>), String> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| format!("Can't start the runtime of the cluster bus: {error}"))?;
-    let listeners = runtime.block_on(async { listen::tcp(bind, port, backlog) }).map_err(|error| {
-        format!("Failed listening on port {port} (cluster), aborting. 'cluster-port' chooses the port of the bus. {error}")
-    })?;
-    if listeners.is_empty() {
-        return Err("No bind address is configured, but it is required for the Cluster bus.".into());
-    }
-    Ok((runtime, listeners))
-}
-
 /// Accepts peers and runs the timers, for ever.
-async fn serve(bus: Arc<ClusterBus>, listeners: Vec<tokio::net::TcpListener>) {
-    for listener in listeners {
-        let bus = bus.clone();
-        tokio::spawn(async move {
-            loop {
-                bus.accepted(listen::next(|| listener.accept()).await.0);
-            }
-        });
-    }
+async fn serve(bus: Arc<ClusterBus>) {
+    bus.accept();
     loop {
         let wait = Duration::from_millis(bus.tick().saturating_sub(clock::monotonic_ms()));
         let _ = tokio::time::timeout(wait, bus.due_sooner.notified()).await;

@@ -7,6 +7,7 @@ use std::net::ToSocketAddrs;
 use std::time::Duration;
 
 use redoubt_net::blocking::Connection;
+use redoubt_net::tls::Certificates;
 use redoubt_net::values::{Limits, ReadError};
 use redoubt_wire::resp::value::{Value, ValueLimits, encode_command};
 
@@ -31,8 +32,8 @@ pub struct Peer {
 
 impl Peer {
     /// Connects to the first address of `host` that answers.
-    pub fn connect(host: &str, port: u16, timeout: Duration) -> io::Result<Peer> {
-        let connection = Connection::open((host, port).to_socket_addrs()?, timeout, LIMITS)?;
+    pub fn connect(host: &str, port: u16, timeout: Duration, tls: Option<&Certificates>) -> io::Result<Peer> {
+        let connection = Connection::open((host, port).to_socket_addrs()?, timeout, LIMITS, tls)?;
         Ok(Peer { connection, timeout, output: Vec::new() })
     }
 

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use redoubt_cluster as cluster;
 use redoubt_cluster::Ms;
 use redoubt_cluster::codec::HEADER_LEN;
-use redoubt_cluster::nodes_conf::BUS_PORT_OFFSET;
 use redoubt_engine::config::Config;
+use redoubt_net::listen::Takes;
 
 /// The bounds on timer durations: shorter ones would spin, and multiples of longer ones would overflow.
 const TIMES_MS: std::ops::RangeInclusive<Ms> = 20..=u32::MAX as Ms;
@@ -14,6 +14,8 @@ const TIMES_MS: std::ops::RangeInclusive<Ms> = 20..=u32::MAX as Ms;
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Settings {
     pub machine: cluster::Config,
+    /// The kinds of link that other nodes may open.
+    pub takes: Takes,
     pub source: Option<IpAddr>,
     /// `cluster-link-sendbuf-limit`; 0 for none.
     pub most_waiting: usize,
@@ -22,6 +24,11 @@ pub(super) struct Settings {
 }
 
 impl Settings {
+    /// Whether another node may open a link of this kind.
+    pub fn allows(&self, is_tls: bool) -> bool {
+        self.takes != if is_tls { Takes::Plain } else { Takes::Tls }
+    }
+
     pub fn of(config: &Config) -> Settings {
         let announced = |port: u16, real: u16| if port == 0 { real } else { port };
         let time = |ms: Ms| ms.clamp(*TIMES_MS.start(), *TIMES_MS.end());
@@ -36,16 +43,18 @@ impl Settings {
             require_full_coverage: config.cluster_require_full_coverage,
             replica_priority: config.cluster_replica_priority,
             seeds: config.seed_places(),
-            tls: false,
+            tls: config.tls_cluster,
+            tls_replication: config.tls_replication,
             announce_ip: config.cluster_announce_ip.as_str().into(),
             tcp_port: announced(config.cluster_announce_port, config.port),
-            tls_port: config.cluster_announce_tls_port,
-            bus_port: announced(config.cluster_announce_bus_port, bus_port(config).unwrap_or_default()),
+            tls_port: announced(config.cluster_announce_tls_port, config.tls_port),
+            bus_port: announced(config.cluster_announce_bus_port, config.bus_port().unwrap_or_default()),
             hostname: config.cluster_announce_hostname.as_str().into(),
             nodename: config.cluster_announce_human_nodename.as_str().into(),
         };
         Settings {
             machine,
+            takes: takes(config),
             source: config.bind_source_addr,
             most_waiting: config.cluster_link_sendbuf_limit as usize,
             longest_message: (config.proto_max_bulk_len as usize + HEADER_LEN).saturating_mul(2),
@@ -53,13 +62,12 @@ impl Settings {
     }
 }
 
-/// The port that the bus listens on.
-pub(super) fn bus_port(config: &Config) -> Result<u16, &'static str> {
-    match (config.port, config.cluster_port) {
-        (0, _) => Err("Cluster mode needs a TCP port for clients and replicas: set 'port'."),
-        (port, 0) => port.checked_add(BUS_PORT_OFFSET).ok_or(
-            "Redis port number too high. The cluster bus listens 10000 above it: set 'port' to 55535 or less, or set 'cluster-port'.",
-        ),
-        (_, port) => Ok(port),
+/// The kinds of link that the bus takes. Nodes that differ in `tls-cluster` read the two client ports of a message in opposite order,
+/// so they may talk only while both ports are the same.
+pub(super) fn takes(config: &Config) -> Takes {
+    match (config.port == config.tls_port, config.tls_cluster) {
+        (true, _) => Takes::Both,
+        (false, true) => Takes::Tls,
+        (false, false) => Takes::Plain,
     }
 }

@@ -1,13 +1,15 @@
-//! Listeners: bind the configured addresses, accept, refuse politely, hand over.
+//! New connections of clients: accept, refuse politely, hand over to a worker.
 
 use std::io;
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
 
 use redoubt_engine::Engine;
-use redoubt_engine::config::Config;
-use redoubt_net::listen::{self, Addresses, ListenError, Listeners};
-use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use redoubt_engine::admission::{Admission, TOO_MANY_CLIENTS};
+use redoubt_engine::config::TlsClientUser;
+use redoubt_net::listen::{self, Accepted, Listeners};
+use redoubt_net::tls::ClientUser;
+use tokio::net::{UnixListener, UnixStream};
 
 use super::worker::{Workers, in_order};
 use crate::clock;
@@ -17,76 +19,82 @@ use crate::fault::Vital;
 use crate::process::open_files;
 use crate::shared::Shared;
 
-/// The timeout for closing the listeners at exit, in ms.
+/// The timeout for closing the Unix socket at exit, in ms.
 const CLOSING_MS: u64 = 200;
 
-/// Binds the addresses that `config` names.
-pub fn bind(config: &Config) -> Result<Listeners, ListenError> {
-    let Config { bind, port, tcp_backlog, unixsocket, unixsocketperm, .. } = config;
-    Addresses {
-        bind,
-        port: *port,
-        backlog: *tcp_backlog,
-        unixsocket: unixsocket.as_deref(),
-        unixsocketperm: *unixsocketperm,
-    }
-    .listen()
-}
-
-/// Accepts connections until the process ends.
-pub async fn accept(listeners: Listeners, shared: Arc<Shared>, workers: Arc<Workers>) {
-    let _vital = Vital::new("what accepts connections");
-    let maxclients = shared.visit().engine.settings.config.maxclients;
-    let possible = open_files::make_room(maxclients);
-    if possible < maxclients {
-        shared.visit().engine.settings.config.maxclients = possible;
-    }
-    let mut tasks = tokio::task::JoinSet::new();
-    for listener in listeners.tcp {
-        shared.acceptors.lock().push(tasks.spawn(accept_tcp(listener, shared.clone(), workers.clone())));
-    }
+/// Begins to accept connections, until the process ends.
+pub fn accept(listeners: Listeners, shared: &Arc<Shared>, workers: Arc<Workers>) {
+    let config = shared.visit().engine.settings.config.clone();
+    shared.visit().engine.settings.config.maxclients = open_files::make_room(&config);
     if let Some((listener, address)) = listeners.unix {
-        shared.acceptors.lock().push(tasks.spawn(accept_unix(listener, address, shared.clone(), workers)));
+        let accepting = accept_unix(listener, address, shared.clone(), workers.clone());
+        *shared.unix_acceptor.lock() = Some(workers.first().spawn(accepting));
     }
-    while let Some(ended) = tasks.join_next().await {
-        assert!(!ended.is_err_and(|fault| fault.is_panic()), "a listener has failed");
-    }
+    let node = shared.clone();
+    shared.ports.lock().insert(listeners.tcp).start(move |accepted| admit_tcp(&node, &workers, accepted));
 }
 
 impl Shared {
     /// Closes the listeners before the process ends. The kernel would close them last, and let a client in that has just lost its
     /// connection.
     pub(crate) fn stop_accepting(&self) {
-        let acceptors = self.acceptors.lock();
-        acceptors.iter().for_each(|task| task.abort());
+        let timeout = std::time::Duration::from_millis(CLOSING_MS);
+        // A CONFIG SET may hold the listeners while it waits for the engine.
+        if let Some(mut ports) = self.ports.try_lock_for(timeout) {
+            ports.take();
+        }
+        let Some(task) = self.unix_acceptor.lock().take() else { return };
+        task.abort();
         let end_ms = clock::monotonic_ms() + CLOSING_MS;
-        while acceptors.iter().any(|task| !task.is_finished()) && clock::monotonic_ms() < end_ms {
+        while !task.is_finished() && clock::monotonic_ms() < end_ms {
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
     }
 }
 
-async fn accept_tcp(listener: TcpListener, shared: Arc<Shared>, workers: Arc<Workers>) {
-    loop {
-        let (stream, peer) = listen::next(|| listener.accept()).await;
-        let laddr = stream.local_addr().map_or(String::new(), |a| a.to_string());
-        let keepalive_s = shared.visit().engine.settings.config.tcp_keepalive_secs as u64;
-        listen::tune(&stream, keepalive_s);
-        let fd = stream.as_raw_fd();
-        let local = peer.ip().to_canonical().is_loopback();
-        let Ok(stream) = stream.into_std() else { continue };
-        admit(&shared, &workers, peer.to_string(), laddr, fd, local, move || TcpStream::from_std(stream));
-    }
+/// What is known of a new connection.
+struct Newcomer {
+    addr: String,
+    laddr: String,
+    fd: i32,
+    is_local: bool,
+    is_tls: bool,
+    /// The users that its certificate names.
+    users: Vec<String>,
+}
+
+fn admit_tcp(shared: &Arc<Shared>, workers: &Workers, accepted: Accepted) {
+    let _vital = Vital::new("what accepts connections");
+    let (keepalive_secs, user) = {
+        let config = &shared.visit().engine.settings.config;
+        (config.tcp_keepalive_secs, config.tls_auth_clients_user)
+    };
+    listen::tune(accepted.tcp(), keepalive_secs.into());
+    let named_by = |part| accepted.peer_certificate().map(|holder| holder.user_names(part).to_vec());
+    let users = match user {
+        TlsClientUser::Off => None,
+        TlsClientUser::CommonName => named_by(ClientUser::CommonName),
+        TlsClientUser::Uri => named_by(ClientUser::Uri),
+    };
+    let newcomer = Newcomer {
+        addr: accepted.peer.to_string(),
+        laddr: accepted.tcp().local_addr().map_or(String::new(), |a| a.to_string()),
+        fd: accepted.tcp().as_raw_fd(),
+        is_local: accepted.peer.ip().to_canonical().is_loopback(),
+        is_tls: accepted.is_tls(),
+        users: users.unwrap_or_default(),
+    };
+    admit(shared, workers, newcomer, move || accepted.register());
 }
 
 async fn accept_unix(listener: UnixListener, address: String, shared: Arc<Shared>, workers: Arc<Workers>) {
+    let _vital = Vital::new("what accepts connections");
     loop {
         let (stream, _) = listen::next(|| listener.accept()).await;
-        let fd = stream.as_raw_fd();
+        let (addr, laddr, fd) = (address.clone(), address.clone(), stream.as_raw_fd());
         let Ok(stream) = stream.into_std() else { continue };
-        admit(&shared, &workers, address.clone(), address.clone(), fd, true, move || {
-            UnixStream::from_std(stream)
-        });
+        let newcomer = Newcomer { addr, laddr, fd, is_local: true, is_tls: false, users: Vec::new() };
+        admit(&shared, &workers, newcomer, move || UnixStream::from_std(stream));
     }
 }
 
@@ -94,25 +102,37 @@ async fn accept_unix(listener: UnixListener, address: String, shared: Arc<Shared
 fn admit<S: Socket>(
     shared: &Arc<Shared>,
     workers: &Workers,
-    addr: String,
-    laddr: String,
-    fd: i32,
-    local: bool,
+    newcomer: Newcomer,
     register: impl FnOnce() -> io::Result<S> + Send + 'static,
 ) {
+    let Newcomer { addr, laddr, fd, is_local, is_tls, users } = newcomer;
     let mut core = shared.visit();
-    if let Err(text) = may_connect(&core.engine, fd, local) {
-        core.engine.figures.stats.connections_rejected += 1;
-        drop(core);
-        workers.spawn(async move {
-            use tokio::io::AsyncWriteExt;
-            if let Ok(mut socket) = register() {
-                let _ = socket.write_all(text.as_bytes()).await;
-            }
-        });
-        return;
-    }
+    let place = match find_place(&mut core.engine, fd, is_local) {
+        Ok(place) => place,
+        Err(text) => {
+            core.engine.figures.stats.connections_rejected += 1;
+            drop(core);
+            workers.spawn(async move {
+                use tokio::io::AsyncWriteExt;
+                if let Ok(mut socket) = register() {
+                    let _ = socket.write_all(format!("-{text}\r\n").as_bytes()).await;
+                }
+            });
+            return;
+        }
+    };
     let (id, outbox) = core.connect(&addr, &laddr, fd, clock::unix_ms());
+    core.engine.take_place(id, place);
+    if let Some(session) = core.engine.clients.sessions.get_mut(id) {
+        session.is_tls = is_tls;
+    }
+    if !users.is_empty() {
+        core.engine.log_in_by_certificate(id, &users);
+    }
+    if place == Admission::OnTrial {
+        // Another client may have lost its place to this one.
+        let _ = shared.deliver(&mut core);
+    }
     drop(core);
     let client = ClientHandle { shared: shared.clone(), id };
     workers.spawn(async move {
@@ -125,31 +145,32 @@ fn admit<S: Socket>(
     });
 }
 
-fn may_connect(engine: &Engine, fd: i32, local: bool) -> Result<(), &'static str> {
-    if engine.clients.sessions.len() >= engine.settings.config.maxclients as usize
-        || open_files::is_kept_for_node(fd)
-    {
-        return Err("-ERR max number of clients reached\r\n");
+/// A place for a new client, or the error that refuses it.
+fn find_place(engine: &mut Engine, fd: i32, is_local: bool) -> Result<Admission, &'static str> {
+    if redoubt_net::open_files::is_among_last(fd) {
+        return Err(TOO_MANY_CLIENTS);
     }
     if engine.settings.config.protected_mode
         && engine.clients.acl.users().default_user().needs_no_password()
-        && !local
+        && !is_local
     {
         return Err(PROTECTED);
     }
-    Ok(())
+    engine.find_place().ok_or(TOO_MANY_CLIENTS)
 }
 
-const PROTECTED: &str = "-DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the default user. In this mode connections are only accepted from the loopback interface. If you want to connect from external computers, you may adopt one of the following solutions: 1) Disable protected mode by sending the command 'CONFIG SET protected-mode no' from the loopback interface, and make sure that the server is not reachable from the internet. 2) Set 'protected-mode no' in the configuration file and restart. 3) Set up an authentication password with the 'requirepass' directive.\r\n";
+const PROTECTED: &str = "DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the default user. In this mode connections are only accepted from the loopback interface. If you want to connect from external computers, you may adopt one of the following solutions: 1) Disable protected mode by sending the command 'CONFIG SET protected-mode no' from the loopback interface, and make sure that the server is not reachable from the internet. 2) Set 'protected-mode no' in the configuration file and restart. 3) Set up an authentication password with the 'requirepass' directive.";
 
 #[cfg(test)]
 mod tests {
+    use redoubt_engine::config::Config;
+
     use super::*;
 
     #[test]
-    fn who_would_take_a_descriptor_of_the_nodes_is_told() {
-        let engine = Engine::new(Config { maxclients: 1, ..Config::default() }, 1, || 0);
-        assert_eq!(may_connect(&engine, 3, true), Ok(()));
-        assert_eq!(may_connect(&engine, i32::MAX, true), Err("-ERR max number of clients reached\r\n"));
+    fn a_client_that_would_take_one_of_the_nodes_descriptors_is_refused() {
+        let mut engine = Engine::new(Config { maxclients: 1, ..Config::default() }, 1, || 0);
+        assert_eq!(find_place(&mut engine, 3, true), Ok(Admission::Regular));
+        assert_eq!(find_place(&mut engine, i32::MAX, true), Err("ERR max number of clients reached"));
     }
 }

@@ -36,6 +36,7 @@ use redoubt_engine::config::OutputLimit;
 use redoubt_engine::execute::{Executed, Progress};
 use redoubt_engine::request::{Hole, Unblock};
 use redoubt_engine::session::{Buffers, ClientId, Session};
+use redoubt_net::stream::{Sender, Stream};
 use redoubt_values::memory::LOOK_AHEAD;
 use redoubt_wire::quoting::quote_always;
 use redoubt_wire::resp::request::Limits;
@@ -61,8 +62,22 @@ const HELD_BYTES: usize = 1024 * 1024;
 const UNAUTHENTICATED_BYTES: usize = 64 * 1024;
 
 /// A socket of any kind.
-pub trait Socket: AsyncRead + AsyncWrite + AsFd + Unpin + Send + 'static {}
-impl<T: AsyncRead + AsyncWrite + AsFd + Unpin + Send + 'static> Socket for T {}
+pub trait Socket: AsyncRead + AsyncWrite + AsFd + Unpin + Send + 'static {
+    /// A way to write to the socket from any thread.
+    fn sender(&self) -> io::Result<Sender>;
+}
+
+impl Socket for Stream {
+    fn sender(&self) -> io::Result<Sender> {
+        Stream::sender(self)
+    }
+}
+
+impl Socket for tokio::net::UnixStream {
+    fn sender(&self) -> io::Result<Sender> {
+        self.as_fd().try_clone_to_owned().map(Sender::from)
+    }
+}
 
 /// A client's registration with the node. Dropping it frees the client's share of `maxclients`, whatever became of its connection.
 #[derive(Debug)]
@@ -519,7 +534,7 @@ impl<S: Socket> Connection<S> {
             // This fails on a socket that is not TCP, which has no packets to combine anyway.
             let _ = SockRef::from(&self.socket.as_fd()).set_tcp_nodelay(false);
         }
-        writer.join(self.socket.as_fd().try_clone_to_owned()?);
+        writer.join(self.socket.sender()?);
         shared.writers.write().push(writer.clone());
         Ok(())
     }

@@ -63,7 +63,7 @@ impl Shared {
                     Err(text) => reply.error(&text),
                 }
             }
-            Task::ConfigApply { changed, previous } => match self.apply_config(&changed) {
+            Task::ConfigApply { changed, previous } => match self.apply_config(&changed, &previous) {
                 Ok(()) => reply.ok(),
                 Err((name, reason)) => {
                     self.undo_config(&changed, &previous);

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use redoubt_engine::acl::{CATALOG, all_channels, requirepass};
-use redoubt_engine::config::{Config, LogLevel, UserLines, set_aside};
+use redoubt_engine::config::{Config, LogLevel, UserLines, is_of_network, set_aside};
 use redoubt_wire::acl::Users;
 use redoubt_wire::directives::reread;
 use redoubt_wire::replace::replace;
@@ -42,12 +42,16 @@ impl Shared {
     ///
     /// # Errors
     /// The directive that could not be applied, and why. Nothing outside of the engine has changed then.
-    pub fn apply_config(&self, changed: &[&'static str]) -> Result<(), (&'static str, String)> {
+    pub fn apply_config(
+        &self,
+        changed: &[&'static str],
+        previous: &Config,
+    ) -> Result<(), (&'static str, String)> {
         let config = self.lock().engine.settings.config.clone();
         // Apply the directives that can fail first, so that there is nothing to undo. A higher limit of open files
         // harms nobody.
-        if changed.contains(&"maxclients") {
-            let possible = open_files::make_room(config.maxclients);
+        if changed.iter().any(|name| name.starts_with("maxclients") || *name == "tls-port") {
+            let possible = open_files::make_room(&config);
             if possible < config.maxclients {
                 let why = format!(
                     "The operating system is not able to handle the specified number of clients, try with {possible}"
@@ -63,6 +67,13 @@ impl Shared {
             self.check_file_folder(&config).map_err(|error| {
                 warning!("{error}");
                 ("appendonly", "Unable to turn on AOF. Check server logs.".to_owned())
+            })?;
+        }
+        if changed.iter().any(|name| is_of_network(name)) {
+            self.apply_network(changed, previous).inspect_err(|_| {
+                if changed.contains(&"dir") {
+                    let _ = std::env::set_current_dir(&previous.dir);
+                }
             })?;
         }
         if changed.contains(&"dir") {
@@ -139,7 +150,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         // No system allows this many open files.
         let config = Config { dir: dir.path().to_path_buf(), maxclients: u32::MAX, ..Config::default() };
-        let (name, _) = Stage::new(config).shared.apply_config(&["dir", "maxclients"]).unwrap_err();
+        let (name, _) =
+            Stage::new(config).shared.apply_config(&["dir", "maxclients"], &Config::default()).unwrap_err();
         assert_eq!(name, "maxclients");
         assert_eq!(std::env::current_dir().expect("it has a name"), before);
     }

@@ -27,6 +27,7 @@ const REHASH_BUCKETS: usize = 256;
 pub async fn run(shared: Arc<Shared>) {
     let _vital = Vital::new("the timer");
     let mut rates = EngineRates::default();
+    let mut checked_second = 0;
     loop {
         let hz = u64::from(shared.lock().engine.settings.config.hz.max(1));
         tokio::time::sleep(Duration::from_millis(1000 / hz)).await;
@@ -42,6 +43,9 @@ pub async fn run(shared: Arc<Shared>) {
             let mut core = shared.lock();
             core.engine.running.now_ms = now_ms;
             close_idle(&mut core, now_ms);
+            if std::mem::replace(&mut checked_second, now_ms / 1000) != now_ms / 1000 {
+                core.engine.close_unproven(now_ms);
+            }
             core.evict_clients();
             core.engine.clients.sessions.age_peaks(clock::monotonic_ms());
             core.engine.driver.courier.iter().for_each(|courier| courier.close_idle());

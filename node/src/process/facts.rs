@@ -39,6 +39,7 @@ pub fn process(
         executable: std::env::current_exe().map_or(String::new(), |p| p.display().to_string()),
         config_file: config_file.map_or(String::new(), |p| p.display().to_string()),
         listeners,
+        tls: None,
         supervisor,
         shutdown: None,
         cannot_exit: false,

@@ -14,6 +14,7 @@ use redoubt_engine::acl::CATALOG;
 use redoubt_engine::commands::COMMANDS;
 use redoubt_engine::config::{Config, LogFormat};
 use redoubt_engine::load::Loading;
+use redoubt_net::tls::Certificates;
 use redoubt_wire::acl::Users;
 use redoubt_wire::directives::{CommandLine, Directive};
 use redoubt_wire::replace::{Recovered, recover};
@@ -21,7 +22,7 @@ use redoubt_wire::service::{LOADING, PidFile, Service, daemonize};
 use redoubt_wire::{log, notice, warning};
 
 use super::config::log_level;
-use super::{acl, cron, facts, shutdown};
+use super::{acl, cron, facts, network, shutdown};
 use crate::clock;
 use crate::connection::busy_script::ScriptHost;
 use crate::connection::listener;
@@ -44,10 +45,10 @@ const USAGE: &str = "usage: redoubt-node [FILE] [-] [--name value ...]
                    copy this master instead of taking over (docs/restore.md)
     --sentinel     run as a Sentinel, as redoubt-sentinel FILE does; so does
                    a link to this program that is named redis-sentinel
-    cluster        make, check, mend and reshape a cluster, as
+    cluster        make, check, fix and reshape a cluster, as
                    redis-cli --cluster does: redoubt-node cluster --help
     check-aof, check-rdb
-                   look at the files of a node that is not running, and mend
+                   look at the files of a node that is not running, and repair
                    them: redoubt-node check-aof --help
     -h, --help     this text
     -v, --version  the version (-V too)
@@ -118,6 +119,8 @@ fn start(mut args: Vec<OsString>) -> Result<ExitCode, String> {
     enter(&config.dir, &directives)?;
     config.dir = std::env::current_dir().map_err(|e| format!("The working directory has no name: {e}"))?;
     let users = acl::origin(&config, &loaded.users).users(&CATALOG).map_err(|why| format!("\n{why}"))?;
+    let checked = network::read_certificates(&config)
+        .map_err(|error| blame(error.directive, &directives, format!("Failed to configure TLS. {error}")))?;
     open_log(&config, &directives)?;
     let service = Service::start(config.supervised, LOADING);
     // A supervisor watches the process that it started, so stay in the foreground under one. Daemonizing forks, so it
@@ -162,11 +165,15 @@ fn start(mut args: Vec<OsString>) -> Result<ExitCode, String> {
         .thread_stack_size(redoubt_engine::scripts::STACK_BYTES)
         .build()
         .map_err(|e| format!("Can't start the runtime: {e}"))?;
-    runtime.block_on(run(config, users, config_file, service, background, restores)).or_else(|message| {
-        warning!("{message}");
-        // Print the message only once if the log and standard error go to one terminal.
-        if log::reaches_stderr() { Ok(ExitCode::FAILURE) } else { Err(message) }
-    })
+    let certificates = Certificates::default();
+    certificates.replace(checked);
+    runtime.block_on(run(config, users, certificates, config_file, service, background, restores)).or_else(
+        |message| {
+            warning!("{message}");
+            // Print the message only once if the log and standard error go to one terminal.
+            if log::reaches_stderr() { Ok(ExitCode::FAILURE) } else { Err(message) }
+        },
+    )
 }
 
 /// The default of `shutdown-on-sigterm` that a service's unit gives by environment variable. On the command line it
@@ -187,7 +194,7 @@ fn defaults_of_unit() -> Result<Vec<Directive>, String> {
 fn enter(dir: &Path, directives: &[Directive]) -> Result<(), String> {
     std::env::set_current_dir(dir).map_err(|e| {
         let why = format!(
-            "Can't chdir to '{}': {e}. Make the directory, or mend the directive 'dir'.",
+            "Can't chdir to '{}': {e}. Make the directory, or correct the directive 'dir'.",
             dir.display()
         );
         blame("dir", directives, why)
@@ -203,7 +210,7 @@ fn open_log(config: &Config, directives: &[Directive]) -> Result<(), String> {
     let role = if config.replicaof.is_some() { log::Role::Replica } else { log::Role::Master };
     let file = (!config.logfile.as_os_str().is_empty()).then(|| config.logfile.clone());
     log::init(log::Config { level, role, format, file, syslog: None }).map_err(|e| {
-        let why = format!("{e}. Make its folder, or mend the directive 'logfile'.");
+        let why = format!("{e}. Make its folder, or correct the directive 'logfile'.");
         blame("logfile", directives, why)
     })
 }
@@ -271,6 +278,7 @@ impl Stored {
 async fn run(
     mut config: Config,
     users: Users,
+    certificates: Certificates,
     config_file: Option<PathBuf>,
     service: Service,
     background: bool,
@@ -283,12 +291,13 @@ async fn run(
     let acceptor = workers.first().clone();
     let listeners = {
         let _within = acceptor.enter();
-        listener::bind(&config)
+        network::addresses(&config).listen(&certificates)
     };
     let listeners = listeners.map_err(|e| e.to_string())?;
-    let port = if listeners.tcp.is_empty() { 0 } else { config.port };
+    let port = if listeners.tcp.addresses().is_empty() { 0 } else { config.shown_port() };
     notice!("Running mode={}, port={port}.", if config.cluster_enabled { "cluster" } else { "standalone" });
-    let member = if config.cluster_enabled { Some(cluster::open(&mut config).await?) } else { None };
+    let member =
+        if config.cluster_enabled { Some(cluster::open(&mut config, &certificates).await?) } else { None };
     // In a cluster the node knows its role only now.
     let stored = Stored::look(&config, restores);
     leftovers::clear_snapshots(&config);
@@ -301,18 +310,19 @@ async fn run(
         .map_err(|e| format!("Can't start the thread that frees memory: {e}"))?;
     let pidfile = PidFile::write(config.pidfile.as_deref(), background);
     let now_ms = clock::unix_ms();
-    let described = listeners.described.clone();
+    let described = network::addresses(&config).describe();
     let mut engine = Engine::new(config, rand::random(), clock::monotonic_ns);
     engine.start_with_users(users);
     engine.figures.facts.process =
         facts::process(config_file.as_deref(), described, service.supervisor(), now_ms);
+    engine.figures.facts.process.tls = Some(Arc::new(network::ShownCertificates(certificates.clone())));
     engine.figures.facts.memory = facts::memory_now;
     engine.figures.facts.cpu = facts::cpu_now;
     engine.figures.facts.persistence.last_save_ms = now_ms;
     engine.driver.memory_used = redoubt_values::memory::used;
     engine.driver.boot_ms = clock::boot_ms;
     engine.start_insync(stored.as_ref().map(|stored| stored.insync.terms).unwrap_or_default());
-    engine.driver.courier = Some(Arc::new(crate::cluster::migrate::Connections::default()));
+    engine.driver.courier = Some(Arc::new(crate::cluster::migrate::Connections::new(certificates.clone())));
     let is_restore = stored.as_ref().is_ok_and(|stored| stored.restore.is_some());
     if is_restore {
         engine.replication.declare_restore();
@@ -330,6 +340,7 @@ async fn run(
         engine.figures.facts.persistence.file.stale = true;
     }
     let mut shared = Shared::new(engine, config_file, pidfile, service, control, trash);
+    shared.certificates = certificates;
     shared.cluster = member.as_ref().map(|member| member.bus.clone());
     let shared = Arc::new(shared);
     if let Some(member) = &member {
@@ -338,7 +349,7 @@ async fn run(
     replication::replica_file::recall(&mut shared.lock().engine);
     shared.lock().engine.scripts.outside = Some(Arc::new(ScriptHost(Arc::downgrade(&shared))));
     shutdown::on_signals(shared.clone());
-    acceptor.spawn(listener::accept(listeners, shared.clone(), Arc::new(workers)));
+    listener::accept(listeners, &shared, Arc::new(workers));
     tokio::spawn(watchdog::run(shared.clone()));
     tokio::spawn(rewrites);
     let shutdowns = tokio::spawn(shutdown::serve(shared.clone(), requests));
@@ -366,11 +377,12 @@ async fn run(
     }
     shared.lock().recall_insync(memory, copy);
     shared.lock().engine.dataset.loading = Loading::No;
-    if port != 0 {
-        notice!("Ready to accept connections tcp");
-    } else {
-        notice!("Ready to accept connections unix");
-    }
+    let kind = match (port, shared.lock().engine.settings.config.port) {
+        (0, _) => "unix",
+        (_, 0) => "tls",
+        _ => "tcp",
+    };
+    notice!("Ready to accept connections {kind}");
     let status = watchdog::status(&shared.lock());
     shared.service.ready(&status);
     tokio::spawn(cron::run(shared.clone()));

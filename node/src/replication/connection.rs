@@ -6,12 +6,13 @@
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
-use std::net::IpAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use redoubt_engine::config::Config;
+use redoubt_net::stream::Stream;
+use redoubt_net::tls::Certificates;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 
 const READ_BYTES: usize = 64 * 1024;
 
@@ -19,8 +20,8 @@ const READ_BYTES: usize = 64 * 1024;
 enum Socket {
     #[default]
     None,
-    Connecting(Pin<Box<dyn Future<Output = io::Result<TcpStream>> + Send>>),
-    Up(TcpStream),
+    Connecting(Pin<Box<dyn Future<Output = io::Result<Stream>> + Send>>),
+    Up(Stream),
 }
 
 /// An event on the connection to the master.
@@ -37,6 +38,8 @@ pub(super) enum Event {
 #[derive(Default)]
 pub(super) struct Connection {
     socket: Socket,
+    /// `tls-replication` and this node's own port, as they were when the connection was made.
+    made_with: Option<(bool, u16)>,
     /// Bytes that were read and not yet taken by the state machine.
     pub(super) input: Vec<u8>,
     /// Bytes to be written to the master.
@@ -48,20 +51,27 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn to(host: String, port: u16, source: Option<IpAddr>) -> Connection {
-        let dial = async move { redoubt_net::dial::to_host(&host, port, source).await };
-        Connection { socket: Socket::Connecting(Box::pin(dial)), ..Connection::default() }
+    pub(super) fn to(host: String, port: u16, config: &Config, certificates: &Certificates) -> Connection {
+        let (source, tls) = (config.bind_source_addr, config.tls_replication.then(|| certificates.clone()));
+        let dial = async move { redoubt_net::dial::to_host(&host, port, source, tls.as_ref()).await };
+        let made_with = Some((config.tls_replication, config.replica_port()));
+        Connection { socket: Socket::Connecting(Box::pin(dial)), made_with, ..Connection::default() }
     }
 
     /// One more connection to the same IP address: a name may resolve to another host each time.
-    pub(super) fn another(&self, source: Option<IpAddr>) -> Connection {
-        match self.stream().and_then(|stream| stream.peer_addr().ok()) {
-            Some(peer) => Connection::to(peer.ip().to_string(), peer.port(), source),
+    pub(super) fn another(&self, config: &Config, certificates: &Certificates) -> Connection {
+        match self.stream().and_then(|stream| stream.tcp().peer_addr().ok()) {
+            Some(peer) => Connection::to(peer.ip().to_string(), peer.port(), config, certificates),
             None => Connection { broken: Some(CLOSED.into()), ..Connection::default() },
         }
     }
 
-    pub(super) fn stream(&self) -> Option<&TcpStream> {
+    /// Whether the connection is of another kind than `config` asks for, or has told the master another port.
+    pub(super) fn is_outdated(&self, config: &Config) -> bool {
+        self.made_with.is_some_and(|then| then != (config.tls_replication, config.replica_port()))
+    }
+
+    pub(super) fn stream(&self) -> Option<&Stream> {
         match &self.socket {
             Socket::Up(stream) => Some(stream),
             _ => None,

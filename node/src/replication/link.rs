@@ -178,6 +178,9 @@ impl Driver {
         let now_ms = core.engine.monotonic_ms();
         core.engine.running.now_ms = clock::unix_ms();
         self.carry_out(&mut core);
+        if self.first.is_outdated(&core.engine.settings.config) {
+            self.event = Some(Event::Lost("tls-replication or the port of this node has changed".into()));
+        }
         self.take_event(&mut core, now_ms);
         self.carry_out(&mut core);
         self.take_bytes(&mut core, now_ms);
@@ -226,13 +229,17 @@ impl Driver {
                 LinkOutput::Connect => {
                     if let Some(link) = core.engine.replication.link() {
                         let (host, port) = (link.config().host.clone(), link.config().port);
-                        let source = core.engine.settings.config.bind_source_addr;
-                        self.first = Connection::to(host, port, source);
+                        self.first = Connection::to(
+                            host,
+                            port,
+                            &core.engine.settings.config,
+                            &self.shared.certificates,
+                        );
                     }
                 }
                 LinkOutput::Send(bytes) => self.first.output.extend_from_slice(&bytes),
                 LinkOutput::ConnectSecond => {
-                    self.second = self.first.another(core.engine.settings.config.bind_source_addr)
+                    self.second = self.first.another(&core.engine.settings.config, &self.shared.certificates)
                 }
                 LinkOutput::SendSecond(bytes) => self.second.output.extend_from_slice(&bytes),
                 LinkOutput::Close => self.close(core),
@@ -375,12 +382,13 @@ impl Driver {
             (true, Some(stream)) if self.client.is_none() => {
                 let address =
                     |addr: io::Result<std::net::SocketAddr>| addr.map_or(String::new(), |a| a.to_string());
-                let fd = std::os::fd::AsRawFd::as_raw_fd(stream);
-                let (peer, local) = (address(stream.peer_addr()), address(stream.local_addr()));
+                let fd = std::os::fd::AsRawFd::as_raw_fd(stream.tcp());
+                let (peer, local) = (address(stream.tcp().peer_addr()), address(stream.tcp().local_addr()));
                 let (client, outbox) = core.connect(&peer, &local, fd, clock::unix_ms());
                 let db = core.engine.replication.stream_db() as usize;
                 if let Some(session) = core.engine.clients.sessions.get_mut(client) {
                     session.become_master();
+                    session.is_tls = stream.is_tls();
                     session.db = if db < core.engine.settings.config.databases as usize { db } else { 0 };
                 }
                 self.client = Some((client, outbox));

@@ -15,13 +15,12 @@
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::ops::Deref;
-use std::os::fd::{AsRawFd, OwnedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use nix::sys::socket::{MsgFlags, send};
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use redoubt_net::stream::Sender;
 use redoubt_replication::backlog::{Reader, Slice};
 use tokio::io::AsyncWrite;
 
@@ -42,8 +41,8 @@ pub struct ReplicaWriter {
 
 #[derive(Debug, Default)]
 struct State {
-    /// A duplicate of the connection's socket; absent until the connection has joined.
-    socket: Option<OwnedFd>,
+    /// The way into the connection's socket; absent until the connection has joined.
+    socket: Option<Sender>,
     queue: VecDeque<Vec<u8>>,
     queued: usize,
     stream: Option<Reader>,
@@ -133,7 +132,12 @@ impl State {
         if self.stuck || self.closed {
             return;
         }
-        let Some(socket) = self.socket.as_ref().map(AsRawFd::as_raw_fd) else { return };
+        let Some(socket) = self.socket.take() else { return };
+        self.write_to(&socket, most);
+        self.socket = Some(socket).filter(|_| !self.closed);
+    }
+
+    fn write_to(&mut self, socket: &Sender, most: u64) {
         let turn_ends = self.written + most;
         loop {
             let over = self.written >= turn_ends;
@@ -142,10 +146,10 @@ impl State {
                 self.stuck = true;
                 return self.wake();
             }
-            match send(socket, bytes, MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL) {
+            match socket.send(bytes) {
                 Ok(n) => self.advance(n),
-                Err(nix::errno::Errno::EINTR) => {}
-                Err(nix::errno::Errno::EAGAIN) => {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.stuck = true;
                     self.wake();
                     return;
@@ -157,8 +161,8 @@ impl State {
 }
 
 impl ReplicaWriter {
-    /// Attaches the replica's connection; `socket` is a duplicate of its socket.
-    pub fn join(&self, socket: OwnedFd) {
+    /// Attaches the replica's connection.
+    pub fn join(&self, socket: Sender) {
         let mut state = self.state.lock();
         state.socket = Some(socket);
         self.settle(state);
@@ -295,12 +299,16 @@ mod tests {
         UnixStream::pair().expect("a pair of sockets")
     }
 
+    fn sender(socket: UnixStream) -> Sender {
+        std::os::fd::OwnedFd::from(socket).into()
+    }
+
     #[test]
     fn lines_payload_and_stream_follow_one_another() {
         let (ours, mut theirs) = pair();
         let writer = ReplicaWriter::default();
         writer.push(b"+FULLRESYNC\r\n".to_vec());
-        writer.join(ours.into());
+        writer.join(sender(ours));
         let backlog = Backlog::new(0, 1 << 20);
         let reader = backlog.reader(0).expect("the beginning is held");
         backlog.append(b"stream");
@@ -321,7 +329,7 @@ mod tests {
     fn nothing_of_the_stream_follows_the_decision_to_close() {
         let (ours, mut theirs) = pair();
         let writer = ReplicaWriter::default();
-        writer.join(ours.into());
+        writer.join(sender(ours));
         let backlog = Backlog::new(0, 1 << 20);
         writer.start_stream(backlog.reader(0).expect("the beginning is held"));
         backlog.append(b"of the old history ");
@@ -338,7 +346,7 @@ mod tests {
         let (ours, mut theirs) = pair();
         let writer = ReplicaWriter::default();
         let mut state = writer.state.lock();
-        state.socket = Some(ours.into());
+        state.socket = Some(sender(ours));
         state.queue.extend([b"one ".to_vec(), b"two ".to_vec(), b"three".to_vec()]);
         state.queued = 13;
         state.flush(8);
@@ -360,7 +368,7 @@ mod tests {
         let (ours, _theirs) = pair();
         ours.set_nonblocking(true).expect("a socket");
         let writer = std::sync::Arc::new(ReplicaWriter::default());
-        writer.join(ours.into());
+        writer.join(sender(ours));
         let chunk = vec![b'x'; 64 * 1024];
         while writer.push_chunk(&chunk, Duration::from_millis(1)) == Pushed::Taken {}
         let other = writer.clone();
@@ -379,7 +387,7 @@ mod tests {
         let (ours, mut theirs) = pair();
         ours.set_nonblocking(true).expect("a socket");
         let writer = ReplicaWriter::default();
-        writer.join(ours.try_clone().expect("a duplicate").into());
+        writer.join(sender(ours.try_clone().expect("a duplicate")));
         let mut socket = tokio::net::UnixStream::from_std(ours).expect("a socket");
         let chunk = vec![b'x'; 64 * 1024];
         let mut taken = 0;

@@ -9,10 +9,10 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use redoubt_net::dial;
+use redoubt_net::stream::Stream;
 use redoubt_net::values::{Limits, ReadError, ValueReader};
 use redoubt_wire::resp::value::{ValueLimits, encode_command};
-use tokio::io::AsyncWriteExt;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::AbortHandle;
 
@@ -98,10 +98,11 @@ async fn run(
 ) -> Result<(), Ended> {
     let no_ip = |_| Ended::Attempt(io::Error::other(format!("'{}' is no IP address", addr.ip)));
     let ip = addr.ip.parse().map_err(no_ip)?;
-    let stream = dial::to_any([SocketAddr::new(ip, addr.port)], source).await.map_err(Ended::Attempt)?;
-    let local_ip = stream.local_addr().ok().map(|a| a.ip().to_canonical().to_string());
+    let stream =
+        dial::to_any([SocketAddr::new(ip, addr.port)], source, None).await.map_err(Ended::Attempt)?;
+    let local_ip = stream.tcp().local_addr().ok().map(|a| a.ip().to_canonical().to_string());
     drop(events.send(Event::Core(Input::Connected { conn, local_ip })));
-    let (reader, writer) = stream.into_split();
+    let (reader, writer) = tokio::io::split(stream);
     let ended = tokio::select! {
         ended = read(conn, reader, events) => ended,
         ended = write(writer, queue) => ended,
@@ -109,7 +110,7 @@ async fn run(
     ended.map_err(Ended::Connection)
 }
 
-async fn read(conn: ConnId, mut reader: OwnedReadHalf, events: &Events) -> io::Result<()> {
+async fn read(conn: ConnId, mut reader: ReadHalf<Stream>, events: &Events) -> io::Result<()> {
     let mut replies = ValueReader::new(Limits::of_parts(LIMITS));
     loop {
         match replies.read_async(&mut reader).await {
@@ -120,7 +121,7 @@ async fn read(conn: ConnId, mut reader: OwnedReadHalf, events: &Events) -> io::R
     }
 }
 
-async fn write(mut writer: OwnedWriteHalf, mut queue: UnboundedReceiver<Vec<u8>>) -> io::Result<()> {
+async fn write(mut writer: WriteHalf<Stream>, mut queue: UnboundedReceiver<Vec<u8>>) -> io::Result<()> {
     while let Some(bytes) = queue.recv().await {
         writer.write_all(&bytes).await?;
     }

@@ -6,53 +6,51 @@ use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use redoubt_net::listen::{self, Addresses, ListenError, Listeners};
-use tokio::net::{TcpListener, TcpStream, UnixListener};
+use redoubt_net::listen::{self, Accepted, Addresses, Listeners, Ports};
+use tokio::net::UnixListener;
 
 use super::server::{Remote, Terms, serve};
 use super::settings::Settings;
 use crate::core::ClientId;
 
-/// Opens all listening sockets.
-pub(crate) fn bind(settings: &Settings) -> Result<Listeners, ListenError> {
+/// The addresses to listen on.
+pub(crate) fn addresses(settings: &Settings) -> Addresses<'_> {
     let &Settings { port, backlog, unixsocketperm, .. } = settings;
     Addresses {
         bind: &settings.bind,
         port,
+        tls_port: 0,
         backlog,
         unixsocket: settings.unixsocket.as_deref(),
         unixsocketperm,
     }
-    .listen()
 }
 
-/// Accepts clients for ever, in tasks of their own.
-pub(crate) fn accept(listeners: Listeners, terms: Terms) {
+/// Accepts clients for as long as the result lives, in tasks of their own.
+pub(crate) fn accept(listeners: Listeners, terms: Terms) -> Ports {
     let (ids, terms) = (Arc::new(AtomicU64::new(1)), Arc::new(terms));
-    for listener in listeners.tcp {
-        tokio::spawn(accept_tcp(listener, ids.clone(), terms.clone()));
-    }
     if let Some((listener, addr)) = listeners.unix {
-        tokio::spawn(accept_unix(listener, addr, ids, terms));
+        tokio::spawn(accept_unix(listener, addr, ids.clone(), terms.clone()));
     }
-}
-
-async fn accept_tcp(listener: TcpListener, ids: Arc<AtomicU64>, terms: Arc<Terms>) {
-    loop {
-        let (stream, peer) = listen::next(|| listener.accept()).await;
-        if let Err(error) = welcome(&ids, stream, peer, &terms) {
+    let runtime = tokio::runtime::Handle::current();
+    listeners.tcp.start(move |accepted| {
+        let (_within, peer) = (runtime.enter(), accepted.peer);
+        if let Err(error) = welcome(&ids, accepted, &terms) {
             redoubt_wire::log::verbose!("Error registering the client {peer}: {error}");
         }
-    }
+    });
+    listeners.tcp
 }
 
-fn welcome(ids: &AtomicU64, stream: TcpStream, peer: SocketAddr, terms: &Arc<Terms>) -> io::Result<()> {
+fn welcome(ids: &AtomicU64, accepted: Accepted, terms: &Arc<Terms>) -> io::Result<()> {
+    let peer = accepted.peer;
+    let stream = accepted.register()?;
     listen::tune(&stream, terms.keepalive_s);
-    let local = stream.local_addr()?;
+    let local = stream.tcp().local_addr()?;
     let remote = Remote {
         addr: canonical(peer).to_string(),
         laddr: canonical(local).to_string(),
-        fd: stream.as_raw_fd(),
+        fd: stream.tcp().as_raw_fd(),
         is_unix: false,
         is_local: peer.ip().to_canonical().is_loopback(),
     };

@@ -42,7 +42,7 @@ pub struct Client(Connection);
 
 impl Client {
     pub fn connect(port: u16) -> Option<Client> {
-        Connection::open([([127, 0, 0, 1], port).into()], TIMEOUT, Limits::default()).ok().map(Client)
+        Connection::open([([127, 0, 0, 1], port).into()], TIMEOUT, Limits::default(), None).ok().map(Client)
     }
 
     pub fn send(&mut self, words: &[&str]) -> Option<()> {

@@ -41,8 +41,9 @@ impl Peer {
         if addresses.len() == 0 {
             return Err(format!("no address for {}", to.host));
         }
-        let mut peer =
-            Peer(Connection::open(addresses, LIMIT, LIMITS).map_err(|e| format!("cannot connect: {e}"))?);
+        let mut peer = Peer(
+            Connection::open(addresses, LIMIT, LIMITS, None).map_err(|e| format!("cannot connect: {e}"))?,
+        );
         if let Some(auth) = login.command()
             && let Some(text) = peer.ask(&auth)?.error_text()
         {
@@ -146,7 +147,7 @@ mod tests {
     #[test]
     fn an_unanswered_login_is_reported_without_the_password() {
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut peer = Peer(Connection::open(silent.local_addr(), LIMIT, LIMITS).unwrap());
+        let mut peer = Peer(Connection::open(silent.local_addr(), LIMIT, LIMITS, None).unwrap());
         assert_eq!(peer.ask(&["AUTH", "user", "secret"]).unwrap_err(), "no answer to AUTH within 500 ms");
     }
 }

@@ -51,7 +51,8 @@ impl Engine {
         flags: Flags,
     ) -> Handled {
         let slot = self.slot_of_call(session, command, args, flags);
-        let slot = slot.map_err(|refused| CommandError::new(refused.text(self.settings.audience())))?;
+        let slot =
+            slot.map_err(|refused| CommandError::new(refused.text(self.settings.audience(session))))?;
         if let Some(member) = &mut self.cluster {
             member.slot = slot;
         }
@@ -142,7 +143,7 @@ impl Engine {
 
     /// Ends the waits for keys that nobody will write here any more.
     pub(super) fn redirect_waiting(&mut self, map: &SlotMap) {
-        let audience = self.settings.audience();
+        let endpoints = self.settings.config.cluster_preferred_endpoint_type;
         self.refuse_waits(|session, command, key| {
             let slot = key_slot(key);
             let reads_here = session.reads_replicas && !command.has(Flags::WRITE) && map.is_of_my_shard(slot);
@@ -152,7 +153,9 @@ impl Engine {
                 Some(owner) => Refused::Moved(slot, owner),
                 None => Refused::NotServed,
             };
-            Some(CommandError::new(refused.text(audience)))
+            Some(CommandError::new(
+                refused.text(redoubt_cluster::Audience { tls: session.is_tls, endpoints }),
+            ))
         });
     }
 }

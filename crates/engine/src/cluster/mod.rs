@@ -30,6 +30,7 @@ use super::error::{CommandError, Handled};
 use super::load::Loading;
 use super::pause::{Pause, Reason};
 use super::request::Output;
+use super::session::Session;
 use super::session::{Class, ClientId};
 use crate::config::{Config, MasterAddress};
 use crate::parts::Settings;
@@ -370,8 +371,8 @@ impl Engine {
 }
 
 impl Settings {
-    /// The form in which node addresses are reported to clients.
-    pub fn audience(&self) -> Audience {
-        Audience { tls: false, endpoints: self.config.cluster_preferred_endpoint_type }
+    /// The form in which node addresses are reported to this client.
+    pub fn audience(&self, session: &Session) -> Audience {
+        Audience { tls: session.is_tls, endpoints: self.config.cluster_preferred_endpoint_type }
     }
 }

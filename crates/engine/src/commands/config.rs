@@ -47,11 +47,11 @@ fn set(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let loading = cx.loading() != Loading::No;
     let circumstances = Circumstances { loading, local_client };
     let change = cx.config().change(&args[2..], circumstances);
-    let change = change.map_err(|error| CommandError::new(error.to_string()))?;
-    let changed: Vec<&'static str> = change.rows.iter().map(|row| row.name).collect();
-    if let Some(name) = changed.iter().find(|name| matches!(**name, "port" | "bind")) {
-        let why = "listening elsewhere needs a restart in this version";
-        return Err(CommandError::new(ChangeError::failed(name, why).to_string()));
+    let mut change = change.map_err(|error| CommandError::new(error.to_string()))?;
+    let mut changed: Vec<&'static str> = change.rows.iter().map(|row| row.name).collect();
+    match change.config.keep_bus_port(cx.config()) {
+        Ok(is_set) => changed.extend(is_set.then_some("cluster-port")),
+        Err(why) => return Err(CommandError::new(ChangeError::failed(changed[0], why).to_string())),
     }
     if let Some((name, why)) = change.config.insync_misfit() {
         return Err(CommandError::new(ChangeError::failed(name, why).to_string()));
@@ -64,7 +64,7 @@ fn set(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         return Err(CommandError::new(ChangeError::failed(changed[0], why).to_string()));
     }
     let previous = cx.adopt_config(change.config);
-    if changed.iter().any(|name| needs_the_outside(name)) {
+    if changed.iter().any(|name| needs_the_outside(name) || crate::config::is_of_network(name)) {
         cx.pend(Task::ConfigApply { changed, previous: Box::new(previous) }, reply);
     } else {
         reply.ok();
@@ -91,6 +91,7 @@ fn needs_the_outside(name: &str) -> bool {
             | "loglevel"
             | "master-rejoin-guard"
             | "maxclients"
+            | "maxclients-reserved"
             | "masterauth"
             | "masteruser"
             | "min-replicas-max-lag"
@@ -159,8 +160,9 @@ mod tests {
     #[test]
     fn what_cannot_be_followed_changes_nothing_else() {
         let mut h = Harness::new();
-        let error = h.run("CONFIG SET timeout 9 port 7000");
-        assert!(error.contains("'port') - listening elsewhere needs a restart"), "{error}");
+        h.engine.settings.config.cluster_enabled = true;
+        let error = h.run("CONFIG SET port 0 timeout 9");
+        assert!(error.contains("'port') - Cluster mode needs a TCP port"), "{error}");
         assert_eq!(h.run("CONFIG GET timeout"), "*2\r\n$7\r\ntimeout\r\n$1\r\n0\r\n");
         assert!(!h.engine.has_holes());
     }

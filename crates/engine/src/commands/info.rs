@@ -31,6 +31,7 @@ const SECTIONS: &[(&str, &str, bool, Section)] = &[
     ("clients", "Clients", true, clients),
     ("memory", "Memory", true, super::memory::info_section),
     ("persistence", "Persistence", true, persistence),
+    ("tls", "TLS", true, tls),
     ("stats", "Stats", true, stats),
     ("replication", "Replication", true, |cx, out| {
         cx.replication_info().format(&mut out.text);
@@ -107,7 +108,7 @@ fn server(cx: &Cx<'_>, out: &mut Lines) {
         ("process_id", &process.pid),
         ("process_supervised", &process.supervisor),
         ("run_id", &process.run_id),
-        ("tcp_port", &config.port),
+        ("tcp_port", &config.shown_port()),
         ("server_time_usec", &cx.now_us()),
         ("uptime_in_seconds", &uptime),
         ("uptime_in_days", &(uptime / 86_400)),
@@ -124,6 +125,14 @@ fn server(cx: &Cx<'_>, out: &mut Lines) {
     for (i, listener) in process.listeners.iter().enumerate() {
         out.field(&format!("listener{i}"), listener);
     }
+}
+
+fn tls(cx: &Cx<'_>, out: &mut Lines) {
+    for (name, value) in cx.facts().process.tls.iter().flat_map(|tls| tls.info()) {
+        out.field(&name, &value);
+    }
+    let census = cx.census();
+    out.fields(&[("tls_connections", &census.encrypted), ("plain_connections", &census.plain)]);
 }
 
 fn clients(cx: &Cx<'_>, out: &mut Lines) {
@@ -292,6 +301,7 @@ fn stats(cx: &Cx<'_>, out: &mut Lines) {
         ("acl_access_denied_cmd", &denials.commands),
         ("acl_access_denied_key", &denials.keys),
         ("acl_access_denied_channel", &denials.channels),
+        ("acl_access_denied_tls_cert", &denials.certificates),
         ("io_threaded_reads_processed", &(s.reads_processed * by_threads)),
         ("io_threaded_writes_processed", &(s.writes_processed * by_threads)),
         ("eventloop_cycles", &s.cycles.count),

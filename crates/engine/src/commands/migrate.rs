@@ -47,6 +47,8 @@ pub struct Destination {
     pub host: String,
     /// The target's port.
     pub port: u16,
+    /// The connection uses TLS, as `tls-cluster` says.
+    pub tls: bool,
     /// The arguments of AUTH; none if there is no need to log in.
     pub login: Vec<Vec<u8>>,
 }
@@ -117,7 +119,12 @@ fn migrate(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let (port, courier) = port.zip(cx.courier().cloned()).ok_or_else(|| CommandError::new(UNREACHABLE))?;
     let host = String::from_utf8_lossy(args[1]).into_owned();
     let parcel = Parcel {
-        to: Destination { host, port, login: login.iter().map(|word| word.to_vec()).collect() },
+        to: Destination {
+            host,
+            port,
+            tls: cx.config().tls_cluster,
+            login: login.iter().map(|word| word.to_vec()).collect(),
+        },
         to_db,
         timeout_ms: if timeout_ms > 0 { timeout_ms as u64 } else { DEFAULT_TIMEOUT_MS },
         verb: match cx.keyspace().table(0).layout() {

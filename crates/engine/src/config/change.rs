@@ -21,8 +21,8 @@ pub struct Circumstances {
 pub struct Change {
     /// The new configuration, with all values applied.
     pub config: Config,
-    /// The rows whose values differ from before, in the order of the command; and `dir`, whose folder may be another
-    /// one of the same name.
+    /// The rows whose values differ from before, in the order of the command; and `dir` and the files of TLS, which
+    /// may be other ones of the same name.
     pub rows: Vec<&'static Row>,
 }
 
@@ -56,6 +56,10 @@ impl ChangeError {
     }
 }
 
+fn names_tls_file(row: &Row) -> bool {
+    row.name.starts_with("tls-") && (row.name.ends_with("-file") || row.name.ends_with("-dir"))
+}
+
 impl Config {
     /// This configuration with the values of `pairs` (name, value, name, value, …).
     ///
@@ -80,7 +84,7 @@ impl Config {
         for (row, [_, value]) in rows.iter().zip(pairs) {
             config.assign(row, value).map_err(|reason| ChangeError::failed(row.name, reason))?;
         }
-        rows.retain(|row| row.differs(self, &config) || row.name == "dir");
+        rows.retain(|row| row.differs(self, &config) || row.name == "dir" || names_tls_file(row));
         Ok(Change { config, rows })
     }
 

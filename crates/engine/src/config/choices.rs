@@ -33,6 +33,26 @@ choices! {
         Nothing = "nothing",
     }
 
+    /// Whether a client on the TLS port needs a certificate.
+    TlsAuthClients {
+        /// It is not asked for one.
+        No = "no",
+        /// It does.
+        Yes = "yes",
+        /// It may do without, but one that it shows has to be valid.
+        Optional = "optional",
+    }
+
+    /// The part of a client's certificate that names its user.
+    TlsClientUser {
+        /// The subject's common name.
+        CommonName = "CN",
+        /// A URI among the subject's alternative names.
+        Uri = "URI",
+        /// None does.
+        Off = "off",
+    }
+
     /// The form of log lines.
     LogFormat {
         /// `pid:role date level message`, as Redis writes them.

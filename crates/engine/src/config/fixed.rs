@@ -2,7 +2,7 @@
 //! instead and the reason.
 //!
 //! Safety decides how a row is treated. If a file asks for something without which data or access would be less safe
-//! than it says (TLS), it is refused; if it tunes something that does not exist here, it is accepted with a warning at
+//! than it says, it is refused; if it tunes something that does not exist here, it is accepted with a warning at
 //! start. A file that states the value that holds anyway is accepted silently, so that Redis's own `redis.conf` loads.
 
 use super::row::{Deviation, Row, Rules, Standing};
@@ -30,29 +30,11 @@ fixed! {
     Warn "nothing forks for a rewrite" {
         "aof_rewrite_cpulist" = "",
     }
-    Refuse "TLS is not available in this version" {
-        "tls-port" = "0",
-        "tls-replication" = "no",
-        "tls-cluster" = "no",
-    }
-    Warn "TLS is not available in this version" {
-        "tls-cert-file" = "",
-        "tls-key-file" = "",
-        "tls-key-file-pass" [SENSITIVE] = "",
-        "tls-client-cert-file" = "",
-        "tls-client-key-file" = "",
-        "tls-client-key-file-pass" [SENSITIVE] = "",
+    Warn "keys are always exchanged by elliptic curves, which need no parameters" {
         "tls-dh-params-file" = "",
-        "tls-ca-cert-file" = "",
-        "tls-ca-cert-dir" = "",
-        "tls-auth-clients" = "yes",
-        "tls-protocols" = "",
-        "tls-ciphers" = "",
-        "tls-ciphersuites" = "",
-        "tls-prefer-server-ciphers" = "no",
-        "tls-session-caching" = "yes",
-        "tls-session-cache-size" = "20480",
-        "tls-session-cache-timeout" = "300",
+    }
+    Warn "handshakes have a thread of their own, and delay no command" {
+        "max-new-tls-connections-per-cycle" = "1",
     }
     Warn "modules are not supported" {
         "enable-module-command" = "no",

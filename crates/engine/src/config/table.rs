@@ -96,12 +96,63 @@ directives! {
     "tcp-keepalive" tcp_keepalive_secs: u32 = 300, int(0, INT_MAX);
     /// Most clients connected at a time; a further one is refused.
     "maxclients" maxclients: u32 = 10000, int(1, u32::MAX as i128);
+    /// Further places beyond `maxclients`, which only Sentinels, replicas and administrators may keep. Redoubt's own.
+    "maxclients-reserved" maxclients_reserved: u32 = 16, int(0, 1024);
+    /// Seconds after which a client that has to log in and never did is closed; 0 never closes it. Redoubt's own.
+    "unauthenticated-timeout" unauthenticated_timeout_secs: u32 = 60, int(0, INT_MAX);
     /// Largest bulk argument that a client may send, in bytes.
     "proto-max-bulk-len" proto_max_bulk_len: u64 = 512 * MIB, mem(MIB as i128, LONG_MAX);
     /// Largest unparsed input of one client, in bytes; beyond it the client is closed.
     "client-query-buffer-limit" client_query_buffer_limit: u64 = 1024 * MIB, mem(MIB as i128, LONG_MAX);
     /// Unsent output a client may hold, by class: hard bytes, soft bytes, seconds above soft.
     "client-output-buffer-limit" [MULTI_ARG] client_output_buffer_limit: OutputLimits = OutputLimits::default(), ClassLimits;
+
+    // TLS.
+
+    /// TCP port to listen on with TLS; 0 listens on none. If it equals `port`, that port and the cluster bus take both kinds.
+    "tls-port" tls_port: u16 = 0, int(0, 65535);
+    /// A replica connects to its master with TLS.
+    "tls-replication" tls_replication: bool = false, YesNo;
+    /// The cluster bus, MIGRATE and slot migrations use TLS.
+    "tls-cluster" tls_cluster: bool = false, YesNo;
+    /// PEM file with the node's certificate, followed by its intermediate authorities.
+    "tls-cert-file" tls_cert_file: Option<PathBuf> = None, Text;
+    /// PEM file with the key of `tls-cert-file`.
+    "tls-key-file" tls_key_file: Option<PathBuf> = None, Text;
+    /// Passphrase of `tls-key-file`.
+    "tls-key-file-pass" [SENSITIVE] tls_key_file_pass: Option<Secret> = None, Text;
+    /// PEM file with another certificate for outgoing links.
+    "tls-client-cert-file" tls_client_cert_file: Option<PathBuf> = None, Text;
+    /// PEM file with the key of `tls-client-cert-file`.
+    "tls-client-key-file" tls_client_key_file: Option<PathBuf> = None, Text;
+    /// Passphrase of `tls-client-key-file`.
+    "tls-client-key-file-pass" [SENSITIVE] tls_client_key_file_pass: Option<Secret> = None, Text;
+    /// PEM file with the trusted authorities.
+    "tls-ca-cert-file" tls_ca_cert_file: Option<PathBuf> = None, Text;
+    /// Folder with PEM files of trusted authorities.
+    "tls-ca-cert-dir" tls_ca_cert_dir: Option<PathBuf> = None, Text;
+    /// Whether a client needs a certificate: no, yes, optional.
+    "tls-auth-clients" tls_auth_clients: TlsAuthClients = TlsAuthClients::Yes, OneOf;
+    /// The part of a client's certificate that names its user: CN, URI, off.
+    "tls-auth-clients-user" tls_auth_clients_user: TlsClientUser = TlsClientUser::Off, OneOf;
+    /// Names, separated by spaces, of which another node's certificate needs one; empty for any.
+    "tls-expected-peer-name" tls_expected_peer_name: String = String::new(), Text;
+    /// Versions of TLS, separated by spaces; empty for TLSv1.2 and TLSv1.3.
+    "tls-protocols" tls_protocols: String = String::new(), Text;
+    /// Ciphers of TLS 1.2, in OpenSSL's notation; empty for all.
+    "tls-ciphers" tls_ciphers: String = String::new(), Text;
+    /// Ciphers of TLS 1.3, separated by colons; empty for all.
+    "tls-ciphersuites" tls_ciphersuites: String = String::new(), Text;
+    /// The node's order of ciphers decides, and not the client's.
+    "tls-prefer-server-ciphers" tls_prefer_server_ciphers: bool = false, YesNo;
+    /// Clients may resume their TLS sessions.
+    "tls-session-caching" tls_session_caching: bool = true, YesNo;
+    /// Most sessions kept for clients that take no tickets; 0 for no limit.
+    "tls-session-cache-size" tls_session_cache_size: u32 = 20480, int(0, INT_MAX);
+    /// Seconds for which a session can be resumed.
+    "tls-session-cache-timeout" tls_session_cache_timeout_secs: u32 = 300, int(0, INT_MAX);
+    /// Seconds between two checks whether the files of TLS have changed; 0 never checks.
+    "tls-auto-reload-interval" tls_auto_reload_interval_secs: u32 = 1, int(0, INT_MAX);
 
     // Process.
 
@@ -302,7 +353,7 @@ directives! {
     "cluster-announce-ip" cluster_announce_ip: String = String::new(), Announced::Address;
     /// Port at which clients reach this node; 0 for `port`.
     "cluster-announce-port" cluster_announce_port: u16 = 0, int(0, 65535);
-    /// Port at which clients reach this node through a proxy that speaks TLS; 0 for none.
+    /// Port at which clients reach this node with TLS, if it is not `tls-port`.
     "cluster-announce-tls-port" cluster_announce_tls_port: u16 = 0, int(0, 65535);
     /// Port at which other nodes reach this node's bus; 0 for the one that it listens on.
     "cluster-announce-bus-port" cluster_announce_bus_port: u16 = 0, int(0, 65535);

@@ -158,6 +158,30 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("auto-aof-rewrite-percentage", "50"),
     ("auto-aof-rewrite-min-size", "1mb"),
     ("aof-load-truncated", "no"),
+    ("maxclients-reserved", "0"),
+    ("unauthenticated-timeout", "5"),
+    ("tls-port", "6380"),
+    ("tls-replication", "yes"),
+    ("tls-cluster", "yes"),
+    ("tls-cert-file", "\"a b\""),
+    ("tls-key-file", "\"a b\""),
+    ("tls-key-file-pass", "\"a b\""),
+    ("tls-client-cert-file", "\"a b\""),
+    ("tls-client-key-file", "\"a b\""),
+    ("tls-client-key-file-pass", "\"a b\""),
+    ("tls-ca-cert-file", "\"a b\""),
+    ("tls-ca-cert-dir", "\"a b\""),
+    ("tls-expected-peer-name", "\"a b\""),
+    ("tls-protocols", "\"a b\""),
+    ("tls-ciphers", "\"a b\""),
+    ("tls-ciphersuites", "\"a b\""),
+    ("tls-auth-clients", "optional"),
+    ("tls-auth-clients-user", "CN"),
+    ("tls-prefer-server-ciphers", "yes"),
+    ("tls-session-caching", "no"),
+    ("tls-session-cache-size", "0"),
+    ("tls-session-cache-timeout", "1"),
+    ("tls-auto-reload-interval", "0"),
     ("aof-use-rdb-preamble", "no"),
     ("aof-timestamp-enabled", "yes"),
     ("aof-rewrite-incremental-fsync", "no"),
@@ -321,14 +345,13 @@ jemalloc-bg-thread yes
 
 #[test]
 fn what_would_be_unsafe_to_leave_out_is_refused() {
-    for line in ["tls-port 6380", "loadmodule /lib/module.so", "socket-mark-id 5", "syslog-enabled yes"] {
+    for line in ["loadmodule /lib/module.so", "socket-mark-id 5", "syslog-enabled yes"] {
         let error = load_error(line);
         assert!(
             error.contains("not available") || error.contains("not supported") || error.contains("can't be"),
             "{error}"
         );
     }
-    assert_eq!(load_error("tls-port 6380"), "not available: TLS is not available in this version");
 }
 
 #[test]
@@ -477,8 +500,8 @@ fn set_errors_say_what_redis_says() {
             "ERR CONFIG SET failed (possibly related to argument 'replica-announced') - argument must be 'yes' or 'no'",
         ),
         (
-            &["tls-cluster", "yes"],
-            "ERR CONFIG SET failed (possibly related to argument 'tls-cluster') - not available: TLS is not available in this version",
+            &["socket-mark-id", "5"],
+            "ERR CONFIG SET failed (possibly related to argument 'socket-mark-id') - not available: sockets are not marked in this version",
         ),
         (
             &["maxclients", "-1"],

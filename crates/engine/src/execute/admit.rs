@@ -7,6 +7,7 @@ use redoubt_wire::resp::reply::Reply;
 
 use super::Executed;
 use crate::Engine;
+use crate::admission::Admission;
 use crate::commands::spec::Flags;
 use crate::commands::{COMMANDS, Command};
 use crate::error::{self, CommandError};
@@ -47,7 +48,10 @@ impl Engine {
         }
         let saw_keys = self.running.saw_keys;
         let allowed = match command.spec.accepts(args.len()) {
-            true => self.gates(session, command, args),
+            true => self.gates(session, command, args).and_then(|()| match session.admission {
+                Admission::Regular => Ok(()),
+                _ => self.gate_of_reserved(session, command, args),
+            }),
             false => Err(error::wrong_arity(&command.full_name)),
         };
         if let Err(error) = allowed {

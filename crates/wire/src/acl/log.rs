@@ -15,6 +15,8 @@ pub enum Reason {
     Channel,
     /// A login failed.
     Auth,
+    /// A client's certificate named no user that is on.
+    TlsCert,
 }
 
 impl Reason {
@@ -25,6 +27,7 @@ impl Reason {
             Reason::Key => "key",
             Reason::Channel => "channel",
             Reason::Auth => "auth",
+            Reason::TlsCert => "tls-cert",
         }
     }
 }
@@ -110,6 +113,8 @@ pub struct Denials {
     pub keys: u64,
     /// Access to a channel was denied.
     pub channels: u64,
+    /// Certificates that named no user.
+    pub certificates: u64,
 }
 
 /// The entries, the latest first.
@@ -128,6 +133,7 @@ impl Log {
             Reason::Command => &mut self.denials.commands,
             Reason::Key => &mut self.denials.keys,
             Reason::Channel => &mut self.denials.channels,
+            Reason::TlsCert => &mut self.denials.certificates,
         } += 1;
         for name in [&mut event.object, &mut event.user] {
             name.truncate(NAME_BYTES);

@@ -34,7 +34,8 @@ fn version() -> Option<&'static str> {
 
 async fn through_sentinels(urls: Vec<String>, key: &str, recommended: bool) -> RedisResult<()> {
     // manual: begin
-    let mut sentinels = SentinelClient::build(urls, "mymaster".into(), None, SentinelServerType::Master)?;
+    let mut sentinels =
+        SentinelClient::build(urls, String::from("mymaster"), None, SentinelServerType::Master)?;
     let config = AsyncConnectionConfig::new().set_connection_timeout(Some(Duration::from_millis(500)));
     // manual: end
     let config = if recommended { config } else { AsyncConnectionConfig::new() };

@@ -53,11 +53,13 @@ impl Link {
         let timeout = Duration::from_secs(config.repl_timeout_secs.into());
         let urgent_timeout = Duration::from_millis(config.cluster_node_timeout_ms.max(1000)).min(timeout);
         let node = core.engine.cluster.as_ref().and_then(|member| member.map.endpoint(to)).cloned();
+        let tls = shared.tls_if(config.tls_cluster);
         drop(core);
         let node = node.ok_or_else(|| Answer::Refused(format!("Node {to} has left the cluster")))?;
-        let address = format!("{}:{}", node.ip, node.tcp_port);
+        let port = if tls.is_some() { node.tls_port } else { node.tcp_port };
+        let address = format!("{}:{port}", node.ip);
         let failed = |error| Answer::Refused(format!("Unable to connect to {address}: {error}"));
-        let mut peer = Peer::connect(&node.ip, node.tcp_port, urgent_timeout).map_err(failed)?;
+        let mut peer = Peer::connect(&node.ip, port, urgent_timeout, tls.as_ref()).map_err(failed)?;
         if let refusal @ Err(_) = peer.log_in(&login).map_err(failed)? {
             return Err(Answer::parse(refusal, &address));
         }

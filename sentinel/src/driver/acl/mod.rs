@@ -107,10 +107,10 @@ impl Acl {
 
     /// The ACL lines of INFO.
     pub(super) fn info(&self) -> String {
-        let Denials { auth, commands, keys, channels } = self.log.denials();
+        let Denials { auth, commands, keys, channels, certificates } = self.log.denials();
         format!(
             "acl_access_denied_auth:{auth}\r\nacl_access_denied_cmd:{commands}\r\nacl_access_denied_key:{keys}\r\n\
-             acl_access_denied_channel:{channels}\r\n"
+             acl_access_denied_channel:{channels}\r\nacl_access_denied_tls_cert:{certificates}\r\n"
         )
     }
 

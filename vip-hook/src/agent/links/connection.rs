@@ -2,10 +2,10 @@
 
 use std::io;
 
+use redoubt_net::stream::Stream;
 use redoubt_net::values::{Limits, ValueReader};
 use redoubt_wire::resp::value::{Value, ValueLimits, encode_command};
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::CONNECT_LIMIT;
@@ -30,7 +30,7 @@ pub(super) enum OpenError {
 /// A connection, logged in.
 #[derive(Debug)]
 pub(super) struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     replies: ValueReader,
 }
 
@@ -40,7 +40,7 @@ impl Connection {
         let addresses = tokio::net::lookup_host((to.host.as_str(), to.port)).await;
         let addresses: Vec<_> =
             addresses.map_err(|e| OpenError::Other(format!("no address for {}: {e}", to.host)))?.collect();
-        let stream = match timeout(CONNECT_LIMIT, redoubt_net::dial::to_any(addresses, None)).await {
+        let stream = match timeout(CONNECT_LIMIT, redoubt_net::dial::to_any(addresses, None, None)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(e)) if e.kind() == io::ErrorKind::ConnectionRefused => return Err(OpenError::Refused),
             Ok(Err(e)) => return Err(OpenError::Other(format!("cannot connect: {e}"))),

@@ -68,14 +68,14 @@ pub(super) fn my_shard(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> H
 
 /// NODES.
 pub(super) fn nodes(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let tls = cx.settings().audience().tls;
+    let tls = cx.session.is_tls;
     reply.verbatim("txt", cx.member()?.visit(|cluster, _| cluster.describe_nodes(tls)).as_bytes());
     Ok(())
 }
 
 /// REPLICAS and SLAVES node.
 pub(super) fn replicas(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let (member, id, tls) = (cx.member()?, node(args[2])?, cx.settings().audience().tls);
+    let (member, id, tls) = (cx.member()?, node(args[2])?, cx.session.is_tls);
     let lines = member.visit(|cluster, _| cluster.describe_replicas(&id, tls)).map_err(refusal)?;
     reply.array(lines.len());
     lines.iter().for_each(|line| reply.bulk(line.as_bytes()));
@@ -84,12 +84,13 @@ pub(super) fn replicas(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Ha
 
 /// SHARDS.
 pub(super) fn shards(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.member()?.visit(|cluster, _| cluster.reply_shards(cx.settings().audience().endpoints, reply));
+    cx.member()?
+        .visit(|cluster, _| cluster.reply_shards(cx.settings().audience(cx.session).endpoints, reply));
     Ok(())
 }
 
 /// SLOTS.
 pub(super) fn slots(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.member()?.visit(|cluster, _| cluster.reply_slots(cx.settings().audience(), reply));
+    cx.member()?.visit(|cluster, _| cluster.reply_slots(cx.settings().audience(cx.session), reply));
     Ok(())
 }

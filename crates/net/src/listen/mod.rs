@@ -1,15 +1,25 @@
-//! Listening sockets, as the directives `bind`, `port` and `unixsocket` ask for them, and the connections that they accept.
+//! Listening sockets, as the directives `bind`, `port`, `tls-port` and `unixsocket` ask for them, and the connections that they accept.
+
+mod handshakes;
+mod ports;
+#[cfg(test)]
+mod tests;
 
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
+pub use handshakes::MOST_HANDSHAKES;
+pub use ports::{Accepted, Ports, Takes};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
-use tokio::net::{TcpListener, TcpStream, UnixListener};
+use tokio::net::{TcpListener, UnixListener};
+use tokio::runtime::Handle;
 
 use crate::dial::address_of;
+use crate::tls::{Audience, Certificates};
 
 /// Why a program cannot listen, with what to do about it.
 #[derive(Debug, thiserror::Error)]
@@ -28,7 +38,9 @@ pub enum ListenError {
         source: io::Error,
     },
     /// None of the addresses could be bound.
-    #[error("Configured to not listen anywhere, exiting. Set 'port' and 'bind', or 'unixsocket'.")]
+    #[error(
+        "Configured to not listen anywhere, exiting. Set 'port' or 'tls-port' and 'bind', or 'unixsocket'."
+    )]
     Nowhere,
     /// The Unix socket's file cannot be created.
     #[error("Failed opening Unix socket {path}: {source}. Check that its folder exists and is writable.")]
@@ -45,8 +57,10 @@ pub enum ListenError {
 pub struct Addresses<'a> {
     /// The addresses of `bind`.
     pub bind: &'a [String],
-    /// `port`; 0 for no TCP.
+    /// `port`; 0 for no plain TCP.
     pub port: u16,
+    /// `tls-port`; 0 for no TLS. If it equals `port`, that port takes both kinds.
+    pub tls_port: u16,
     /// The value of `tcp-backlog`.
     pub backlog: u32,
     /// The path of `unixsocket`, if any.
@@ -56,52 +70,49 @@ pub struct Addresses<'a> {
 }
 
 /// The bound sockets.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Listeners {
-    /// The TCP listeners, one for each address.
-    pub tcp: Vec<TcpListener>,
+    /// The TCP listeners.
+    pub tcp: Ports,
     /// The Unix socket, with the address that CLIENT LIST shows for its clients.
     pub unix: Option<(UnixListener, String)>,
-    /// The listeners as INFO shows them.
-    pub described: Vec<String>,
 }
 
 impl Addresses<'_> {
-    /// Opens all listening sockets.
-    pub fn listen(self) -> Result<Listeners, ListenError> {
-        let mut listeners = Listeners::default();
-        if self.port != 0 {
-            listeners.tcp = tcp(self.bind, self.port, self.backlog)?;
+    /// Opens all listening sockets, on the current runtime.
+    pub fn listen(self, certificates: &Certificates) -> Result<Listeners, ListenError> {
+        let mut tcp = Ports::new(Handle::current(), certificates.clone(), Audience::Clients);
+        self.move_to(&mut tcp)?;
+        let unix = self.unixsocket.map(|path| match bind_unix(path, self.unixsocketperm) {
+            Ok(listener) => Ok((listener, format!("{}:0", path.display()))),
+            Err(source) => Err(ListenError::Unix { path: path.into(), source }),
+        });
+        let unix = unix.transpose()?;
+        if unix.is_none() && tcp.addresses().is_empty() {
+            Err(ListenError::Nowhere)
+        } else {
+            Ok(Listeners { tcp, unix })
         }
-        if !listeners.tcp.is_empty() {
-            let binds: String = self.bind.iter().map(|host| format!("bind={host},")).collect();
-            listeners.described.push(format!("name=tcp,{binds}port={}", self.port));
-        }
-        if let Some(path) = self.unixsocket {
-            let listener = bind_unix(path, self.unixsocketperm)
-                .map_err(|source| ListenError::Unix { path: path.into(), source })?;
-            listeners.unix = Some((listener, format!("{}:0", path.display())));
-            listeners.described.push(format!("name=unix,bind={}", path.display()));
-        }
-        if listeners.described.is_empty() { Err(ListenError::Nowhere) } else { Ok(listeners) }
     }
-}
 
-/// Listens on `port` of each address of `bind`.
-///
-/// An address that starts with `-` may be missing, and is served as soon as it appears. So a program can wait for a
-/// virtual address without listening on every other address as well.
-pub fn tcp(bind: &[String], port: u16, backlog: u32) -> Result<Vec<TcpListener>, ListenError> {
-    let mut listeners = Vec::new();
-    for word in bind {
-        let (host, optional) = word.strip_prefix('-').map_or((word.as_str(), false), |host| (host, true));
-        match bind_tcp(host, port, backlog, optional) {
-            Ok(listener) => listeners.push(listener),
-            Err(source) if optional && is_missing_address(&source) => {}
-            Err(source) => return Err(ListenError::Tcp { host: host.into(), port, source }),
+    /// Moves the TCP listeners of a running program to these addresses. After an error they are as before.
+    pub fn move_to(self, tcp: &mut Ports) -> Result<(), ListenError> {
+        let mut ports = vec![(self.port, Takes::Plain), (self.tls_port, Takes::Tls)];
+        if self.port == self.tls_port {
+            ports = vec![(self.port, Takes::Both)];
         }
+        ports.retain(|(port, _)| *port != 0);
+        tcp.listen(self.bind, &ports, self.backlog)
     }
-    Ok(listeners)
+
+    /// The listeners as INFO shows them.
+    pub fn describe(self) -> Vec<String> {
+        let binds: String = self.bind.iter().map(|host| format!("bind={host},")).collect();
+        let tcp =
+            |name, port| (port != 0 && !binds.is_empty()).then(|| format!("name={name},{binds}port={port}"));
+        let unix = self.unixsocket.map(|path| format!("name=unix,bind={}", path.display()));
+        [tcp("tcp", self.port), unix, tcp("tls", self.tls_port)].into_iter().flatten().collect()
+    }
 }
 
 /// Accepts the next connection: `next(|| listener.accept())`.
@@ -125,16 +136,17 @@ pub async fn next<T, F: Future<Output = io::Result<T>>>(accept: impl Fn() -> F) 
 
 /// Makes a connection send without delay, and probe a peer that is silent for `keepalive_s` (`tcp-keepalive`; 0 for
 /// never).
-pub fn tune(stream: &TcpStream, keepalive_s: u64) {
+pub fn tune(stream: &impl AsFd, keepalive_s: u64) {
+    let socket = SockRef::from(stream);
     // Errors are ignored: a connection works without either option.
-    let _ = stream.set_nodelay(true);
+    let _ = socket.set_tcp_nodelay(true);
     if keepalive_s > 0 {
         let third = Duration::from_secs((keepalive_s / 3).max(1));
         let probes = TcpKeepalive::new()
             .with_time(Duration::from_secs(keepalive_s))
             .with_interval(third)
             .with_retries(3);
-        let _ = SockRef::from(stream).set_tcp_keepalive(&probes);
+        let _ = socket.set_tcp_keepalive(&probes);
     }
 }
 
@@ -192,41 +204,9 @@ fn hint(error: &io::Error) -> &'static str {
         }
         io::ErrorKind::PermissionDenied => "Ports below 1024 need a privilege: set another port.",
         io::ErrorKind::AddrNotAvailable => {
-            "No interface has this address: mend bind, or write it with a leading '-', \
+            "No interface has this address: correct bind, or write it with a leading '-', \
              with which it is served whenever it is there."
         }
-        _ => "Mend bind or port.",
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::net::IpAddr;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_socket_takes_the_place_of_an_old_one_and_of_nothing_else() {
-        let folder = tempfile::tempdir().unwrap();
-        let (socket, file) = (folder.path().join("s.sock"), folder.path().join("s.conf"));
-        for _ in 0..2 {
-            drop(bind_unix(&socket, 0).unwrap());
-        }
-        fs::write(&file, "port 1").unwrap();
-        assert!(bind_unix(&file, 0).is_err());
-        assert_eq!(fs::read(&file).unwrap(), b"port 1");
-    }
-
-    #[tokio::test]
-    async fn an_address_that_may_be_missing_is_listened_on_before_it_is_there() {
-        // TEST-NET-1 (RFC 5737) and the documentation's IPv6 network (RFC 3849) are on no host.
-        let bind = |names: &[&str]| tcp(&names.iter().map(|&name| name.to_owned()).collect::<Vec<_>>(), 0, 1);
-        let listeners = bind(&["127.0.0.1", "-192.0.2.1"]).unwrap();
-        let bound: Vec<IpAddr> = listeners.iter().map(|l| l.local_addr().unwrap().ip()).collect();
-        assert_eq!(bound, ["127.0.0.1".parse::<IpAddr>().unwrap(), "192.0.2.1".parse().unwrap()]);
-        // Where there is no IPv6 at all, there is nothing to wait for.
-        assert!(bind(&["127.0.0.1", "-2001:db8::1"]).is_ok());
-        let error = bind(&["192.0.2.1"]).unwrap_err();
-        assert!(error.to_string().contains("a leading '-'"), "{error}");
+        _ => "Correct bind or port.",
     }
 }

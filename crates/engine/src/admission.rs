@@ -1,0 +1,202 @@
+//! Which new clients get a place, and for how long they may keep it without showing who they are.
+//!
+//! When `maxclients` is reached, Sentinels, replicas and administrators still have to get in: else a leak of connections in one
+//! application ends in a failover that nobody can stop. So `maxclients-reserved` more clients are let in *on trial*. One that shows by
+//! its commands that it is of those three kinds keeps its place. Any other gets Redis's error, only a moment later.
+
+use crate::Engine;
+use crate::commands::spec::Flags;
+use crate::commands::{COMMANDS, Command};
+use crate::error::CommandError;
+use crate::request::Output;
+use crate::session::{ClientId, Session};
+
+/// The error for a client that gets no place.
+pub const TOO_MANY_CLIENTS: &str = "ERR max number of clients reached";
+/// The time in which a client on trial has to claim its place.
+const TRIAL_MS: i64 = 3000;
+
+/// The kind of place that a client has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Admission {
+    /// One of `maxclients`.
+    Regular,
+    /// A reserved one, which the client has yet to claim.
+    OnTrial,
+    /// A reserved one, in which the client may do anything but use keys.
+    Claimed,
+}
+
+impl Engine {
+    /// Finds a place for a client that is about to connect. If all reserved ones are taken, the client that has been on trial longest
+    /// loses its own.
+    pub fn find_place(&mut self) -> Option<Admission> {
+        let (config, clients) = (&self.settings.config, &self.clients);
+        if clients.sessions.len().saturating_sub(clients.reserved.len()) < config.maxclients as usize {
+            return Some(Admission::Regular);
+        }
+        if clients.reserved.len() >= config.maxclients_reserved as usize {
+            let oldest = self.on_trial().next()?.id;
+            self.end_trial(oldest);
+        }
+        Some(Admission::OnTrial)
+    }
+
+    /// Gives a client that has just connected the place that [`Engine::find_place`] found.
+    pub fn take_place(&mut self, id: ClientId, place: Admission) {
+        if let Some(session) = self.clients.sessions.get_mut(id).filter(|_| place != Admission::Regular) {
+            session.admission = place;
+            self.clients.reserved.push(id);
+        }
+    }
+
+    /// Closes the clients that have neither claimed their reserved place nor logged in within the time for that.
+    pub fn close_unproven(&mut self, now_ms: i64) {
+        let late = self.on_trial().filter(|session| now_ms - session.created_ms > TRIAL_MS);
+        for id in late.map(|session| session.id).collect::<Vec<_>>() {
+            self.end_trial(id);
+        }
+        let timeout_ms = i64::from(self.settings.config.unauthenticated_timeout_secs) * 1000;
+        if timeout_ms == 0 || self.clients.acl.users().default_user().is_open() {
+            return;
+        }
+        let is_late =
+            |s: &&Session| !s.authenticated && !s.has_logged_in && now_ms - s.created_ms > timeout_ms;
+        for id in self.clients.sessions.iter().filter(is_late).map(|s| s.id).collect::<Vec<_>>() {
+            self.close_client(id);
+        }
+    }
+
+    /// The last gate, for a client in a reserved place whose user may run the command.
+    #[cold]
+    pub(crate) fn gate_of_reserved(
+        &mut self,
+        session: &mut Session,
+        command: &Command,
+        args: &[&[u8]],
+    ) -> Result<(), CommandError> {
+        if command.has(Flags::ADMIN) || is_sentinel(session, command, args) {
+            session.admission = Admission::Claimed;
+        }
+        let name = command.full_name.as_str();
+        let passes = match session.admission {
+            Admission::Claimed => !command.has(Flags::WRITE) && !command.has(Flags::READONLY),
+            _ => {
+                matches!(name, "auth" | "hello" | "quit" | "info" | "client|setname" | "client|setinfo")
+                    || name.starts_with("command")
+            }
+        };
+        if passes {
+            return Ok(());
+        }
+        // A replica begins with PING, and only its next command shows what it is.
+        if name != "ping" {
+            session.close_asap = true;
+            self.figures.stats.connections_rejected += 1;
+        }
+        Err(CommandError::new(TOO_MANY_CLIENTS))
+    }
+
+    /// The clients on trial, the oldest first.
+    fn on_trial(&self) -> impl Iterator<Item = &Session> {
+        let reserved = self.clients.reserved.iter().filter_map(|id| self.clients.sessions.get(*id));
+        reserved.filter(|session| session.admission == Admission::OnTrial)
+    }
+
+    fn end_trial(&mut self, client: ClientId) {
+        self.clients.reserved.retain(|id| *id != client);
+        if self.clients.sessions.get(client).is_some_and(|session| !session.close_asap) {
+            self.figures.stats.connections_rejected += 1;
+            self.push_to(client, |reply| reply.error(TOO_MANY_CLIENTS));
+            self.output(Output::Close { client, after_reply: true });
+        }
+    }
+}
+
+/// Whether the command gives the client a Sentinel's name, and its user has the right that makes a Sentinel one.
+fn is_sentinel(session: &Session, command: &Command, args: &[&[u8]]) -> bool {
+    let may = |name: &[u8]| {
+        COMMANDS.find(name).is_some_and(|it| it.check(session.user(), &[name, b"no", b"one"]).is_ok())
+    };
+    command.full_name == "client|setname"
+        && args[2].starts_with(b"sentinel-")
+        && (may(b"slaveof") || may(b"replicaof"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Harness;
+
+    const REFUSED: &str = "-ERR max number of clients reached\r\n";
+
+    /// A node whose one regular place is taken, with two reserved ones.
+    fn full() -> Harness {
+        let mut h = Harness::new();
+        (h.engine.settings.config.maxclients, h.engine.settings.config.maxclients_reserved) = (1, 2);
+        h
+    }
+
+    fn arrive(h: &mut Harness) -> Option<ClientId> {
+        let place = h.engine.find_place()?;
+        let id = h.connect();
+        h.engine.take_place(id, place);
+        Some(id)
+    }
+
+    fn closed(h: &mut Harness) -> Vec<ClientId> {
+        let of_close = |output| match output {
+            Output::Close { client, .. } => Some(client),
+            _ => None,
+        };
+        h.engine.take_outputs().into_iter().filter_map(of_close).collect()
+    }
+
+    #[test]
+    fn only_sentinels_replicas_and_administrators_keep_a_reserved_place() {
+        let mut h = full();
+        h.run("ACL SETUSER app on >p ~* +@all -@admin");
+        for (commands, keeps) in [
+            (&["CLIENT SETNAME sentinel-1-cmd"][..], true),
+            (&["PING", "REPLCONF listening-port 1"], true),
+            (&["CLIENT LIST"], true),
+            (&["HELLO 3", "INFO"], false),
+            (&["AUTH app p", "CLIENT SETNAME sentinel-1-cmd", "CLIENT LIST"], false),
+        ] {
+            let id = arrive(&mut h).unwrap();
+            commands.iter().for_each(|command| drop(h.run_as(id, command)));
+            assert_eq!(h.run_as(id, "PING"), if keeps { "+PONG\r\n" } else { REFUSED }, "{commands:?}");
+            assert_eq!(h.run_as(id, "GET k"), REFUSED, "{commands:?}");
+            assert!(h.engine.clients.sessions.get(id).unwrap().close_asap);
+            h.engine.disconnect(id);
+        }
+    }
+
+    #[test]
+    fn a_silent_client_loses_its_reserved_place_to_a_newer_one_or_in_time() {
+        let mut h = full();
+        let [first, second, third] = [(); 3].map(|()| arrive(&mut h).unwrap());
+        assert_eq!(closed(&mut h), [first]);
+        h.engine.disconnect(first);
+        h.run_as(third, "CLIENT LIST");
+        h.engine.close_unproven(h.now_ms + TRIAL_MS + 1);
+        assert_eq!(closed(&mut h), [second]);
+        h.engine.disconnect(second);
+        let fourth = arrive(&mut h).unwrap();
+        h.run_as(fourth, "CLIENT LIST");
+        assert_eq!(arrive(&mut h), None);
+    }
+
+    #[test]
+    fn a_client_that_never_logs_in_is_closed() {
+        let mut h = Harness::new();
+        h.run("ACL SETUSER default >p");
+        let [silent, reset] = [(); 2].map(|()| h.connect());
+        h.run_as(reset, "AUTH p");
+        h.run_as(reset, "RESET");
+        h.engine.close_unproven(h.now_ms + 59_000);
+        assert_eq!(closed(&mut h), [0; 0]);
+        h.engine.close_unproven(h.now_ms + 61_000);
+        assert_eq!(closed(&mut h), [silent]);
+    }
+}

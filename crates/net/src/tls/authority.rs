@@ -1,0 +1,94 @@
+//! A certificate authority in memory, for the lab's deployments and for tests.
+
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
+    IsCa, KeyPair, KeyUsagePurpose,
+};
+
+use super::Settings;
+
+const YEAR: Duration = Duration::from_secs(365 * 86_400);
+/// A certificate is valid from this long ago, since clocks differ.
+const BACKDATED: Duration = Duration::from_secs(3600);
+
+/// An authority with a P-256 key, valid for ten years.
+#[derive(Debug)]
+pub struct Authority(CertifiedIssuer<'static, KeyPair>);
+
+/// A certificate for both sides of a connection, and its key.
+#[derive(Clone, Debug)]
+pub struct Issued {
+    /// The certificate, as PEM.
+    pub certificate: String,
+    /// The key, as PEM.
+    pub key: String,
+}
+
+impl Authority {
+    /// A new authority with the common name `name`.
+    pub fn new(name: &str) -> io::Result<Authority> {
+        let mut params = params(name, &[], SystemTime::now() + 10 * YEAR)?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let issuer = KeyPair::generate().and_then(|key| CertifiedIssuer::self_signed(params, key));
+        issuer.map(Authority).map_err(io::Error::other)
+    }
+
+    /// The authority's own certificate, as PEM.
+    pub fn certificate(&self) -> String {
+        self.0.pem()
+    }
+
+    /// Issues a certificate for a year, with the common name `name` and the host names or IP addresses `hosts`.
+    pub fn issue(&self, name: &str, hosts: &[&str]) -> io::Result<Issued> {
+        self.issue_until(name, hosts, SystemTime::now() + YEAR)
+    }
+
+    /// Issues a certificate that expires at `end`.
+    pub fn issue_until(&self, name: &str, hosts: &[&str], end: SystemTime) -> io::Result<Issued> {
+        let mut params = params(name, hosts, end)?;
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.use_authority_key_identifier_extension = true;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        let key = KeyPair::generate().map_err(io::Error::other)?;
+        let certificate = params.signed_by(&key, &self.0).map_err(io::Error::other)?;
+        Ok(Issued { certificate: certificate.pem(), key: key.serialize_pem() })
+    }
+
+    /// Issues a certificate, and writes `NAME.crt`, `NAME.key` and the authority's `ca.crt` into `folder`. Returns the settings that
+    /// name these files.
+    pub fn equip(&self, folder: &Path, name: &str, hosts: &[&str]) -> io::Result<Settings> {
+        let ca_cert_file = folder.join("ca.crt");
+        std::fs::write(&ca_cert_file, self.certificate())?;
+        Ok(Settings { ca_cert_file: Some(ca_cert_file), ..self.issue(name, hosts)?.write(folder, name)? })
+    }
+}
+
+impl Issued {
+    /// Writes `NAME.crt` and `NAME.key` into `folder`. Returns the settings that name these two files.
+    pub fn write(&self, folder: &Path, name: &str) -> io::Result<Settings> {
+        let (cert_file, key_file) = (folder.join(format!("{name}.crt")), folder.join(format!("{name}.key")));
+        std::fs::write(&cert_file, &self.certificate)?;
+        let mut file =
+            std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&key_file)?;
+        file.write_all(self.key.as_bytes())?;
+        Ok(Settings { cert_file: Some(cert_file), key_file: Some(key_file), ..Settings::default() })
+    }
+}
+
+fn params(name: &str, hosts: &[&str], end: SystemTime) -> io::Result<CertificateParams> {
+    let hosts: Vec<String> = hosts.iter().map(|&host| host.into()).collect();
+    let mut params = CertificateParams::new(hosts).map_err(io::Error::other)?;
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.not_before = (SystemTime::now().min(end) - BACKDATED).into();
+    params.not_after = end.into();
+    Ok(params)
+}

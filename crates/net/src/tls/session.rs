@@ -1,0 +1,165 @@
+//! The encryption of one connection, over any socket that blocks or does not.
+//!
+//! A write reports bytes as written only when they are in the socket, encrypted. So nobody needs to flush, and a master that has
+//! written to a replica has really sent the bytes, as with a plain socket. In return, **a write that would block has to be repeated
+//! with the same bytes first**, which every buffered writer does anyway.
+
+use std::cell::RefCell;
+use std::io::{self, ErrorKind, IoSlice, Read, Write};
+use std::os::fd::BorrowedFd;
+
+use nix::libc::{MSG_DONTWAIT, MSG_NOSIGNAL};
+use socket2::SockRef;
+
+use super::certificate::{self, Certificate};
+use super::failure;
+
+/// The bounds on one read from the socket. rustls by itself would read 4 KB at a time.
+const READ_BYTES: std::ops::RangeInclusive<usize> = 4096..=64 * 1024;
+
+thread_local! {
+    static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; *READ_BYTES.end()]);
+}
+
+#[derive(Debug)]
+pub(crate) struct Session {
+    connection: rustls::Connection,
+    /// Bytes from the socket for whose text the last read had no room.
+    undecrypted: Vec<u8>,
+    /// A read may yield something although the socket is empty.
+    may_hold_input: bool,
+    /// The peer has announced the end of its input.
+    has_ended: bool,
+    /// The number of bytes that are encrypted, and not yet reported as written.
+    unreported: usize,
+}
+
+impl Session {
+    pub(super) fn new(connection: rustls::Connection) -> Session {
+        Session { connection, undecrypted: Vec::new(), may_hold_input: true, has_ended: false, unreported: 0 }
+    }
+
+    /// Carries the handshake as far as the socket allows. After [`ErrorKind::WouldBlock`] it can be called again.
+    pub fn handshake(&mut self, socket: &mut (impl Read + Write)) -> io::Result<()> {
+        loop {
+            self.flush(socket)?;
+            if !self.connection.is_handshaking() {
+                return Ok(());
+            }
+            match self.connection.read_tls(socket) {
+                Ok(0) => return Err(failure::hung_up()),
+                Err(error) if error.kind() == ErrorKind::ConnectionReset => return Err(failure::hung_up()),
+                Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error),
+                Ok(_) | Err(_) => {}
+            }
+            if let Err(error) = self.connection.process_new_packets() {
+                // The alert tells the peer why. A peer that does not speak TLS would show it to its user as a reply.
+                if !matches!(error, rustls::Error::InvalidMessage(_)) {
+                    let _ = self.flush(socket);
+                }
+                return Err(failure::explain(error));
+            }
+        }
+    }
+
+    /// Reads as [`Read::read`] does. A connection may end without TLS's announcement: RESP shows by itself when it is cut short.
+    pub fn read(&mut self, socket: &mut impl Read, into: &mut [u8]) -> io::Result<usize> {
+        let mut filled = 0;
+        if self.may_hold_input && !into.is_empty() {
+            let left = std::mem::take(&mut self.undecrypted);
+            filled = self.decrypt(&left, into)?;
+        }
+        while filled == 0 && !self.has_ended && !into.is_empty() {
+            filled = SCRATCH.with_borrow_mut(|scratch| {
+                let room = into.len().clamp(*READ_BYTES.start(), *READ_BYTES.end());
+                let count = socket.read(&mut scratch[..room])?;
+                self.has_ended = count == 0;
+                self.decrypt(&scratch[..count], into)
+            })?;
+        }
+        Ok(filled)
+    }
+
+    /// Fills `into` with the text that waits in rustls, and then with that of `records`.
+    fn decrypt(&mut self, mut records: &[u8], into: &mut [u8]) -> io::Result<usize> {
+        let mut filled = 0;
+        loop {
+            match self.connection.reader().read(&mut into[filled..]) {
+                Ok(0) => self.has_ended = true,
+                Ok(count) => filled += count,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                Err(error) => return Err(error),
+            }
+            self.may_hold_input = filled == into.len() || self.has_ended;
+            if self.may_hold_input || records.is_empty() {
+                self.undecrypted = records.to_vec();
+                return Ok(filled);
+            }
+            self.connection.read_tls(&mut records)?;
+            self.connection.process_new_packets().map_err(failure::explain)?;
+        }
+    }
+
+    /// Writes as [`Write::write_vectored`] does, under the rule at the top of this file.
+    pub fn write(&mut self, socket: &mut impl Write, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+        if self.unreported == 0 {
+            self.unreported = self.connection.writer().write_vectored(pieces)?;
+        }
+        self.flush(socket)?;
+        let count = self.unreported.min(pieces.iter().map(|piece| piece.len()).sum());
+        self.unreported -= count;
+        Ok(count)
+    }
+
+    fn flush(&mut self, socket: &mut impl Write) -> io::Result<()> {
+        while self.connection.wants_write() {
+            match self.connection.write_tls(socket) {
+                Ok(0) => return Err(ErrorKind::WriteZero.into()),
+                Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error),
+                Ok(_) | Err(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Announces the end of the connection, if the socket takes that at once. OpenSSL reports an end without it as an error.
+    pub fn close(&mut self, socket: BorrowedFd<'_>) {
+        self.connection.send_close_notify();
+        let _ = self.flush(&mut AtOnce(socket));
+    }
+
+    /// The certificate that the peer has shown, which has been verified.
+    pub fn peer_certificate(&self) -> Option<Certificate> {
+        let der = self.connection.peer_certificates()?.first()?;
+        certificate::parse(der).map(|parsed| Certificate::of(&parsed))
+    }
+
+    /// Whether a read may yield something although the socket is empty.
+    #[cfg(feature = "tokio")]
+    pub fn may_hold_input(&self) -> bool {
+        self.may_hold_input
+    }
+
+    /// Whether the handshake waits for room in the socket, and not for the peer's bytes.
+    #[cfg(feature = "tokio")]
+    pub fn wants_write(&self) -> bool {
+        self.connection.wants_write()
+    }
+}
+
+/// A socket that is written to without waiting, from any thread.
+pub(crate) struct AtOnce<'a>(pub BorrowedFd<'a>);
+
+impl Write for AtOnce<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        SockRef::from(&self.0).send_with_flags(bytes, MSG_DONTWAIT | MSG_NOSIGNAL)
+    }
+
+    fn write_vectored(&mut self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+        SockRef::from(&self.0).send_vectored_with_flags(pieces, MSG_DONTWAIT | MSG_NOSIGNAL)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,311 @@
+//! Certificates as people have them, made by OpenSSL, and handshakes between them.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::os::unix::net::UnixStream;
+use std::process::Command;
+use std::time::{Duration, SystemTime};
+
+use tempfile::TempDir;
+
+use super::authority::Authority;
+use super::renewal::Watcher;
+use super::*;
+
+/// A folder in which OpenSSL makes files.
+struct Files(TempDir);
+
+impl Files {
+    /// A folder with the authority `ca`.
+    fn new() -> Files {
+        let files = Files(tempfile::tempdir().unwrap());
+        files.self_signed("ca");
+        files
+    }
+
+    fn openssl(&self, line: &str) {
+        let done = Command::new("openssl").args(line.split(' ')).current_dir(&self.0).output().unwrap();
+        assert!(done.status.success(), "{line}: {}", String::from_utf8_lossy(&done.stderr));
+    }
+
+    fn self_signed(&self, name: &str) {
+        self.openssl(&format!(
+            "req -x509 -newkey rsa:2048 -nodes -subj /CN={name} -keyout {name}.key -out {name}.crt"
+        ));
+    }
+
+    /// Issues a certificate with these lines of extensions. Without any, OpenSSL 3.0 makes one of version 1.
+    fn issue(&self, name: &str, issuer: &str, key: &str, extensions: &str) {
+        self.openssl(&format!(
+            "req -newkey {key} -nodes -subj /CN={name} -keyout {name}.key -out {name}.csr"
+        ));
+        self.write("extensions", extensions);
+        let with = if extensions.is_empty() { "" } else { " -extfile extensions" };
+        self.openssl(&format!(
+            "x509 -req -in {name}.csr -CA {issuer}.crt -CAkey {issuer}.key -set_serial 171 -out {name}.crt{with}"
+        ));
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.0.path().join(name)).unwrap()
+    }
+
+    fn write(&self, name: &str, bytes: impl AsRef<[u8]>) {
+        fs::write(self.0.path().join(name), bytes).unwrap();
+    }
+
+    /// The settings of a program with the certificate `name` that trusts `ca`, changed by `directives`.
+    fn settings(&self, name: &str, directives: &[(&str, &str)]) -> Settings {
+        let (certificate, key) = (format!("{name}.crt"), format!("{name}.key"));
+        let usual =
+            [("tls-cert-file", &*certificate), ("tls-key-file", &*key), ("tls-ca-cert-file", "ca.crt")];
+        let mut settings = Settings::default();
+        for (directive, value) in usual.iter().chain(directives) {
+            let is_path = (directive.ends_with("-file") || directive.ends_with("-dir")) && !value.is_empty();
+            let value =
+                if is_path { self.0.path().join(value).display().to_string() } else { value.to_string() };
+            settings.set(directive, value.as_bytes()).unwrap();
+        }
+        settings
+    }
+
+    fn refusal(&self, name: &str, directives: &[(&str, &str)]) -> String {
+        Checked::read(&self.settings(name, directives), Purpose::Member).unwrap_err().to_string()
+    }
+}
+
+const EC: &str = "ec -pkeyopt ec_paramgen_curve:prime256v1";
+
+/// Certificates in force that no thread watches.
+fn unwatched(settings: &Settings, purpose: Purpose) -> Certificates {
+    let loaded = Some(Arc::new(Checked::read(settings, purpose).unwrap().0));
+    Certificates(Arc::new(Mutex::new(State { loaded, reload_error: None, is_watched: true })))
+}
+
+/// Connects a client to a server, and sends a byte each way. Returns the client's certificate, or the errors of server and client.
+fn meet(
+    server: &Settings,
+    audience: Audience,
+    client: &Settings,
+) -> Result<Option<Certificate>, [String; 2]> {
+    let server = unwatched(server, Purpose::Server).accept(audience).unwrap();
+    let client = unwatched(client, Purpose::Client).connect([127, 0, 0, 1].into()).unwrap();
+    let talk = |mut session: Session, mut socket: &UnixStream| {
+        let mut run = || {
+            session.handshake(&mut socket)?;
+            session.write(&mut socket, &[io::IoSlice::new(b"+")])?;
+            assert_eq!(session.read(&mut socket, &mut [0])?, 1);
+            io::Result::Ok(session.peer_certificate())
+        };
+        run().map_err(|error| error.to_string())
+    };
+    let (one, other) = UnixStream::pair().unwrap();
+    std::thread::scope(|scope| {
+        let client = scope.spawn(|| talk(client, &other));
+        match (talk(server, &one), client.join().unwrap()) {
+            (Ok(certificate), Ok(_)) => Ok(certificate),
+            (server, client) => Err([server, client].map(|side| side.err().unwrap_or_default())),
+        }
+    })
+}
+
+#[test]
+fn with_openssl_the_certificates_that_people_have_work_as_they_are() {
+    let files = Files::new();
+    files.issue("bare", "ca", "rsa:2048", "");
+    files.issue("marked", "ca", EC, "basicConstraints=critical,CA:true");
+    files.issue(
+        "modern",
+        "ca",
+        "ed25519",
+        "subjectAltName=DNS:other.example\nextendedKeyUsage=serverAuth,clientAuth",
+    );
+    for (name, extensions) in [("bare-below", ""), ("modern-below", "keyUsage=digitalSignature")] {
+        files.issue(name, "marked", "ec -pkeyopt ec_paramgen_curve:secp384r1", extensions);
+        let chain = files.read(&format!("{name}.crt")) + &files.read("marked.crt");
+        files.write(&format!("{name}.crt"), chain);
+    }
+    // One file for everything, saved on Windows, with a description before it.
+    let all = format!("\u{feff}Bag Attributes\n{}{}", files.read("bare.key"), files.read("bare.crt"));
+    ["all.crt", "all.key"].iter().for_each(|name| files.write(name, all.replace('\n', "\r\n")));
+    for name in ["ca", "bare", "marked", "modern", "bare-below", "modern-below", "all"] {
+        for version in ["TLSv1.2", "TLSv1.3"] {
+            let settings = files.settings(name, &[("tls-protocols", version)]);
+            assert!(meet(&settings, Audience::Members, &settings).expect(name).is_some());
+        }
+    }
+    let by_folder = files.settings("bare", &[("tls-ca-cert-file", ""), ("tls-ca-cert-dir", ".")]);
+    assert_eq!(meet(&by_folder, Audience::Members, &by_folder).unwrap().unwrap().serial, "AB");
+}
+
+#[test]
+fn with_openssl_a_key_is_read_in_each_of_its_forms() {
+    let files = Files::new();
+    files.issue("ec", "ca", EC, "");
+    for (name, conversion) in [
+        ("ca", "pkcs8 -topk8 -v2 aes256"),
+        ("ca", "pkcs8 -topk8 -v2 des3 -v2prf hmacWithSHA1"),
+        ("ca", "rsa -traditional -aes256"),
+        ("ca", "rsa -traditional -des3"),
+        ("ec", "ec -aes128"),
+    ] {
+        files.openssl(&format!("{conversion} -in {name}.key -out locked.key -passout pass:secret"));
+        let with = |passphrase| [("tls-key-file", "locked.key"), ("tls-key-file-pass", passphrase)];
+        Checked::read(&files.settings(name, &with("secret")), Purpose::Member).expect(conversion);
+        assert!(files.refusal(name, &with("")).contains("Give its passphrase in tls-key-file-pass"));
+        assert!(files.refusal(name, &with("wrong")).contains("locked.key cannot be decrypted"));
+    }
+}
+
+#[test]
+fn with_openssl_what_cannot_work_is_refused_with_file_cause_and_fix() {
+    let files = Files::new();
+    files.issue("weak", "ca", "rsa:1024", "");
+    files.issue("curve", "ca", "ec -pkeyopt ec_paramgen_curve:secp521r1", "");
+    files.issue("good", "ca", EC, "");
+    files.openssl("x509 -req -sha1 -in good.csr -CA ca.crt -CAkey ca.key -set_serial 1 -out sha1.crt");
+    files.openssl("x509 -in good.crt -outform der -out der.crt");
+    files.write("cut.crt", &files.read("good.crt")[..200]);
+    files.write("reversed.crt", files.read("ca.crt") + &files.read("good.crt"));
+    let yesterday = SystemTime::now() - Duration::from_secs(86_400);
+    Authority::new("ca")
+        .unwrap()
+        .issue_until("old", &[], yesterday)
+        .unwrap()
+        .write(files.0.path(), "old")
+        .unwrap();
+    for (directive, value, cause) in [
+        (
+            "tls-cert-file",
+            "weak.crt",
+            "weak.crt holds a certificate that has a weak RSA key of 1024 bits. Issue",
+        ),
+        ("tls-cert-file", "curve.crt", "a kind of key that is not supported"),
+        ("tls-cert-file", "sha1.crt", "SHA-1"),
+        ("tls-cert-file", "old.crt", "old.crt holds a certificate that expired on"),
+        ("tls-cert-file", "der.crt", "der.crt is binary"),
+        ("tls-cert-file", "cut.crt", "cut.crt is cut short"),
+        ("tls-cert-file", "reversed.crt", "Put the key's first"),
+        ("tls-cert-file", "good.csr", "holds a CERTIFICATE REQUEST"),
+        ("tls-cert-file", "absent.crt", "absent.crt cannot be read"),
+        ("tls-cert-file", ".", "not a regular file"),
+        ("tls-key-file", "ca.key", "ca.key holds a key that does not fit the certificate in"),
+        ("tls-key-file", "good.crt", "no private key"),
+        ("tls-key-file", "", "is not set"),
+        ("tls-ca-cert-file", "old.crt", "only an authority that expired"),
+        ("tls-ca-cert-file", "", "is not set"),
+        ("tls-ciphers", "RC4:!aNULL", "selects no supported cipher"),
+    ] {
+        let refusal = files.refusal("good", &[(directive, value)]);
+        assert!(refusal.starts_with(directive) && refusal.contains(cause), "{refusal}");
+    }
+    let refusal = files.refusal("good", &[("tls-protocols", "TLSv1.2"), ("tls-ciphers", "aRSA")]);
+    assert!(refusal.contains("None of its ciphers is for the kind of key"), "{refusal}");
+}
+
+#[test]
+fn with_openssl_a_peer_without_a_valid_certificate_is_refused_and_both_sides_learn_why() {
+    let (files, foreign) = (Files::new(), Files::new());
+    files.issue("server", "ca", EC, "nsCertType=server");
+    files.issue("leaf", "ca", EC, "basicConstraints=CA:false");
+    files.issue("bare", "ca", EC, "");
+    let server = files.settings("server", &[]);
+    let refused = |client: &Settings| meet(&server, Audience::Clients, client).unwrap_err();
+    let untrusted = |client: &Settings| {
+        let [of_server, of_client] = refused(client);
+        assert!(
+            of_server.contains("not signed by a trusted") && of_client.contains("does not trust"),
+            "{of_server}"
+        );
+    };
+    for extensions in ["", "keyUsage=digitalSignature", "basicConstraints=CA:true"] {
+        // Another authority of the same name has signed it.
+        foreign.issue("stranger", "ca", EC, extensions);
+        untrusted(&Settings {
+            ca_cert_file: server.ca_cert_file.clone(),
+            ..foreign.settings("stranger", &[])
+        });
+    }
+    // The holder of an ordinary certificate has signed it.
+    for holder in ["leaf", "bare"] {
+        files.issue("forged", holder, EC, "");
+        files.write("forged.crt", files.read("forged.crt") + &files.read(&format!("{holder}.crt")));
+        assert!(refused(&files.settings("forged", &[]))[0].starts_with("its certificate"));
+    }
+    assert!(refused(&server)[0].contains("not for this side"));
+    let without = files.settings("", &[("tls-cert-file", ""), ("tls-key-file", "")]);
+    assert!(
+        refused(&without)[0].contains("no certificate")
+            && refused(&without)[1].contains("wants a certificate")
+    );
+    let lenient = files.settings("server", &[("tls-auth-clients", "optional")]);
+    assert_eq!(meet(&lenient, Audience::Clients, &without), Ok(None));
+    assert!(meet(&lenient, Audience::Members, &without).is_err());
+    assert!(
+        meet(&server, Audience::Clients, &foreign.settings("ca", &[])).unwrap_err()[1].contains("not signed")
+    );
+}
+
+#[test]
+fn expected_names_hold_between_members_and_not_for_clients() {
+    let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca").unwrap());
+    let expected_peer_name = vec!["db.example.org".to_owned()];
+    let equip = |name, hosts: &[&str]| authority.equip(folder.path(), name, hosts).unwrap();
+    let member = Settings { expected_peer_name, ..equip("member", &["DB.example.org"]) };
+    for (peer, is_member) in [
+        (equip("db.example.org", &[]), true),
+        (equip("wildcard", &["*.example.org"]), true),
+        (equip("app", &["app.example.org"]), false),
+    ] {
+        assert_eq!(meet(&member, Audience::Members, &peer).is_ok(), is_member);
+        assert_eq!(meet(&peer, Audience::Clients, &member).is_ok(), is_member);
+        assert!(meet(&member, Audience::Clients, &peer).is_ok());
+    }
+    assert!(meet(&member, Audience::Members, &equip("db.example.org", &["app.example.org"])).is_err());
+}
+
+#[test]
+fn changed_files_come_into_force_and_bad_ones_leave_the_old_in_force() {
+    let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca").unwrap());
+    let settings = authority.equip(folder.path(), "node", &[]).unwrap();
+    let (certificates, mut watcher) = (unwatched(&settings, Purpose::Member), Watcher::default());
+    let mut settled = || {
+        (0..2).for_each(|_| watcher.tick(&certificates.0));
+        let info = certificates.info();
+        (info[0].1.clone(), info[6].1.clone())
+    };
+    let (old, _) = settled();
+    let new = authority.issue("node", &[]).unwrap();
+    // Files are replaced by renaming, as tools for renewal do it.
+    let replace = |path: &Option<std::path::PathBuf>, text: &str| {
+        fs::write(folder.path().join("new"), text).unwrap();
+        fs::rename(folder.path().join("new"), path.as_ref().unwrap()).unwrap();
+    };
+    replace(&settings.cert_file, &new.certificate);
+    assert_eq!(settled(), (old.clone(), "err".into()));
+    replace(&settings.key_file, &new.key);
+    let (serial, status) = settled();
+    assert!(serial != old && status == "ok");
+}
+
+#[test]
+fn a_damaged_certificate_or_handshake_causes_no_panic() {
+    let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca").unwrap());
+    let certificates =
+        unwatched(&authority.equip(folder.path(), "node", &["a.example"]).unwrap(), Purpose::Member);
+    let der =
+        pem::parse(authority.issue("peer", &["b.example"]).unwrap().certificate).unwrap().into_contents();
+    for (at, change) in (0..der.len()).flat_map(|at| [(at, 1), (at, 0x80)]) {
+        let mut damaged = der.clone();
+        damaged[at] ^= change;
+        if let Some(parsed) = certificate::parse(&damaged) {
+            let _ = (Certificate::of(&parsed).invalid_at(0), certificate::weakness(&parsed));
+        }
+    }
+    let (mut ours, mut theirs) = UnixStream::pair().unwrap();
+    theirs.write_all(b"-ERR unknown command\r\n").unwrap();
+    let error = certificates.accept(Audience::Clients).unwrap().handshake(&mut ours).unwrap_err();
+    assert!(error.to_string().contains("does not speak TLS"), "{error}");
+    drop(ours);
+    assert_eq!(theirs.read(&mut [0]).unwrap(), 0);
+}

@@ -1,0 +1,291 @@
+//! Decides whether a peer's certificate is trusted, as OpenSSL does for Redis.
+//!
+//! webpki checks the chain wherever it can. It refuses three kinds of certificate that deployments of Redis have: those of X.509
+//! version 1, those marked as an authority, and a self-signed one that is its own authority. For the first two the chain is followed
+//! here; the third has to equal a trusted certificate byte for byte. The handshake's signature is checked against the bare key.
+
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, TrustAnchor, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
+};
+use x509_parser::prelude::{ParsedExtension, X509Certificate, X509Version};
+
+use super::certificate::{self, Certificate, is_self_issued, weakness};
+
+/// The most intermediate authorities that a peer may send.
+const MOST_INTERMEDIATES: usize = 8;
+
+/// The trusted certificates.
+#[derive(Debug, Default)]
+pub(super) struct Trusted {
+    all: Vec<CertificateDer<'static>>,
+    /// Those that may sign others, each also in webpki's form.
+    issuers: Vec<CertificateDer<'static>>,
+    anchors: Vec<TrustAnchor<'static>>,
+}
+
+impl Trusted {
+    pub fn add(&mut self, der: &CertificateDer<'static>, parsed: &X509Certificate<'_>) {
+        let is_unmarked_root = matches!(parsed.basic_constraints(), Ok(None)) && is_self_issued(parsed);
+        if (parsed.is_ca() || is_unmarked_root)
+            && let Ok(anchor) = webpki::anchor_from_trusted_cert(der)
+        {
+            self.anchors.push(anchor.to_owned());
+            self.issuers.push(der.clone());
+        }
+        self.all.push(der.clone());
+    }
+}
+
+/// The check of one kind of peer.
+#[derive(Clone, Debug)]
+pub(super) struct Verifier {
+    pub trusted: Arc<Trusted>,
+    pub algorithms: WebPkiSupportedAlgorithms,
+    /// The certificate needs one of these names, if there are any.
+    pub names: Vec<String>,
+    /// A client may do without a certificate, and any server's is accepted.
+    pub is_lenient: bool,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Side {
+    Server,
+    Client,
+}
+
+/// The end of a sentence about a certificate that was refused.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Refusal(String);
+
+fn refusal(text: impl Into<String>) -> CertificateError {
+    CertificateError::Other(OtherError(Arc::new(Refusal(text.into()))))
+}
+
+impl Verifier {
+    fn verify(
+        &self,
+        der: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        side: Side,
+        now: UnixTime,
+    ) -> Result<(), CertificateError> {
+        let leaf = certificate::parse(der).ok_or(CertificateError::BadEncoding)?;
+        if intermediates.len() > MOST_INTERMEDIATES {
+            return Err(refusal(format!(
+                "comes with more than {MOST_INTERMEDIATES} others. Shorten its chain"
+            )));
+        }
+        check_alone(&leaf, now)?;
+        if !may_be_used_by(&leaf, side) {
+            return Err(CertificateError::InvalidPurpose);
+        }
+        if !self.trusted.all.iter().any(|trusted| trusted == der) {
+            if leaf.version() == X509Version::V1 || leaf.is_ca() {
+                self.follow_chain(&leaf, intermediates, side, now)?;
+            } else {
+                self.ask_webpki(der, intermediates, side, now)?;
+            }
+        }
+        let holder = Certificate::of(&leaf);
+        if !self.names.is_empty() && !holder.has_name_in(&self.names) {
+            return Err(refusal(format!(
+                "is for {:?}, and tls-expected-peer-name is {:?}. If the peer belongs here, add its name",
+                holder.names(),
+                self.names
+            )));
+        }
+        Ok(())
+    }
+
+    fn ask_webpki(
+        &self,
+        der: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        side: Side,
+        now: UnixTime,
+    ) -> Result<(), CertificateError> {
+        let usage = match side {
+            Side::Server => webpki::KeyUsage::server_auth(),
+            Side::Client => webpki::KeyUsage::client_auth(),
+        };
+        let (algorithms, anchors) = (self.algorithms.all, &self.trusted.anchors);
+        let verified = webpki::EndEntityCert::try_from(der).and_then(|leaf| {
+            leaf.verify_for_usage(algorithms, anchors, intermediates, now, usage, None, None).map(drop)
+        });
+        verified.map_err(|error| match error {
+            // An authority that was made anew often has its predecessor's name.
+            webpki::Error::UnknownIssuer
+            | webpki::Error::InvalidSignatureForPublicKey
+            | webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
+                CertificateError::UnknownIssuer
+            }
+            webpki::Error::CertExpired { .. } => refusal("comes with an expired authority. Renew its chain"),
+            other => refusal(format!("has a chain that cannot be used ({other:?}). Issue it again")),
+        })
+    }
+
+    /// Follows the signatures from `leaf` to a trusted authority. Authorities that restrict names are not followed, since those
+    /// restrictions are not checked here.
+    fn follow_chain(
+        &self,
+        leaf: &X509Certificate<'_>,
+        intermediates: &[CertificateDer<'_>],
+        side: Side,
+        now: UnixTime,
+    ) -> Result<(), CertificateError> {
+        let roots: Vec<_> = self.trusted.issuers.iter().filter_map(|der| certificate::parse(der)).collect();
+        let sent: Vec<_> = intermediates.iter().filter_map(|der| certificate::parse(der)).collect();
+        let mut signed = leaf;
+        for below in 0..=sent.len() {
+            let has_signed = |issuer: &X509Certificate<'_>| {
+                let most_below =
+                    issuer.basic_constraints().ok().flatten().and_then(|c| c.value.path_len_constraint);
+                issuer.subject().as_raw() == signed.issuer().as_raw()
+                    && most_below.is_none_or(|most| below <= most as usize)
+                    && issuer
+                        .key_usage()
+                        .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()))
+                    && matches!(issuer.name_constraints(), Ok(None))
+                    && signed.verify_signature(Some(issuer.public_key())).is_ok()
+            };
+            if roots.iter().any(has_signed) {
+                return Ok(());
+            }
+            let usable = |issuer: &&X509Certificate<'_>| issuer.is_ca() && may_be_used_by(issuer, side);
+            let Some(issuer) = sent.iter().filter(usable).find(|issuer| has_signed(issuer)) else { break };
+            check_alone(issuer, now)?;
+            signed = issuer;
+        }
+        Err(CertificateError::UnknownIssuer)
+    }
+
+    fn verify_tls12(
+        &self,
+        message: &[u8],
+        der: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let key = public_key(der)?;
+        let key = webpki::RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
+        let of_scheme = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+        let mut algorithms = of_scheme.flat_map(|(_, algorithms)| algorithms.iter());
+        if algorithms.any(|algorithm| key.verify_signature(*algorithm, message, signed.signature()).is_ok()) {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
+        }
+    }
+}
+
+/// Checks a certificate's dates, strength and critical extensions.
+fn check_alone(parsed: &X509Certificate<'_>, now: UnixTime) -> Result<(), CertificateError> {
+    let time =
+        |unix_secs: i64| UnixTime::since_unix_epoch(std::time::Duration::from_secs(unix_secs.max(0) as u64));
+    let (not_before, not_after) = (parsed.validity().not_before, parsed.validity().not_after);
+    let (not_before, not_after) = (time(not_before.timestamp()), time(not_after.timestamp()));
+    if now > not_after {
+        return Err(CertificateError::ExpiredContext { time: now, not_after });
+    }
+    if now < not_before {
+        return Err(CertificateError::NotValidYetContext { time: now, not_before });
+    }
+    let is_unknown = |extension: &ParsedExtension<'_>| extension.unsupported() || extension.error().is_some();
+    if parsed
+        .extensions()
+        .iter()
+        .any(|extension| extension.critical && is_unknown(extension.parsed_extension()))
+    {
+        return Err(CertificateError::UnhandledCriticalExtension);
+    }
+    weakness(parsed).map_or(Ok(()), |text| Err(refusal(text)))
+}
+
+/// Whether the certificate's stated uses include this side of a connection. Redis's test certificates state theirs in Netscape's way.
+fn may_be_used_by(parsed: &X509Certificate<'_>, side: Side) -> bool {
+    parsed.extensions().iter().all(|extension| match (extension.parsed_extension(), side) {
+        (ParsedExtension::ExtendedKeyUsage(usage), Side::Server) => usage.server_auth,
+        (ParsedExtension::ExtendedKeyUsage(usage), Side::Client) => usage.client_auth,
+        (ParsedExtension::NSCertType(kind), Side::Server) => kind.ssl_server() || kind.ssl_ca(),
+        (ParsedExtension::NSCertType(kind), Side::Client) => kind.ssl_client() || kind.ssl_ca(),
+        _ => true,
+    })
+}
+
+fn public_key(der: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'static>, CertificateError> {
+    let parsed = certificate::parse(der).ok_or(CertificateError::BadEncoding)?;
+    Ok(parsed.public_key().raw.to_vec().into())
+}
+
+/// The methods that the verifiers of both sides have, under the same names.
+macro_rules! signature_checks {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            der: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            self.verify_tls12(message, der, signed)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            der: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls13_signature_with_raw_key(message, &public_key(der)?, signed, &self.algorithms)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            self.algorithms.supported_schemes()
+        }
+    };
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        der: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _dialled: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        if !self.is_lenient {
+            self.verify(der, intermediates, Side::Server, now)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    signature_checks!();
+}
+
+impl ClientCertVerifier for Verifier {
+    fn client_auth_mandatory(&self) -> bool {
+        !self.is_lenient
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        der: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.verify(der, intermediates, Side::Client, now)?;
+        Ok(ClientCertVerified::assertion())
+    }
+
+    signature_checks!();
+}

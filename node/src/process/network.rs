@@ -1,0 +1,113 @@
+//! The node's listeners and certificates, as the directives ask for them at the start and after CONFIG SET.
+
+use redoubt_engine::config::{Config, row};
+use redoubt_engine::facts::TlsFacts;
+use redoubt_net::listen::{Addresses, Ports};
+use redoubt_net::tls::{Certificates, Checked, Purpose, Settings, SetupError};
+use redoubt_wire::warning;
+
+use crate::shared::Shared;
+
+/// The addresses on which the node listens for clients.
+pub fn addresses(config: &Config) -> Addresses<'_> {
+    Addresses {
+        bind: &config.bind,
+        port: config.port,
+        tls_port: config.tls_port,
+        backlog: config.tcp_backlog,
+        unixsocket: config.unixsocket.as_deref(),
+        unixsocketperm: config.unixsocketperm,
+    }
+}
+
+/// Reads and checks the files of TLS. Returns `None` if nothing uses TLS.
+pub fn read_certificates(config: &Config) -> Result<Option<Checked>, SetupError> {
+    let serves = config.tls_port != 0 || config.tls_cluster && config.cluster_enabled;
+    let purpose = match (serves, config.tls_replication || config.tls_cluster) {
+        (false, false) => return Ok(None),
+        (false, true) => Purpose::Client,
+        (true, false) if !config.cluster_enabled || config.port != config.tls_port => Purpose::Server,
+        (true, _) => Purpose::Member,
+    };
+    let mut settings = Settings::default();
+    for directive in Settings::DIRECTIVES {
+        let value = row(directive.as_bytes()).expect("each directive of TLS has its row").show(config);
+        settings.set(directive, &value).map_err(|why| SetupError { directive, why })?;
+    }
+    Checked::read(&settings, purpose).map(Some)
+}
+
+/// The node's certificates, as the engine sees them.
+#[derive(Debug)]
+pub struct ShownCertificates(pub Certificates);
+
+impl TlsFacts for ShownCertificates {
+    fn info(&self) -> Vec<(String, String)> {
+        self.0.info()
+    }
+}
+
+impl Shared {
+    /// The certificates for an outgoing link, if `uses_tls`.
+    pub fn tls_if(&self, uses_tls: bool) -> Option<Certificates> {
+        uses_tls.then(|| self.certificates.clone())
+    }
+
+    /// Applies the `changed` directives of listeners and TLS. Open connections of clients continue.
+    ///
+    /// # Errors
+    /// The directive that could not be applied, and why. Listeners and certificates are then as in `previous`.
+    pub(super) fn apply_network(
+        &self,
+        changed: &[&'static str],
+        previous: &Config,
+    ) -> Result<(), (&'static str, String)> {
+        // The lock on the listeners keeps two CONFIG SETs apart.
+        let mut ports = self.ports.lock();
+        let config = self.lock().engine.settings.config.clone();
+        let among = |names: &[&str]| changed.iter().copied().find(|name| names.contains(name));
+        let is_of_tls = changed.iter().any(|name| name.starts_with("tls-"));
+        let checked = is_of_tls.then(|| read_certificates(&config)).transpose().map_err(|error| {
+            warning!("Failed to configure TLS. {error}");
+            (
+                among(&[error.directive]).unwrap_or(changed[0]),
+                format!("Unable to update TLS configuration. {error}"),
+            )
+        })?;
+        if let Some(ports) = ports.as_mut()
+            && let Err(error) = self.listen(ports, &config)
+        {
+            warning!("{error}");
+            let _ = self.listen(ports, previous);
+            return Err(match among(&["port", "tls-port"]) {
+                Some(name) => (name, format!("Unable to listen on this port. {error}")),
+                None => (changed[0], format!("Failed to bind to specified addresses. {error}")),
+            });
+        }
+        if let Some(checked) = checked {
+            self.certificates.replace(checked);
+        }
+        self.cluster.iter().for_each(|bus| bus.close_links_of_other_kind());
+        self.lock().engine.figures.facts.process.listeners = addresses(&config).describe();
+        Ok(())
+    }
+
+    fn listen(&self, ports: &mut Ports, config: &Config) -> Result<(), String> {
+        addresses(config).move_to(ports).map_err(|error| error.to_string())?;
+        self.cluster.iter().try_for_each(|bus| bus.listen(config))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_nodes_defaults_are_those_of_the_other_programs() {
+        let mut settings = Settings::default();
+        for directive in Settings::DIRECTIVES {
+            settings.set(directive, &row(directive.as_bytes()).unwrap().show(&Config::default())).unwrap();
+        }
+        assert_eq!(settings, Settings::default());
+    }
+}
