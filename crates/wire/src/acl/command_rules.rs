@@ -90,10 +90,13 @@ impl CommandRules {
                 self.keep(true, [catalog.full_name(*id).as_bytes(), arg].join(&b'|'));
             }
             SelectorRule::Category { allow, name, category } => {
-                catalog.in_category(*category).for_each(|id| self.set(catalog, id, *allow));
+                if !category.is_empty() {
+                    catalog.in_category(*category).for_each(|id| self.set(catalog, id, *allow));
+                }
                 self.keep(*allow, format!("@{name}").into_bytes());
             }
-            SelectorRule::AllKeys
+            SelectorRule::AllDatabases
+            | SelectorRule::AllKeys
             | SelectorRule::ResetKeys
             | SelectorRule::Keys(_)
             | SelectorRule::AllChannels

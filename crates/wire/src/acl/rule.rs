@@ -41,6 +41,11 @@ pub enum RuleError {
     /// `+config|get|port`: only a command without subcommands can be limited to a first argument.
     #[error("Allowing first-arg of a subcommand is not supported")]
     FirstArgOfSubcommand,
+    /// Valkey's `db=…` and `resetdbs`. Without the limit the user could do more than the rules say.
+    #[error(
+        "Redoubt cannot limit a user to some databases. Limit its keys with a pattern such as ~app:* instead"
+    )]
+    Databases,
 }
 
 /// A rule about a user.
@@ -85,6 +90,8 @@ pub enum SelectorRule {
     ResetChannels,
     /// `&pattern`.
     Channels(Vec<u8>),
+    /// Valkey's `alldbs`, which holds for every user here.
+    AllDatabases,
     /// `allcommands`, `+@all`; `nocommands`, `-@all`.
     AllCommands(bool),
     /// `+command`, `-command`, and the same with `container|subcommand`.
@@ -160,6 +167,12 @@ impl SelectorRule {
             b"resetkeys" => SelectorRule::ResetKeys,
             b"allchannels" | b"&*" => SelectorRule::AllChannels,
             b"resetchannels" => SelectorRule::ResetChannels,
+            b"alldbs" => SelectorRule::AllDatabases,
+            b"resetdbs" | [b'd', b'b', b'=', ..] => return Err(RuleError::Databases),
+            // Redis's category of commands that Redoubt lacks.
+            b"+@array" | b"-@array" => {
+                SelectorRule::Category { allow: word[0] == b'+', name: "array", category: Categories::NONE }
+            }
             b"allcommands" | b"+@all" => SelectorRule::AllCommands(true),
             b"nocommands" | b"-@all" => SelectorRule::AllCommands(false),
             _ => match word {

@@ -100,6 +100,7 @@ impl Selector {
                 Allowed::Matching(patterns) if patterns.contains(pattern) => {}
                 Allowed::Matching(patterns) => patterns.push(pattern.clone()),
             },
+            SelectorRule::AllDatabases => {}
             SelectorRule::AllCommands(_)
             | SelectorRule::Command { .. }
             | SelectorRule::FirstArg { .. }

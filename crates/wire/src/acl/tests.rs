@@ -151,6 +151,17 @@ fn of_rules_about_commands_those_that_matter_are_kept() {
 }
 
 #[test]
+fn rules_of_newer_servers_are_taken_unless_that_would_allow_more() {
+    assert_eq!(described("on alldbs +get (alldbs)"), described("on +get ()"));
+    for rule in ["db=0,1", "resetdbs", "(DB=3)"] {
+        assert!(refused(rule).contains("cannot limit a user to some databases"), "{rule}");
+    }
+    assert_eq!(commands("+@all -@array"), "+@all -@array");
+    assert!(check(&made("+@all -@array"), "select 1").is_ok());
+    assert!(check(&made("+@array"), "select 1").is_err());
+}
+
+#[test]
 fn errors_are_those_of_redis() {
     let modifier = |word: &str, why: &str| format!("Error in ACL SETUSER modifier '{word}': {why}");
     let unknown = "Unknown command or category name in ACL";

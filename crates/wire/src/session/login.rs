@@ -23,6 +23,11 @@ pub trait LoginHost: Host {
 
     /// HELLO's `role`: `master` or `replica`. A Sentinel's reply has no such field.
     fn role(&self) -> Option<&'static str>;
+
+    /// HELLO's `availability_zone`, if the server has one.
+    fn availability_zone(&self) -> Option<&str> {
+        None
+    }
 }
 
 /// `AUTH [username] password`.
@@ -65,8 +70,8 @@ fn log_in(host: &mut impl LoginHost, command: &[u8], user: &[u8], password: &[u8
 }
 
 fn greet(host: &impl LoginHost, reply: &mut Reply) {
-    let role = host.role();
-    reply.map(6 + usize::from(role.is_some()));
+    let (role, zone) = (host.role(), host.availability_zone());
+    reply.map(6 + usize::from(role.is_some()) + usize::from(zone.is_some()));
     reply.bulk(b"server");
     reply.bulk(b"redis");
     reply.bulk(b"version");
@@ -83,6 +88,10 @@ fn greet(host: &impl LoginHost, reply: &mut Reply) {
     }
     reply.bulk(b"modules");
     reply.array(0);
+    if let Some(zone) = zone {
+        reply.bulk(b"availability_zone");
+        reply.bulk(zone.as_bytes());
+    }
 }
 
 /// The error of HELLO where a login is needed and none was given.
