@@ -21,6 +21,7 @@ mod last_copy;
 mod member;
 mod migration;
 mod mixed;
+mod peer_migrations;
 mod planted;
 mod readme;
 mod repairs;

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use redoubt_keyspace::object::{Object, ValueRef};
 use redoubt_keyspace::snapshot::SnapshotSink;
 use redoubt_persist::rdb::{
-    EncodeOptions, Encoder, Head, KeyMeta, Preamble, RdbWriter, VERSION_OF_EXPIRING_FIELDS, WriteOptions,
+    EncodeOptions, Encoder, Head, KeyMeta, Preamble, RdbWriter, WriteOptions, version_holding,
 };
 use redoubt_wire::resp::value::encode_command;
 pub use replaced::Replaced;
@@ -125,11 +125,7 @@ pub struct Snapshot {
 impl Snapshot {
     /// Begins a snapshot of this instant; `None` while another one is in progress.
     pub fn begin(engine: &mut Engine, options: &WriteOptions, preamble: &Preamble<'_>) -> Option<Snapshot> {
-        let version = if engine.dataset.keyspace.has_expiring_fields() {
-            VERSION_OF_EXPIRING_FIELDS
-        } else {
-            options.version
-        };
+        let version = version_holding(options.version, engine.dataset.keyspace.has_expiring_fields());
         let options = &WriteOptions { version, ..options.clone() };
         let encode = EncodeOptions { version: options.version, compression: options.compression };
         let early = Early::Rdb { encoder: Encoder::new(&encode), selected: None };

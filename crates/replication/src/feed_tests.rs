@@ -74,7 +74,7 @@ impl Bench {
 fn refusals_are_those_of_redis() {
     let mut bench = Bench::new(|_| {});
     let filtered = ReplicaOptions {
-        filter: RdbFilter { without_data: true, without_functions: false },
+        filter: RdbFilter { without_data: true, without_functions: false, for_valkey: false },
         ..ReplicaOptions::default()
     };
     assert_eq!(

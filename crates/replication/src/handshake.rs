@@ -5,12 +5,12 @@
 
 use memchr::memchr;
 use redoubt_insync::Terms;
-use redoubt_wire::REDIS_VERSION;
 use redoubt_wire::log::Level;
 
 use super::introduction::Introduction;
 use super::lineage::ReplId;
 use super::link::{LinkConfig, LinkEvent, LinkOutput, Queued, ReplicaLink, State, Step, Takeover, command};
+use super::options::REPORTED_VERSION;
 use super::payload::{Framing, Payload};
 use super::second::{Dialect, parse_place};
 
@@ -122,9 +122,7 @@ impl ReplicaLink {
             can.extend([&b"capa"[..], b"rdb-channel-repl", b"capa", b"dual-channel"]);
         }
         self.send(&can);
-        // By default Valkey 9 sends a snapshot that only Valkey 9 can read. A replica that claims an older version gets
-        // one in a common format.
-        self.send(&[b"REPLCONF", b"version", REDIS_VERSION.as_bytes()]);
+        self.send(&[b"REPLCONF", b"version", REPORTED_VERSION.as_bytes()]);
         self.state = State::Handshake(if password.is_some() { Step::Auth } else { Step::Port });
     }
 

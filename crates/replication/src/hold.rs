@@ -193,6 +193,11 @@ impl Replication {
         true
     }
 
+    /// Whether the master has introduced itself, which only Redoubt does.
+    pub fn is_master_introduced(&self) -> bool {
+        self.link().is_some_and(|link| link.introduction.is_some())
+    }
+
     /// Whether the incoming snapshot may lack changes that this node holds. Valid from `StartLoad` until the load
     /// begins.
     pub fn gives_up_history(&self) -> bool {

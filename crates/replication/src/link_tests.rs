@@ -111,7 +111,7 @@ fn the_handshake_says_who_we_are() {
             "REPLCONF listening-port 6380",
             "REPLCONF ip-address 1.2.3.4",
             "REPLCONF capa eof capa psync2 capa insync capa introduction",
-            "REPLCONF version 7.2.4",
+            "REPLCONF version 9.0.0",
         ]
     );
     bench.receive(3, "+OK\r\n+OK\r\n-ERR what?\r\n+OK\r\n");

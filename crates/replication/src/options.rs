@@ -27,13 +27,15 @@ impl Capabilities {
     }
 }
 
-/// What a replica wants left out of its snapshot (`rdb-filter-only`).
+/// How a replica's snapshot differs from the RDB file: what it wants left out (`rdb-filter-only`), and its version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RdbFilter {
     /// Leave out the keys.
     pub without_data: bool,
     /// Leave out the functions.
     pub without_functions: bool,
+    /// Leave out the versions and types that Valkey does not load.
+    pub for_valkey: bool,
 }
 
 impl RdbFilter {
@@ -62,20 +64,24 @@ pub struct ReplicaOptions {
     pub speaks_dual_channel: bool,
     /// `capa introduction`: the master answers its `version` with an introduction.
     pub wants_introduction: bool,
+    /// The major number of the replica's `version`; 0 if it has not said.
+    pub major_version: u32,
     /// `rdb-channel`: this is a replica's second connection, for a snapshot.
     pub rdb_channel: bool,
     /// The ticket that pairs the two connections of a replica.
     pub ticket: Option<i64>,
 }
 
-/// Whether a replica's version has the form `major.minor.patch`. Replicas send theirs (Valkey since 8.0) so that a
-/// master can choose a snapshot format that they read. All of them read ours, so a valid version changes nothing.
-fn is_version(value: &[u8]) -> bool {
-    let mut numbers = 0;
-    value.split(|byte| *byte == b'.').all(|number| {
-        numbers += 1;
-        (1..=3).contains(&number.len()) && number.iter().all(u8::is_ascii_digit)
-    }) && numbers == 3
+/// The version that a replica reports to its master. Valkey chooses a snapshot's format by it, and sends expiring fields
+/// only to 9.0 and later.
+pub(crate) const REPORTED_VERSION: &str = "9.0.0";
+
+/// The first number of a version of the form `major.minor.patch`.
+fn major_version(value: &[u8]) -> Option<u32> {
+    let is_number =
+        |number: &&str| (1..=3).contains(&number.len()) && number.bytes().all(|b| b.is_ascii_digit());
+    let numbers: Vec<&str> = std::str::from_utf8(value).ok()?.split('.').collect();
+    (numbers.len() == 3 && numbers.iter().all(is_number)).then(|| numbers[0].parse().ok())?
 }
 
 /// The action to take after a REPLCONF.
@@ -135,11 +141,10 @@ impl ReplicaOptions {
                 b"rdb-channel" => switch(value).map(|on| self.rdb_channel = on),
                 b"main-ch-client-id" | b"set-rdb-client-id" => self.set_ticket(value),
                 b"rdb-filter-only" => self.set_filter(value),
-                b"version" if is_version(value) && self.wants_introduction => return Replconf::Introduce,
-                b"version" if is_version(value) => Ok(()),
-                b"version" => {
-                    Err(format!("ERR Unrecognized version format: {}", String::from_utf8_lossy(value)))
-                }
+                b"version" => match self.set_version(value) {
+                    Ok(()) if self.wants_introduction => return Replconf::Introduce,
+                    outcome => outcome,
+                },
                 _ => Err(format!("ERR Unrecognized REPLCONF option: {}", String::from_utf8_lossy(name))),
             };
             if let Err(text) = outcome {
@@ -157,6 +162,20 @@ impl ReplicaOptions {
     /// Whether the connection wants a snapshot that will replace no replica's data.
     pub fn is_tool(&self) -> bool {
         self.rdb_only && !self.rdb_channel
+    }
+
+    /// The snapshot that this connection needs. Of those that report a version, Valkey alone has one from 8 on and asks for
+    /// no introduction. Its second connection reports none, but only there a ticket is missing.
+    pub fn snapshot_filter(&self) -> RdbFilter {
+        let for_valkey = (self.major_version >= 8 && !self.wants_introduction)
+            || (self.is_second() && self.ticket.is_none());
+        RdbFilter { for_valkey, ..self.filter }
+    }
+
+    fn set_version(&mut self, value: &[u8]) -> Result<(), String> {
+        let unknown = || format!("ERR Unrecognized version format: {}", String::from_utf8_lossy(value));
+        self.major_version = major_version(value).ok_or_else(unknown)?;
+        Ok(())
     }
 
     fn set_listening_port(&mut self, value: &[u8]) -> Result<(), String> {
@@ -182,7 +201,7 @@ impl ReplicaOptions {
 
     fn set_filter(&mut self, value: &[u8]) -> Result<(), String> {
         let names = quoting::split(value).map_err(|_| "ERR Missing rdb-filter-only values")?;
-        self.filter = RdbFilter { without_data: true, without_functions: true };
+        (self.filter.without_data, self.filter.without_functions) = (true, true);
         for name in names {
             if !name.eq_ignore_ascii_case(b"functions") {
                 let name = String::from_utf8_lossy(&name);
@@ -242,6 +261,23 @@ mod tests {
     }
 
     #[test]
+    fn valkey_is_told_from_redis_and_from_every_version_of_ours() {
+        for (line, is_valkey) in [
+            ("capa eof version 9.1.0", true),
+            ("rdb-only 1 rdb-channel 1", true),
+            ("capa eof", false),
+            ("capa eof version 7.2.4", false),
+            ("capa introduction version 9.0.0", false),
+            ("rdb-only 1 rdb-channel 1 main-ch-client-id 7", false),
+            ("rdb-only 1", false),
+        ] {
+            let mut options = ReplicaOptions::default();
+            run(&mut options, line);
+            assert_eq!(options.snapshot_filter().for_valkey, is_valkey, "{line}");
+        }
+    }
+
+    #[test]
     fn errors_are_those_of_redis() {
         assert_eq!(error("capa"), "ERR syntax error");
         assert_eq!(error("listening-port x"), "ERR value is not an integer or out of range");
@@ -263,9 +299,15 @@ mod tests {
     fn filters_say_what_stays() {
         let mut options = ReplicaOptions::default();
         assert_eq!(run(&mut options, "rdb-filter-only functions"), Replconf::Ok);
-        assert_eq!(options.filter, RdbFilter { without_data: true, without_functions: false });
+        assert_eq!(
+            options.filter,
+            RdbFilter { without_data: true, without_functions: false, for_valkey: false }
+        );
         assert_eq!(options.replconf(&[b"rdb-filter-only", b""]), Replconf::Ok);
-        assert_eq!(options.filter, RdbFilter { without_data: true, without_functions: true });
+        assert_eq!(
+            options.filter,
+            RdbFilter { without_data: true, without_functions: true, for_valkey: false }
+        );
     }
 
     #[test]

@@ -3,7 +3,8 @@
 //! One snapshot at a time. A replica joins the running one if that goes to a file and it has all the capabilities of
 //! another replica that waits for it; otherwise it waits for the next. A snapshot that goes straight to sockets cannot
 //! be joined, which is why it waits a little (`repl-diskless-sync-delay`) for others to arrive. Filtered snapshots
-//! always go to sockets, so that they do not replace the data set's own file. These rules are Redis 7.2's.
+//! always go to sockets, so that they do not replace the data set's own file. These rules are Redis 7.2's. A snapshot for
+//! Valkey counts as filtered, since it may have a version that Redis does not load.
 //!
 //! After a snapshot that could not be written (the disk is full) the next one waits, longer with each
 //! failure in a row (`retry.rs`); the replicas that ask for one meanwhile wait with it.
@@ -124,7 +125,7 @@ impl Feed {
             .replicas
             .values()
             .find(|other| waits(&other.state) && (options.rdb_only || !other.options.rdb_only));
-        options.filter == running.filter
+        options.snapshot_filter() == running.filter
             && leader.is_some_and(|leader| options.capabilities.covers(leader.options.capabilities))
     }
 
@@ -132,12 +133,12 @@ impl Feed {
         let mut all = self.replicas.values().filter(|replica| matches!(replica.state, State::WaitStart));
         let first = all.next()?;
         let mut waiting = Waiting {
-            filter: first.options.filter,
+            filter: first.options.snapshot_filter(),
             capabilities: first.options.capabilities,
             count: 1,
             since_ms: first.attached_ms,
         };
-        for replica in all.filter(|replica| replica.options.filter == waiting.filter) {
+        for replica in all.filter(|replica| replica.options.snapshot_filter() == waiting.filter) {
             waiting.capabilities = waiting.capabilities.and(replica.options.capabilities);
             waiting.count += 1;
             waiting.since_ms = waiting.since_ms.min(replica.attached_ms);
@@ -164,7 +165,7 @@ impl Feed {
             return;
         }
         let Some(Waiting { filter, capabilities, .. }) = self.waiting() else { return };
-        let to_sockets = (self.config.diskless_sync || filter.is_filtered()) && capabilities.eof;
+        let to_sockets = (self.config.diskless_sync || filter != RdbFilter::default()) && capabilities.eof;
         let target = if to_sockets { "replicas sockets" } else { "disk" };
         self.log(Level::Notice, format!("Starting BGSAVE for SYNC with target: {target}"));
         self.snapshot.phase = Phase::Asked { filter, to_sockets };
@@ -184,7 +185,7 @@ impl Feed {
             .replicas
             .iter()
             .filter(|(_, replica)| {
-                matches!(replica.state, State::WaitStart) && replica.options.filter == filter
+                matches!(replica.state, State::WaitStart) && replica.options.snapshot_filter() == filter
             })
             .filter(|(_, replica)| !to_sockets || replica.options.capabilities.eof)
             .map(|(id, _)| *id)

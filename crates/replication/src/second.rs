@@ -11,6 +11,7 @@ use redoubt_wire::log::Level;
 
 use super::lineage::ReplId;
 use super::link::{LinkOutput, ReplicaLink, State, Step, command};
+use super::options::REPORTED_VERSION;
 
 /// One of the connections to the master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,9 +83,10 @@ impl ReplicaLink {
         self.expect(if login.is_some() { SecondStep::Auth } else { SecondStep::Options });
         let port = self.config.listening_port;
         let mut line = format!("REPLCONF capa eof rdb-only 1 rdb-channel 1 listening-port {port}");
-        if let Dialect::Redis { ticket } = dialect {
-            line += &format!(" main-ch-client-id {ticket}");
-        }
+        line += &match dialect {
+            Dialect::Redis { ticket } => format!(" main-ch-client-id {ticket}"),
+            Dialect::Valkey => format!(" version {REPORTED_VERSION}"),
+        };
         let mut words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         if let Some(ip) = &self.config.announce_ip {
             words.extend([b"ip-address", ip.as_bytes()]);

@@ -98,6 +98,9 @@ fn read(
             Item::SelectDb(db) => format!("Selecting DB ID {db}"),
             Item::EmptyKey { key, .. } => format!("Skipping empty key: {}", key.escape_ascii()),
             Item::ModuleAux { module } => format!("MODULE AUX for: {module}"),
+            Item::SlotImport { name, slots } => {
+                format!("Unfinished import {} of {} slots", name.escape_ascii(), slots.len())
+            }
             Item::End(Checksum::Valid) => "Checksum OK".into(),
             Item::End(Checksum::Disabled) => {
                 "RDB file was saved with checksum disabled: no check performed.".into()

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use redoubt_engine::commands::migrate::{Courier, Destination, Parcel, Receipt, UNREACHABLE};
 use redoubt_engine::session::ClientId;
 use redoubt_net::tls::Certificates;
-use redoubt_persist::rdb::dump_payload;
+use redoubt_persist::rdb::{EncodeOptions, PayloadError, VALKEY_VERSION, dump_payload};
 use redoubt_wire::resp::reply::Reply;
 
 use super::peer::Peer;
@@ -156,17 +156,27 @@ impl Connection {
             return Ok(());
         }
         self.db = parcel.to_db;
-        for object in &parcel.objects {
-            let ttl_ms = object.expiry_ms().map_or(0, |at| (at - parcel.now_ms).max(1)).to_string();
-            let payload = dump_payload(object.value(), &parcel.encode);
-            let args = [parcel.verb, object.key(), ttl_ms.as_bytes(), &payload, b"REPLACE"];
-            self.peer.queue(&args[..4 + usize::from(parcel.replace)]).map_err(writing)?;
-        }
-        self.peer.flush().map_err(writing)?;
-        for at in 0..parcel.objects.len() {
-            match self.peer.reply().map_err(reading)? {
-                Ok(_) => receipt.confirmed.push(at),
-                Err(text) => _ = receipt.error.get_or_insert(refusal(text)),
+        let mut unsent: Vec<usize> = (0..parcel.objects.len()).collect();
+        // Valkey refuses Redis's payloads of expiring fields by their version. It gets those keys again in its own.
+        for version in [parcel.encode.version, VALKEY_VERSION] {
+            let encode = EncodeOptions { version, ..parcel.encode.clone() };
+            for object in unsent.iter().map(|at| &parcel.objects[*at]) {
+                let ttl_ms = object.expiry_ms().map_or(0, |at| (at - parcel.now_ms).max(1)).to_string();
+                let payload = dump_payload(object.value(), &encode);
+                let args = [parcel.verb, object.key(), ttl_ms.as_bytes(), &payload, b"REPLACE"];
+                self.peer.queue(&args[..4 + usize::from(parcel.replace)]).map_err(writing)?;
+            }
+            self.peer.flush().map_err(writing)?;
+            for at in std::mem::take(&mut unsent) {
+                match self.peer.reply().map_err(reading)? {
+                    Ok(_) => receipt.confirmed.push(at),
+                    Err(text)
+                        if version != VALKEY_VERSION && text.ends_with(&PayloadError::Footer.to_string()) =>
+                    {
+                        unsent.push(at)
+                    }
+                    Err(text) => _ = receipt.error.get_or_insert(refusal(text)),
+                }
             }
         }
         Ok(())

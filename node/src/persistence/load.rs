@@ -15,6 +15,7 @@ use redoubt_engine::facts::LoadProgress;
 use redoubt_engine::load::Loaded;
 use redoubt_engine::replication::Restored;
 use redoubt_engine::resharding::RECORDS;
+use redoubt_engine::resharding::foreign::REDIS_TASK;
 use redoubt_persist::aof::FolderError;
 use redoubt_persist::rdb::{Checksum, Item, RdbError, RdbLoader, ReadOptions};
 use redoubt_replication::lineage::ReplId;
@@ -269,6 +270,14 @@ impl Shared {
                         }
                     }
                     Item::Aux { name, value } if name == RECORDS => core.engine.load_records(&value),
+                    Item::Aux { name, value } if name == REDIS_TASK => core.engine.note_redis_task(&value),
+                    Item::SlotImport { name, slots } => {
+                        warning!(
+                            "The RDB has only a part of the keys of {} slots: they were being moved to its writer",
+                            slots.len()
+                        );
+                        core.engine.note_foreign_import(&name, None, *slots);
+                    }
                     Item::Aux { name, value } => {
                         if let (Some(progress), b"used-mem") =
                             (&mut core.engine.figures.facts.persistence.loading, &*name)

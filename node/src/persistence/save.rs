@@ -14,7 +14,7 @@ use redoubt_engine::load::Loading;
 use redoubt_engine::snapshot::Snapshot;
 use redoubt_persist::aof::BaseFormat;
 use redoubt_persist::rdb::{
-    FileOptions, Preamble, RdbError, RdbFileWriter, RdbWriter, Replication, WriteOptions,
+    FileOptions, Preamble, RdbError, RdbFileWriter, RdbWriter, Replication, WriteOptions, version_for_valkey,
 };
 use redoubt_wire::{notice, warning};
 
@@ -244,9 +244,12 @@ impl Shared {
     }
 }
 
-/// Begins a snapshot of the current dataset; `None` while there is another.
-pub(crate) fn begin(core: &mut Core, now_ms: i64) -> Option<Snapshot> {
-    let options = write_options(core);
+/// Begins a snapshot of the current dataset, if need be in a version `for_valkey`; `None` while there is another.
+pub(crate) fn begin(core: &mut Core, now_ms: i64, for_valkey: bool) -> Option<Snapshot> {
+    let mut options = write_options(core);
+    if for_valkey {
+        options.version = version_for_valkey(options.version, core.engine.keyspace().has_expiring_fields());
+    }
     let place = core.stream_position();
     let preamble = preamble(place.as_ref(), now_ms);
     Snapshot::begin(&mut core.engine, &options, &preamble)
@@ -292,7 +295,7 @@ impl Core {
             return Err(SaveError::Busy);
         }
         let now_ms = clock::unix_ms();
-        let snapshot = begin(self, now_ms).ok_or(SaveError::Busy)?;
+        let snapshot = begin(self, now_ms, false).ok_or(SaveError::Busy)?;
         let cancel = self.take_snapshot_point(Purpose::Save, now_ms);
         // A save that is scheduled from now on must hold changes after this snapshot point, such as a FLUSHALL.
         let scheduled = std::mem::take(&mut self.snapshot_points.save_waits);

@@ -4,7 +4,7 @@
 //! The task that reads the socket passes the payload's parts on without waiting, and stops reading while too much of it
 //! is pending here. The old dataset is removed when nothing but the new one itself can be wrong any more: for a payload
 //! that is parsed as it arrives that is when its beginning was checked, and for one that goes through a file when the
-//! file is on disk. From then on until the thread ends, `loading` keeps clients away. If the snapshot may lack changes
+//! file is on disk. A file from Redis or Valkey is read once before that, since it may have types that this node lacks. From then on until the thread ends, `loading` keeps clients away. If the snapshot may lack changes
 //! that the old dataset has, that is set aside (`persistence/aside.rs`).
 
 use std::fs::File;
@@ -59,6 +59,8 @@ struct Plan {
     swaps: bool,
     /// The payload is not known to contain all changes of the old dataset.
     gives_up: bool,
+    /// The payload may have values that this node does not hold, and there are data to lose.
+    checks_first: bool,
 }
 
 /// The reason why a master's snapshot was not loaded.
@@ -66,6 +68,8 @@ struct Plan {
 enum LoadError {
     #[error("{0}")]
     Rdb(#[from] RdbError),
+    #[error("{0} This node keeps the data that it has.")]
+    Refused(RdbError),
     #[error("{doing} {path}: {source}", path = .path.display())]
     File { doing: &'static str, path: PathBuf, source: io::Error },
     /// The link was lost before the end.
@@ -107,7 +111,9 @@ pub(super) fn compare_sizes(core: &Core, bytes: &[u8]) -> Option<(u64, u64)> {
     loop {
         match reader.next() {
             Ok(Step::NeedMore) if bytes.len() < FIRST_DATABASE_BYTES => return None,
-            Ok(Step::Item(Item::Aux { .. } | Item::Function(_) | Item::ModuleAux { .. })) => {}
+            Ok(Step::Item(
+                Item::Aux { .. } | Item::Function(_) | Item::ModuleAux { .. } | Item::SlotImport { .. },
+            )) => {}
             Ok(Step::Item(Item::SelectDb(selected))) => db = selected as usize,
             Ok(Step::Item(Item::ResizeDb { keys, .. })) => {
                 let own = (0..keyspace.databases().min(db + 1)).map(|db| keyspace.table(db).len() as u64);
@@ -126,6 +132,9 @@ impl Loader {
             direct: core.engine.loads_diskless(),
             swaps: core.engine.settings.config.repl_diskless_load == DisklessLoad::SwapDb,
             gives_up: core.engine.replication.gives_up_history(),
+            checks_first: !core.engine.replication.is_master_introduced()
+                && (!core.engine.keyspace().is_empty()
+                    || core.engine.scripts.library_sources().next().is_some()),
         };
         if plan.direct {
             core.call_off_save();
@@ -252,6 +261,14 @@ fn load(shared: &Shared, plan: Plan, source: Source, cancel: &Cancel) -> Result<
         return Ok(load_items(RdbLoader::spawn(source, 0, &options).map_err(LoadError::Thread)?)?);
     }
     let received = Received::new(source, target.parent().unwrap_or(Path::new(".")))?;
+    if plan.checks_first {
+        for batch in RdbLoader::open(&received.path, &options)? {
+            batch.map_err(LoadError::Refused)?;
+            if cancel.is_ordered() {
+                return Err(LoadError::Unwanted);
+            }
+        }
+    }
     give_up_the_old(shared, plan, cancel)?;
     // Wait until the old data are set aside and freed, so that memory is never needed for both datasets.
     shared.aside.wait();

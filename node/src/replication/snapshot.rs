@@ -89,7 +89,7 @@ pub(super) fn cut(core: &mut Core, filter: RdbFilter) {
     } else if filter.without_data {
         Some(Payload::Empty(save::empty_rdb(core, unix_ms, !filter.without_functions)))
     } else {
-        save::begin(core, unix_ms).map(|snapshot| Payload::Keys(Box::new(snapshot)))
+        save::begin(core, unix_ms, filter.for_valkey).map(|snapshot| Payload::Keys(Box::new(snapshot)))
     };
     let feed = &mut core.engine.replication.feed;
     let Some(snapshot) = snapshot else { return feed.snapshot_failed(now_ms) };

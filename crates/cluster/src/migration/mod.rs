@@ -44,7 +44,7 @@ use std::sync::Arc;
 use job::Saving;
 pub use job::{Job, Outcome, Phase, Progress, Side};
 pub use message::{Answer, Request, Verb};
-pub use record::{Record, Stage, ranges_text};
+pub use record::{Record, Stage, parse_ranges, ranges_text};
 use redoubt_wire::slot_set::SlotSet;
 
 use super::id::NodeId;

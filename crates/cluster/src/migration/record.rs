@@ -67,7 +67,7 @@ pub fn ranges_text(slots: &SlotSet) -> String {
 }
 
 /// Parses the output of [`ranges_text`] for a non-empty set.
-pub(super) fn parse_ranges(text: &str) -> Option<SlotSet> {
+pub fn parse_ranges(text: &str) -> Option<SlotSet> {
     let mut slots = SlotSet::default();
     for range in text.split(' ') {
         let (first, last) = range.split_once('-')?;

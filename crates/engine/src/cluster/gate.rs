@@ -117,7 +117,9 @@ impl Engine {
             reads: self.settings.config.cluster_allow_reads_when_down,
             sharded_pubsub: self.settings.config.cluster_allow_pubsubshard_when_down,
         };
-        member.map.route(keys.iter().copied(), request, when_down, |key| self.live_kind(0, key).is_some())
+        // The source of a slot that moves key by key answers CLUSTERSCAN, although the cursor is no key of it.
+        let holds = |key: &[u8]| command.spec.name == "clusterscan" || self.live_kind(0, key).is_some();
+        member.map.route(keys.iter().copied(), request, when_down, holds)
     }
 
     /// Ends the routing of a client's command, which began at tick `began_ns` and has a reply of `reply_bytes`.
@@ -163,6 +165,8 @@ impl Engine {
 /// Appends the keys of a call, or its shard channels.
 fn gather_keys<'a>(command: &Command, args: &[&'a [u8]], keys: &mut Keys<'a>) {
     match command.spec.name {
+        // The first cursor names no slot.
+        "clusterscan" if args[1] != b"0" => keys.push(args[1]),
         "spublish" => keys.push(args[1]),
         "ssubscribe" | "sunsubscribe" => keys.extend_from_slice(&args[1..]),
         _ => keys.extend(command.spec.keys_of(args).into_iter().flatten().map(|key| args[key.position])),

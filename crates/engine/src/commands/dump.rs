@@ -1,7 +1,10 @@
 //! DUMP and RESTORE: a value by itself, in the form that RDB files hold it in.
 
-use redoubt_keyspace::object::Object;
-use redoubt_persist::rdb::{EncodeOptions, ReadOptions, dump_payload, parse_payload};
+use redoubt_keyspace::object::{Object, Value};
+use redoubt_persist::rdb::{
+    COMMON_VERSION, EncodeOptions, ReadOptions, dump_payload, parse_payload, payload_version,
+};
+use redoubt_values::Hash;
 use redoubt_wire::resp::reply::Reply;
 
 use super::args::{self, is};
@@ -81,8 +84,10 @@ fn restore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if ttl < 0 {
         return Err(CommandError::new("ERR Invalid TTL value, must be >= 0"));
     }
+    // The payloads of Redis's atomic migrations have zero in place of a checksum.
+    let has_no_checksum = cx.is_replayed() && payload.ends_with(&[0; 8]);
     let read = ReadOptions {
-        checksum: !cx.settings().debug.skip_checksums,
+        checksum: !cx.settings().debug.skip_checksums && !has_no_checksum,
         // The payload comes from a client, so its strings have the same length limit as in other commands.
         max_string: cx.config().proto_max_bulk_len as usize,
         ..ReadOptions::with_limits(cx.settings().value_limits())
@@ -106,23 +111,48 @@ fn restore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         return Ok(());
     }
     let access = cx.settings().noted_access(cx.now_ms(), options.idle_s, options.freq);
+    match &value {
+        Value::Hash(hash) if hash.next_expiry_ms().is_some() => replicate_fields(cx, key, hash, expiry_ms),
+        _ => replicate(cx, args, &value, expiry_ms, options.absolute),
+    }
     cx.put(Object::new(key, value, expiry_ms));
     if let (Some(field), Some(mut object)) = (access, cx.open(key)) {
         object.set_lru(field);
     }
     cx.commit(key, KeyspaceEvents::GENERIC, "restore");
-    replicate(cx, args, expiry_ms, options.absolute);
     Ok(())
 }
 
-/// Appends the effect of RESTORE with an absolute expiry time, since a replica's clock may differ.
-fn replicate(cx: &mut Cx<'_>, args: &[&[u8]], expiry_ms: Option<i64>, absolute: bool) {
-    let Some(expiry_ms) = expiry_ms.filter(|_| !absolute) else { return cx.effect(args) };
+/// Appends the effect of RESTORE with an absolute expiry time, since a replica's clock may differ. A payload that only
+/// Redis or only Valkey reads is replaced with one of `rdb-version`.
+fn replicate(cx: &mut Cx<'_>, args: &[&[u8]], value: &Value, expiry_ms: Option<i64>, absolute: bool) {
+    let is_foreign = |version| version > COMMON_VERSION && version != cx.config().rdb_version;
+    let own = (!cx.is_replayed() && payload_version(args[3]).is_some_and(is_foreign))
+        .then(|| dump_payload(value.into(), &encode_options(cx.config())));
     let mut digits = itoa::Buffer::new();
     let mut effect = args.to_vec();
-    effect[2] = digits.format(expiry_ms).as_bytes();
-    effect.push(b"ABSTTL");
+    effect[3] = own.as_deref().unwrap_or(args[3]);
+    if let Some(expiry_ms) = expiry_ms.filter(|_| !absolute) {
+        effect[2] = digits.format(expiry_ms).as_bytes();
+        effect.push(b"ABSTTL");
+    }
     cx.effect(&effect);
+}
+
+/// Appends the effect of RESTORE for a hash with expiring fields. Redis and Valkey have no payload for it in common, so
+/// it is made field by field.
+fn replicate_fields(cx: &mut Cx<'_>, key: &[u8], hash: &Hash, expiry_ms: Option<i64>) {
+    let mut digits = itoa::Buffer::new();
+    cx.effect(&[b"DEL", key]);
+    for (field, value) in hash.iter() {
+        cx.effect(&[b"HSET", key, &field.to_bytes(), &value.to_bytes()]);
+    }
+    for (field, at_ms) in hash.expiries() {
+        cx.effect(&[b"HPEXPIREAT", key, digits.format(at_ms).as_bytes(), b"FIELDS", b"1", &field.to_bytes()]);
+    }
+    if let Some(expiry_ms) = expiry_ms {
+        cx.effect(&[b"PEXPIREAT", key, digits.format(expiry_ms).as_bytes()]);
+    }
 }
 
 #[cfg(test)]

@@ -68,7 +68,10 @@ impl Batch {
         let options = EncodeOptions { version: self.version, compression: false };
         let mut commands = Commands::in_db(0, self.commands);
         for object in self.frozen {
-            if object.memory_usage(SIZE_SAMPLES) > WHOLE_BYTES {
+            // Redis and Valkey, which may be replicas of the target, have no payload for expiring fields in common.
+            let has_expiring_fields =
+                matches!(object.value(), ValueRef::Hash(hash) if hash.next_expiry_ms().is_some());
+            if has_expiring_fields || object.memory_usage(SIZE_SAMPLES) > WHOLE_BYTES {
                 commands.object(0, &object, &mut |out| match out.len() < WHOLE_BYTES {
                     true => Ok(()),
                     false => send(out).map(|()| out.clear()),

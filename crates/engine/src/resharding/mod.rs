@@ -3,9 +3,11 @@
 //!
 //! After each call of the state machine the engine derives three things from its jobs and records: which slots are held back
 //! (`holds.rs`), which are served otherwise than the bus says, and whose keys are hidden. `export.rs` reads keys and writes for the
-//! target, and `import.rs` stores them there. `libraries.rs` does both for functions.
+//! target, and `import.rs` stores them there. `libraries.rs` does both for functions. `foreign.rs` follows the imports of a
+//! master that is Redis or Valkey.
 
 pub mod export;
+pub mod foreign;
 pub mod import;
 pub mod libraries;
 #[cfg(test)]
@@ -246,6 +248,7 @@ impl Engine {
         {
             self.load_records(text);
         }
+        self.follow_foreign_import(args);
     }
 
     /// Loads the migration records that came with a dataset.

@@ -2,7 +2,7 @@
 //! point and no lock.
 
 use redoubt_keyspace::Keyspace;
-use redoubt_persist::rdb::{Preamble, RdbWriter, VERSION_OF_EXPIRING_FIELDS, WriteOptions};
+use redoubt_persist::rdb::{Preamble, RdbWriter, WriteOptions, version_holding};
 
 use super::{CHUNK_BYTES, flush, head};
 use crate::lru::AccessNotes;
@@ -29,8 +29,7 @@ impl Replaced {
         preamble: &Preamble<'_>,
         write: &mut impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let version =
-            if self.keyspace.has_expiring_fields() { VERSION_OF_EXPIRING_FIELDS } else { options.version };
+        let version = version_holding(options.version, self.keyspace.has_expiring_fields());
         let mut writer = RdbWriter::new(&WriteOptions { version, ..options.clone() });
         writer.preamble(preamble);
         self.libraries.iter().for_each(|source| writer.function(source));

@@ -52,6 +52,12 @@ pub fn parse_payload(payload: &[u8], options: &ReadOptions) -> Result<Value, Pay
     }
 }
 
+/// The RDB version that a payload's footer names.
+pub fn payload_version(payload: &[u8]) -> Option<u32> {
+    let (summed, _) = payload.split_last_chunk::<SUM_BYTES>()?;
+    Some(u16::from_le_bytes(*summed.last_chunk()?).into())
+}
+
 /// The payload of FUNCTION DUMP.
 pub fn dump_libraries<'s>(sources: impl Iterator<Item = &'s [u8]>, options: &EncodeOptions) -> Vec<u8> {
     let mut encoder = Encoder::new(options);

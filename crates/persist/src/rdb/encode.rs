@@ -13,8 +13,8 @@ use redoubt_values::entry::canonical_int;
 use redoubt_values::lzf::Compressor;
 
 use super::{
-    DEFAULT_VERSION, MAX_WRITE_VERSION, MIN_WRITE_VERSION, VERSION_OF_EXPIRING_FIELDS, crc64, encoding, kind,
-    opcode, values,
+    COMMON_VERSION, DEFAULT_VERSION, MAX_WRITE_VERSION, MIN_WRITE_VERSION, VALKEY_VERSION,
+    VERSION_OF_EXPIRING_FIELDS, crc64, encoding, kind, opcode, values,
 };
 
 /// Strings up to this length are not worth compressing (the limit Redis uses).
@@ -26,7 +26,7 @@ const LENGTH_64: u8 = 0x81;
 /// Options for writing values.
 #[derive(Debug, Clone)]
 pub struct EncodeOptions {
-    /// The RDB version whose types may be used, 9 to 12 (others count as the nearest).
+    /// The RDB version whose types may be used, 9 to 12 (others count as the nearest) or Valkey's 80.
     pub version: u32,
     /// Whether to compress strings (`rdbcompression`).
     pub compression: bool,
@@ -74,15 +74,20 @@ pub struct KeyMeta {
 pub struct Encoder {
     pub(super) out: Vec<u8>,
     version: u32,
+    /// The output has Valkey's own version: Redis's types of `version`, and Valkey's for expiring fields.
+    pub(super) for_valkey: bool,
     pub(super) compressor: Option<Compressor>,
 }
 
 impl Encoder {
     /// An encoder with an empty buffer.
     pub fn new(options: &EncodeOptions) -> Self {
+        let for_valkey = options.version == VALKEY_VERSION;
+        let version = if for_valkey { COMMON_VERSION } else { options.version };
         Encoder {
             out: Vec::new(),
-            version: options.version.clamp(MIN_WRITE_VERSION, MAX_WRITE_VERSION),
+            version: version.clamp(MIN_WRITE_VERSION, MAX_WRITE_VERSION),
+            for_valkey,
             compressor: options.compression.then(Compressor::new),
         }
     }
@@ -103,7 +108,7 @@ impl Encoder {
         std::mem::take(&mut self.out)
     }
 
-    /// The RDB version whose types are used.
+    /// The version of Redis's whose types are used.
     pub fn version(&self) -> u32 {
         self.version
     }
@@ -129,6 +134,7 @@ impl Encoder {
     /// Ends a DUMP payload (one value with [`Head::Payload`]) and takes it out of the buffer.
     pub fn take_payload(&mut self) -> Vec<u8> {
         let version = match self.out.first() {
+            _ if self.for_valkey => VALKEY_VERSION,
             Some(&(kind::HASH_EXPIRING | kind::HASH_LISTPACK_EXPIRING)) => VERSION_OF_EXPIRING_FIELDS,
             _ => self.version,
         };

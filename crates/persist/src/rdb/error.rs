@@ -65,7 +65,7 @@ pub enum RdbError {
         /// The value's RDB type number.
         kind: u8,
         /// The type's name.
-        name: &'static str,
+        name: String,
     },
     /// A file operation failed.
     #[error("{doing} {}: {source}", path.display())]

@@ -219,7 +219,11 @@ fn size(item: &Item) -> usize {
         Item::Function(source) => source.len(),
         Item::EmptyKey { key, .. } => key.len(),
         Item::Key(key) => key.key.len() + value_size((&key.value).into()),
-        Item::SelectDb(_) | Item::ResizeDb { .. } | Item::ModuleAux { .. } | Item::End(_) => 0,
+        Item::SelectDb(_)
+        | Item::ResizeDb { .. }
+        | Item::ModuleAux { .. }
+        | Item::SlotImport { .. }
+        | Item::End(_) => 0,
     };
     size_of::<Item>() + content
 }

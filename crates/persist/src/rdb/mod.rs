@@ -1,5 +1,5 @@
 //! The RDB format: reading every version up to 14 and Valkey's 80 and 81, writing version 10 or, if asked to, another
-//! from 9 to 12.
+//! from 9 to 12 or Valkey's 80.
 //!
 //! A file is `REDIS` and four digits of version (for Valkey's own versions `VALKEY` and three), then records that start
 //! with a byte each: an opcode (244 to
@@ -33,7 +33,7 @@ mod ziplist;
 mod zipmap;
 
 pub use crc64::{Crc64, crc64};
-pub use dump::{PayloadError, dump_libraries, dump_payload, parse_libraries, parse_payload};
+pub use dump::{PayloadError, dump_libraries, dump_payload, parse_libraries, parse_payload, payload_version};
 pub use encode::{EncodeOptions, Encoder, Head, KeyMeta};
 pub use error::{InKey, RdbError};
 pub use file::{FileOptions, RdbFileWriter, is_being_written, temporary_name};
@@ -49,12 +49,27 @@ pub const MAX_WRITE_VERSION: u32 = 12;
 /// Valkey's own versions that can be read: those of its releases 9.0 and 9.2. They share the types of
 /// values with Redis's version 11.
 pub const VALKEY_VERSIONS: RangeInclusive<u32> = 80..=81;
+/// The version of Valkey's that can be written.
+pub const VALKEY_VERSION: u32 = 80;
+/// The newest version that both Redis and Valkey load.
+pub const COMMON_VERSION: u32 = 11;
 /// The version written by default: every Redis since 7.0 loads it.
 pub const DEFAULT_VERSION: u32 = 10;
-/// The version of a file or payload that holds expiring fields, whichever was asked for: no earlier one has a type for them.
+/// The version of a file or payload that holds expiring fields, whichever of Redis's was asked for: no earlier one has a
+/// type for them.
 pub const VERSION_OF_EXPIRING_FIELDS: u32 = 12;
 /// The oldest version that can be written: since then nothing but the types listed here changed.
 pub const MIN_WRITE_VERSION: u32 = 9;
+
+/// The version in which to write data when `asked` is wanted: the oldest one of the same program that holds them.
+pub fn version_holding(asked: u32, has_expiring_fields: bool) -> u32 {
+    if has_expiring_fields { asked.max(VERSION_OF_EXPIRING_FIELDS) } else { asked }
+}
+
+/// Like [`version_holding`], for data that Valkey has to load. It refuses Redis's versions from 12 on.
+pub fn version_for_valkey(asked: u32, has_expiring_fields: bool) -> u32 {
+    if has_expiring_fields { VALKEY_VERSION } else { asked.min(COMMON_VERSION) }
+}
 
 /// Whether a value of this version can be read.
 fn is_known_version(version: u32) -> bool {
@@ -87,6 +102,7 @@ mod kind {
     pub const ZSET: u8 = 3;
     pub const HASH: u8 = 4;
     pub const ZSET_2: u8 = 5;
+    pub const MODULE: u8 = 7;
     pub const HASH_ZIPMAP: u8 = 9;
     pub const LIST_ZIPLIST: u8 = 10;
     pub const SET_INTSET: u8 = 11;
@@ -110,7 +126,7 @@ mod kind {
     pub fn unsupported_name(kind: u8) -> Option<&'static str> {
         Some(match kind {
             22 | 23 => "hash of a release candidate of Redis 7.4",
-            6 | 7 => "module value",
+            6 => "module value",
             28 => "sparse array",
             _ => return None,
         })

@@ -16,6 +16,8 @@
 //! suspension is inside the scanner, so a step either has its whole input or leaves the state as it was.
 
 use redoubt_keyspace::object::Value;
+use redoubt_wire::slot_set::SlotSet;
+use redoubt_wire::slots::SLOT_COUNT;
 
 use super::error::{InKey, RdbError};
 use super::scan::{Parsed, Scan, Scanner, Stop, number, numbers};
@@ -81,6 +83,13 @@ pub enum Item {
     ModuleAux {
         /// The module type's name, nine characters.
         module: String,
+    },
+    /// Valkey was receiving these slots from another node, so the RDB has only a part of their keys.
+    SlotImport {
+        /// The name of the migration.
+        name: Vec<u8>,
+        /// The slots being received.
+        slots: Box<SlotSet>,
     },
     /// The end of the RDB. No item follows.
     End(Checksum),
@@ -153,7 +162,10 @@ enum State {
     AuxValue { name: Vec<u8> },
     Function,
     ModuleAux { module: String, in_string: bool },
+    ImportName,
+    ImportRanges { name: Vec<u8>, left: Option<u64>, slots: Box<SlotSet> },
     Key { kind: u8 },
+    ModuleValue { key: Vec<u8> },
     Value { key: Vec<u8>, parser: ValueParser },
     Checksum { expected: Option<u64> },
     Done,
@@ -167,6 +179,7 @@ enum RecordHead {
     SelectDb(u64),
     ResizeDb { keys: u64, expires: u64 },
     SlotInfo,
+    SlotImportOrKeyMeta,
     ExpiryMs(i64),
     Idle(u64),
     Freq(u8),
@@ -276,9 +289,42 @@ impl RdbReader {
                     return Ok(None);
                 }
             },
+            State::ImportName => {
+                let name = self.scanner.string()?.into_vec();
+                self.state = State::ImportRanges { name, left: None, slots: Box::default() };
+                return Ok(None);
+            }
+            State::ImportRanges { name, left: Some(0), slots } => {
+                Item::SlotImport { name: std::mem::take(name), slots: std::mem::take(slots) }
+            }
+            State::ImportRanges { left, slots, .. } => {
+                *left = Some(match *left {
+                    None => self.scanner.number()?,
+                    Some(left) => {
+                        let (first, last) = self.scanner.token(slot_range)?;
+                        if !(first..=last).all(|slot| slots.insert(slot)) {
+                            return Err(self.scanner.corrupt("the ranges of a slot import overlap").into());
+                        }
+                        left - 1
+                    }
+                });
+                return Ok(None);
+            }
+            State::ModuleValue { key } => {
+                let name = match module_name(self.scanner.number()?).as_str() {
+                    "vectorset" => "vector set".into(),
+                    module => format!("value of the module type '{module}'"),
+                };
+                let (offset, db, key) = (self.record, self.db, std::mem::take(key));
+                return Err(RdbError::Unsupported { offset, db, key, kind: kind::MODULE, name }.into());
+            }
             State::Key { kind } => {
                 let kind = *kind;
                 let key = self.scanner.string()?.into_vec();
+                if kind == kind::MODULE {
+                    self.state = State::ModuleValue { key };
+                    return Ok(None);
+                }
                 let Some(parser) = ValueParser::new(kind, self.version, self.limits) else {
                     return Err(self.refuse(kind, key).into());
                 };
@@ -319,6 +365,14 @@ impl RdbReader {
             }
             RecordHead::ResizeDb { keys, expires } => return Ok(Some(Item::ResizeDb { keys, expires })),
             RecordHead::SlotInfo => {}
+            RecordHead::SlotImportOrKeyMeta if VALKEY_VERSIONS.contains(&self.version) => {
+                self.state = State::ImportName;
+            }
+            RecordHead::SlotImportOrKeyMeta => {
+                let what = "a key has metadata of a module, which this server does not hold. Remove such keys at the \
+                            source, and save again.";
+                return Err(self.scanner.corrupt(what).into());
+            }
             RecordHead::ExpiryMs(when) => self.pending.expiry_ms = (when != -1).then_some(when),
             RecordHead::Idle(seconds) => self.pending.idle_s = Some(seconds),
             RecordHead::Freq(freq) => self.pending.freq = Some(freq),
@@ -340,7 +394,9 @@ impl RdbReader {
     /// The error for a type that cannot be loaded.
     fn refuse(&self, kind: u8, key: Vec<u8>) -> RdbError {
         match kind::unsupported_name(kind) {
-            Some(name) => RdbError::Unsupported { offset: self.record, db: self.db, key, kind, name },
+            Some(name) => {
+                RdbError::Unsupported { offset: self.record, db: self.db, key, kind, name: name.into() }
+            }
             None => self.scanner.corrupt(format!("Unknown RDB encoding type {kind}")).in_key(&key),
         }
     }
@@ -391,12 +447,7 @@ fn record_head(bytes: &[u8]) -> Parsed<RecordHead> {
     Ok(match first {
         opcode::AUX => Some((RecordHead::Aux, 1)),
         opcode::FUNCTION => Some((RecordHead::Function, 1)),
-        opcode::SLOT_IMPORT_OR_KEY_META => {
-            return Err("the data were written while slots were being moved here from another node. Write them again \
-                 when CLUSTER GETSLOTMIGRATIONS shows no import under way. (In a file of Redis 8.6 or later, this record is a \
-                 module's metadata of a key, which this server does not hold.)"
-                .into());
-        }
+        opcode::SLOT_IMPORT_OR_KEY_META => Some((RecordHead::SlotImportOrKeyMeta, 1)),
         opcode::FUNCTION_PRE_RELEASE => return Err("Pre-release function format not supported.".into()),
         opcode::MODULE_AUX => {
             let head = numbers(bytes, 1)?;
@@ -420,6 +471,15 @@ fn record_head(bytes: &[u8]) -> Parsed<RecordHead> {
         opcode::EOF => Some((RecordHead::Eof, 1)),
         kind => Some((RecordHead::Type(kind), 1)),
     })
+}
+
+/// The first and the last slot of a range.
+fn slot_range(bytes: &[u8]) -> Parsed<(u16, u16)> {
+    let Some(([first, last], length)) = numbers(bytes, 0)? else { return Ok(None) };
+    if first > last || last >= SLOT_COUNT.into() {
+        return Err(format!("slot range {first}-{last}"));
+    }
+    Ok(Some(((first as u16, last as u16), length)))
 }
 
 const MODULE_UINT: u64 = 2;

@@ -7,12 +7,12 @@
 use redoubt_keyspace::object::ValueRef;
 
 use super::encode::{EncodeOptions, Encoder, Head};
-use super::{Crc64, DEFAULT_VERSION, opcode, values};
+use super::{Crc64, DEFAULT_VERSION, VALKEY_VERSION, opcode, values};
 
 /// Options for writing an RDB.
 #[derive(Debug, Clone)]
 pub struct WriteOptions {
-    /// The version, 9 to 12 (others count as the nearest).
+    /// The version, 9 to 12 (others count as the nearest) or Valkey's 80.
     pub version: u32,
     /// Whether to compress strings (`rdbcompression`).
     pub compression: bool,
@@ -63,7 +63,11 @@ impl RdbWriter {
     pub fn new(options: &WriteOptions) -> Self {
         let WriteOptions { version, compression, checksum } = *options;
         let mut encoder = Encoder::new(&EncodeOptions { version, compression });
-        encoder.out.extend_from_slice(format!("REDIS{:04}", encoder.version()).as_bytes());
+        let header = match encoder.for_valkey {
+            true => format!("VALKEY{VALKEY_VERSION:03}"),
+            false => format!("REDIS{:04}", encoder.version()),
+        };
+        encoder.out.extend_from_slice(header.as_bytes());
         RdbWriter { encoder, crc: checksum.then(Crc64::default) }
     }
 

@@ -112,6 +112,11 @@ pub(super) fn set_epoch(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> H
 
 /// SETSLOT slot (IMPORTING node | MIGRATING node | NODE node | STABLE).
 pub(super) fn set_slot(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    // Valkey sends its replicas each SETSLOT. A replica of ours learns who owns a slot from the bus.
+    if cx.is_replayed() {
+        reply.ok();
+        return Ok(());
+    }
     let slot = slot(args[2])?;
     super::migrations::check_unmoved(cx, slot)?;
     let other = |id| node(id).map_err(|_| about("I don't know about node", id));

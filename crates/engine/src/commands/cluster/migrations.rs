@@ -53,7 +53,7 @@ pub(super) fn migrate_slots(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) 
 }
 
 /// Parses pairs of first and last slot into a set of slots.
-fn ranges(words: &[&[u8]]) -> Result<SlotSet, CommandError> {
+pub(super) fn ranges(words: &[&[u8]]) -> Result<SlotSet, CommandError> {
     let (mut slots, mut earlier) = (SlotSet::default(), Vec::new());
     for pair in words.chunks(2) {
         let (first, last) =

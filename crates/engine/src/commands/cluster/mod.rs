@@ -1,8 +1,10 @@
-//! CLUSTER, ASKING, READONLY and READWRITE. The handlers parse arguments; the rules are in the state machine
+//! CLUSTER, CLUSTERSCAN, TRIMSLOTS, ASKING, READONLY and READWRITE. The handlers parse arguments; the rules are in the state machine
 //! (`crates/cluster`).
 
 mod changes;
 mod migrations;
+mod scan;
+mod slot_keys;
 mod slot_stats;
 mod views;
 
@@ -29,6 +31,7 @@ pub const ROWS: &[Row] = &[
     (&table::CLUSTER_DELSLOTS, changes::add_or_delete),
     (&table::CLUSTER_DELSLOTSRANGE, changes::add_or_delete),
     (&table::CLUSTER_FAILOVER, changes::failover),
+    (&table::CLUSTER_FLUSHSLOT, slot_keys::flush_slot),
     (&table::CLUSTER_FLUSHSLOTS, changes::flush_slots),
     (&table::CLUSTER_FORGET, changes::forget),
     (&table::CLUSTER_GETKEYSINSLOT, views::list_keys),
@@ -54,8 +57,11 @@ pub const ROWS: &[Row] = &[
     (&table::CLUSTER_SLAVES, views::replicas),
     (&table::CLUSTER_SLOT_STATS, slot_stats::slot_stats),
     (&table::CLUSTER_SLOTS, views::slots),
+    (&table::CLUSTER_SYNCSLOTS, slot_keys::sync_slots),
+    (&table::CLUSTERSCAN, scan::scan),
     (&table::READONLY, choose_routing),
     (&table::READWRITE, choose_routing),
+    (&table::TRIMSLOTS, slot_keys::trim_slots),
 ];
 
 const HELP: &[&str] = &[
@@ -77,6 +83,8 @@ const HELP: &[&str] = &[
     "    Has this node forget the owners of ranges of slots.",
     "FAILOVER [FORCE|TAKEOVER]",
     "    Has this replica take the place of its master.",
+    "FLUSHSLOT <slot> [ASYNC|SYNC]",
+    "    Deletes the keys that this node has of a slot.",
     "FLUSHSLOTS",
     "    Gives up all slots of this node.",
     "FORGET <node-id>",

@@ -1,7 +1,9 @@
 //! CLUSTER, and the commands with which a client says how it wants to be routed.
 
+use crate::commands::keys::{KeyFlags, key_at};
 use crate::commands::spec::{
-    Argument, CommandSpec, Flags, Group, acl, block, command, flag, flags, integer, one_of, string,
+    Argument, ArgumentType, CommandSpec, Flags, Group, acl, arg, block, command, flag, flags, integer,
+    one_of, string,
 };
 
 const CHANGES: Flags = flags![NO_ASYNC_LOADING ADMIN STALE];
@@ -42,6 +44,7 @@ pub static CLUSTER: CommandSpec = command(
     &CLUSTER_DELSLOTS,
     &CLUSTER_DELSLOTSRANGE,
     &CLUSTER_FAILOVER,
+    &CLUSTER_FLUSHSLOT,
     &CLUSTER_FLUSHSLOTS,
     &CLUSTER_FORGET,
     &CLUSTER_GETKEYSINSLOT,
@@ -67,6 +70,7 @@ pub static CLUSTER: CommandSpec = command(
     &CLUSTER_SLAVES,
     &CLUSTER_SLOT_STATS,
     &CLUSTER_SLOTS,
+    &CLUSTER_SYNCSLOTS,
 ]);
 
 /// The spec of `CLUSTER ADDSLOTS`.
@@ -142,6 +146,18 @@ pub static CLUSTER_FAILOVER: CommandSpec =
     sub("failover", -2, "3.0.0", "O(1)", "Has this replica take the place of its master.")
         .flags(CHANGES)
         .args(&[one_of("options", &[flag("force", "FORCE"), flag("takeover", "TAKEOVER")]).optional()]);
+
+/// The spec of `CLUSTER FLUSHSLOT`.
+pub static CLUSTER_FLUSHSLOT: CommandSpec = sub(
+    "flushslot",
+    -3,
+    "9.0.0",
+    "O(N) in the keys of the slot",
+    "Deletes the keys that this node has of a slot.",
+)
+.flags(flags![WRITE ADMIN NO_ASYNC_LOADING])
+.acl(acl![KEYSPACE])
+.args(&[integer("slot"), one_of("flush-type", &[flag("async", "ASYNC"), flag("sync", "SYNC")]).optional()]);
 
 /// The spec of `CLUSTER FLUSHSLOTS`.
 pub static CLUSTER_FLUSHSLOTS: CommandSpec =
@@ -357,6 +373,51 @@ pub static CLUSTER_SLOTS: CommandSpec =
         .flags(TELLS)
         .tips(VARIES)
         .deprecated("7.0.0", "`CLUSTER SHARDS`");
+
+/// The spec of `CLUSTER SYNCSLOTS`.
+pub static CLUSTER_SYNCSLOTS: CommandSpec = sub(
+    "syncslots",
+    -3,
+    "8.4.0",
+    "O(N) in the slots",
+    "Tells a replica of a slot migration of Redis or Valkey.",
+)
+.flags(MIGRATES)
+.args(&[string("argument").multiple()]);
+
+/// The spec of `CLUSTERSCAN`.
+pub static CLUSTERSCAN: CommandSpec = command(
+    "clusterscan",
+    -2,
+    Group::Cluster,
+    "9.1.0",
+    "O(N) in the keys visited",
+    "Iterates over the keys of all shards.",
+)
+.flags(flags![READONLY])
+.acl(acl![KEYSPACE])
+.tips(&["nondeterministic_output", "request_policy:special", "response_policy:special"])
+.keys(&[key_at(1, KeyFlags::NOT_KEY)])
+.args(&[
+    string("cursor").key_spec(0),
+    arg("match-pattern", ArgumentType::Pattern).token("MATCH").optional(),
+    integer("count").token("COUNT").optional(),
+    string("type").token("TYPE").optional(),
+    integer("slot").token("SLOT").optional(),
+]);
+
+/// The spec of `TRIMSLOTS`.
+pub static TRIMSLOTS: CommandSpec = command(
+    "trimslots",
+    -5,
+    Group::Cluster,
+    "8.4.0",
+    "O(N) in the keys of the slots",
+    "Deletes the keys of slots that other shards own.",
+)
+.flags(flags![WRITE])
+.acl(acl![KEYSPACE DANGEROUS])
+.args(&[integer("numranges").token("RANGES"), RANGE.multiple()]);
 
 /// The spec of `ASKING`.
 pub static ASKING: CommandSpec =

@@ -40,6 +40,8 @@ fn data_of_redis_8_8_that_a_node_cannot_hold_are_refused_by_name() {
         (newer_stream(27, b"\x01"), "in key 's' -> the stream has entries that XNACK"),
         (newer_stream(27, b"\x00\x07\x09\x01"), "in key 's' -> the stream has records of XADD IDMP"),
         (file(14, b"\x1c\x01a\x01\x00\x00\x03\x01x"), "key 'a' in database 0 is a sparse array"),
+        (file(14, b"\x07\x01v\x81\xbd\xe7\x2d\xa2\xbb\x1e\xb4\x00"), "key 'v' in database 0 is a vector set"),
+        (file(9, b"\x07\x01j\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03"), "of the module type 'ReJSON-RL'"),
     ] {
         let error = read(&bytes).expect_err("refused").to_string();
         assert!(error.contains(name), "{error}");
@@ -55,6 +57,18 @@ fn valkeys_own_versions_are_read() {
         let expected = ["aux valkey-ver=9.0.0", "key 0/k = string v", "end Valid"];
         assert_eq!(read(&bytes).expect("known"), expected);
         assert_eq!(read_in_chunks(&bytes, 1).expect("known"), expected);
+    }
+}
+
+#[test]
+fn valkeys_record_of_a_slot_import_is_read() {
+    let with_ranges = |ranges: &[u8]| [b"VALKEY080\xf3\x03job", ranges, b"\xff", &[0; 8]].concat();
+    let sound = with_ranges(b"\x02\x01\x02\x4c\xe4\x7f\xff");
+    let expected = ["import job [(1, 2), (3300, 16383)]", "end Disabled"];
+    assert_eq!(read(&sound).expect("known"), expected);
+    assert_eq!(read_in_chunks(&sound, 1).expect("known"), expected);
+    for ranges in [&b"\x01\x02\x01"[..], b"\x01\x00\x80\0\0\x40\0", b"\x02\x01\x02\x02\x03"] {
+        assert!(matches!(read(&with_ranges(ranges)), Err(RdbError::Corrupt { .. })), "{ranges:?}");
     }
 }
 

@@ -12,7 +12,7 @@ fn error(records: &[u8]) -> String {
 
 #[test]
 fn types_not_held_are_named_with_their_key_and_place() {
-    for (kind, name) in [(7, "module value"), (23, "hash of a release candidate of Redis 7.4")] {
+    for (kind, name) in [(6, "module value"), (23, "hash of a release candidate of Redis 7.4")] {
         let text = error(&[b"\xfe\x02\xfd\0\0\0\0\x00\x01a\x01b", &[kind][..], b"\x05k\xff key"].concat());
         assert!(
             text.starts_with(&format!(
@@ -42,7 +42,7 @@ fn faults_name_their_place_and_key() {
         (b"\xfe\x80\x80\0\0\0", "-> database number 2147483648"),
         (b"\x00\x01k\xc3\x02\x03\x05a", "in key 'k' -> Invalid LZF compressed string"),
         (b"\x00\x01k\xc3\x01\x81\0\0\0\x01\0\0\0\0", "in key 'k' -> Invalid LZF compressed string"),
-        (b"\xf3\x01x", "-> the data were written while slots were being moved here"),
+        (b"\xf3\x01x", "-> a key has metadata of a module"),
         (b"\x0a\x01k\x01x", "in key 'k' -> List ziplist integrity check failed."),
         (b"\x0b\x01k\x01x", "in key 'k' -> Intset integrity check failed."),
         (b"\x0e\x01k\x01\x01x", "in key 'k' -> Ziplist integrity check failed."),

@@ -25,6 +25,7 @@ fn describe(item: &Item) -> String {
         Item::EmptyKey { db, key } => format!("empty {db}/{}", key.escape_ascii()),
         Item::Function(source) => format!("function {}", source.escape_ascii()),
         Item::ModuleAux { module } => format!("module {module}"),
+        Item::SlotImport { name, slots } => format!("import {} {:?}", name.escape_ascii(), slots.ranges()),
         Item::End(checksum) => format!("end {checksum:?}"),
         Item::Key(RdbKey { db, key, expiry_ms, idle_s, freq, value }) => {
             let note = |name, number: Option<i128>| {

@@ -1,4 +1,4 @@
-//! Hashes with expiring fields, which need version 12. Times are Unix ms.
+//! Hashes with expiring fields, which need Redis's version 12 or Valkey's 80. Times are Unix ms.
 //!
 //! | type | of          | layout                                                                                              |
 //! |------|-------------|-----------------------------------------------------------------------------------------------------|
@@ -26,11 +26,22 @@ pub(super) fn encode<E>(
     earliest_ms: i64,
     pause: &mut Pause<'_, E>,
 ) -> Result<(), E> {
+    let fields =
+        hash.iter().map(|(field, value)| (field, value, field.with_bytes(|field| hash.expiry_ms(field))));
+    if out.for_valkey {
+        out.begin(head, kind::VALKEY_HASH_EXPIRING);
+        out.length(hash.len() as u64);
+        for (field, value, at_ms) in fields {
+            out.entry(field);
+            out.entry(value);
+            out.out.extend_from_slice(&at_ms.unwrap_or(-1).to_le_bytes());
+            pause(out)?;
+        }
+        return Ok(());
+    }
     let is_packed = hash.as_listpack().is_some();
     out.begin(head, if is_packed { kind::HASH_LISTPACK_EXPIRING } else { kind::HASH_EXPIRING });
     out.out.extend_from_slice(&earliest_ms.to_le_bytes());
-    let fields =
-        hash.iter().map(|(field, value)| (field, value, field.with_bytes(|field| hash.expiry_ms(field))));
     if is_packed {
         let mut fields: Vec<_> = fields.collect();
         fields.sort_by_key(|(_, _, at_ms)| at_ms.unwrap_or(i64::MAX));

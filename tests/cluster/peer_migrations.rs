@@ -1,0 +1,108 @@
+//! A node as the replica of Redis or Valkey while they move slots among themselves, and the commands that came with that.
+
+use std::collections::BTreeSet;
+
+use redoubt_lab::cluster::key_in;
+use redoubt_wire::slots::key_slot;
+
+#[tokio::test]
+async fn clusterscan_finds_the_keys_of_all_shards_and_flushslot_deletes_those_of_one_slot() {
+    let cluster = crate::cluster(3, 0).await;
+    let in_slot = |slot| (0..40).map(move |n| format!("{{{}}}{n}", key_in(slot)));
+    let all: BTreeSet<String> = [0, 1, 3300, 9000, 16383].into_iter().flat_map(in_slot).collect();
+    for key in &all {
+        let owner = cluster.owner(key_slot(key.as_bytes())).await.unwrap();
+        let () = cluster.nodes[owner].ask(&["SET", key, "1"]).await.unwrap();
+    }
+    let scan = async |options: &[&str]| {
+        let (mut cursor, mut found) = ("0".to_string(), Vec::new());
+        loop {
+            let mut answers = Vec::new();
+            for node in &cluster.nodes {
+                answers.extend(
+                    node.ask::<(String, Vec<String>)>(&[&["CLUSTERSCAN", &cursor], options].concat()).await,
+                );
+            }
+            assert_eq!(answers.len(), if cursor == "0" { 3 } else { 1 }, "the others redirect {cursor}");
+            let keys;
+            (cursor, keys) = answers.remove(0);
+            found.extend(keys);
+            if cursor == "0" {
+                found.sort();
+                return found;
+            }
+        }
+    };
+    assert_eq!(scan(&["COUNT", "7"]).await, Vec::from_iter(all));
+    assert_eq!(scan(&["SLOT", "1"]).await, Vec::from_iter(BTreeSet::from_iter(in_slot(1))));
+    assert_eq!(scan(&["MATCH", "*}39"]).await.len(), 5);
+    assert!(scan(&["TYPE", "list"]).await.is_empty());
+
+    let refused = cluster.nodes[0].ask::<()>(&["TRIMSLOTS", "RANGES", "1", "0", "1"]).await.unwrap_err();
+    assert!(refused.to_string().contains("the slot 0 is served by this node"), "{refused}");
+    let () = cluster.nodes[0].ask(&["CLUSTER", "FLUSHSLOT", "1"]).await.unwrap();
+    assert_eq!(scan(&[]).await.len(), 160);
+}
+
+mod with_peers {
+    use redoubt_lab::bench::peers;
+    use redoubt_lab::cluster::{Cluster, LIMIT, Shape, key_in};
+    use redoubt_lab::server::Server;
+    use redoubt_lab::wait;
+
+    /// Masters 0 and 1 are the peer's, and their replicas 2 and 3 are ours.
+    async fn behind(name: &str) -> Cluster {
+        let peer = peers::installed().into_iter().find(|peer| peer.name == name).expect(peers::HINT).program;
+        let shape = Shape { node_timeout_ms: 60_000, ..Shape::mixed(vec![vec![peer, crate::node()]; 2]) };
+        let cluster =
+            Cluster::start(&shape.line("cluster-ping-interval 100"), crate::scratch()).await.unwrap();
+        for write in ["SET # 1", "SADD # a", "XADD # 1-1 a b", "HSETEX # EX 9000 FIELDS 1 a 1"] {
+            run(&cluster.nodes[0], &write.replace('#', &format!("{{{}}}{}", key_in(5), &write[..3]))).await;
+        }
+        cluster
+    }
+
+    async fn run(server: &Server, line: &str) {
+        let _: redis::Value = server.ask(&line.split(' ').collect::<Vec<_>>()).await.expect(line);
+    }
+
+    /// Waits until the two replicas have these numbers of keys, and checks that no command has failed there.
+    async fn replicas_have(cluster: &Cluster, counts: [u64; 2]) {
+        for (shard, count) in counts.into_iter().enumerate() {
+            let replica = &cluster.nodes[2 + shard];
+            let look = async || match replica.ask::<u64>(&["DBSIZE"]).await.unwrap() {
+                keys if keys == count => Ok(()),
+                keys => Err(format!("it has {keys}")),
+            };
+            wait::until(&format!("{} has {count} keys", replica.name()), LIMIT, look).await.unwrap();
+            replica.catches_up(&cluster.nodes[shard], LIMIT).await.unwrap();
+            assert_eq!(
+                replica.info("replication").await.unwrap().get("master_failed_commands"),
+                None,
+                "{}",
+                replica.log()
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn replicas_stay_equal_through_an_atomic_migration_of_redis() {
+        let cluster = behind("redis-8.8").await;
+        replicas_have(&cluster, [4, 0]).await;
+        run(&cluster.nodes[1], "CLUSTER MIGRATION IMPORT 5 6").await;
+        replicas_have(&cluster, [0, 4]).await;
+    }
+
+    #[tokio::test]
+    async fn replicas_stay_equal_through_the_slot_commands_of_valkey() {
+        let cluster = behind("valkey-9.1").await;
+        let target = cluster.id(1).await.unwrap();
+        run(&cluster.nodes[0], &format!("CLUSTER SETSLOT 9 MIGRATING {target} TIMEOUT 20000")).await;
+        run(&cluster.nodes[0], "CLUSTER SETSLOT 9 STABLE TIMEOUT 20000").await;
+        replicas_have(&cluster, [4, 0]).await;
+        run(&cluster.nodes[0], &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 5 6 NODE {target}")).await;
+        replicas_have(&cluster, [0, 4]).await;
+        run(&cluster.nodes[1], "CLUSTER FLUSHSLOT 5").await;
+        replicas_have(&cluster, [0, 0]).await;
+    }
+}

@@ -1,0 +1,153 @@
+//! The data of Redis 8.8 and Valkey 9.1 in the formats that only one of them has.
+
+mod with_peers {
+    use std::path::Path;
+
+    use redoubt_lab::client::LONG_TIMEOUT;
+    use redoubt_lab::dataset;
+    use redoubt_lab::scratch::Scratch;
+    use redoubt_lab::server::{Server, ServerSpec};
+
+    use crate::interop_replication::{ours, peer};
+    use crate::resync::{logged, scratch};
+    use crate::two_channels::follow;
+
+    const AT_MS: &str = "4102444800000";
+
+    async fn start(scratch: &Scratch, name: &str, program: &Path, line: &str) -> Server {
+        let lines = ["save \"\"", "repl-diskless-sync-delay 0", line];
+        ServerSpec::with_file(name, program, &lines).start(scratch).await.unwrap()
+    }
+
+    async fn run(server: &Server, line: &str) {
+        let _: redis::Value = server.ask(&line.split(' ').collect::<Vec<_>>()).await.expect(line);
+    }
+
+    async fn add_expiring_field(server: &Server) {
+        run(server, "HSET fields goes 1 stays 2").await;
+        run(server, &format!("HPEXPIREAT fields {AT_MS} FIELDS 1 goes")).await;
+    }
+
+    async fn assert_expiring_field(server: &Server) {
+        let times: Vec<i64> =
+            server.ask(&["HPEXPIRETIME", "fields", "FIELDS", "2", "goes", "stays"]).await.unwrap();
+        assert_eq!(times, [AT_MS.parse().unwrap(), -1], "{}", server.name());
+    }
+
+    #[tokio::test]
+    async fn expiring_fields_reach_a_new_replica_from_valkey_and_to_it() {
+        let valkey = peer("valkey-9.1");
+        for line in ["repl-diskless-sync no", "dual-channel-replication-enabled yes"] {
+            for (master, replica) in [(&valkey, &ours()), (&ours(), &valkey)] {
+                let scratch = scratch();
+                let master = start(&scratch, "master", master, line).await;
+                let replica = start(&scratch, "replica", replica, line).await;
+                dataset::fill(master.addr()).await.unwrap();
+                add_expiring_field(&master).await;
+                follow(&replica, master.port()).await;
+                dataset::assert_same(&master, &replica).await.unwrap();
+                assert_expiring_field(&replica).await;
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn each_replica_gets_expiring_fields_in_its_own_version() {
+        let scratch = scratch();
+        let master = start(&scratch, "master", &ours(), "repl-diskless-sync-delay 1").await;
+        let mut replicas = Vec::new();
+        for name in ["valkey-9.1", "redis-8.8"] {
+            replicas.push(start(&scratch, name, &peer(name), "").await);
+        }
+        add_expiring_field(&master).await;
+        for replica in &replicas {
+            follow(replica, master.port()).await;
+        }
+        for replica in &replicas {
+            replica.follows(&master, LONG_TIMEOUT).await.unwrap();
+            assert_expiring_field(replica).await;
+        }
+        // The hash leaves for either peer and comes back in that peer's payload, which the other replica cannot read.
+        for name in ["valkey-9.1", "redis-8.8"] {
+            let other = start(&scratch, &format!("other-{name}"), &peer(name), "").await;
+            run(&master, &format!("MIGRATE 127.0.0.1 {} fields 0 20000", other.port())).await;
+            assert_expiring_field(&other).await;
+            run(&other, &format!("SET {name} 1")).await;
+            run(&other, &format!("MIGRATE 127.0.0.1 {}  0 20000 KEYS fields {name}", master.port())).await;
+            for replica in &replicas {
+                dataset::assert_same(&master, replica).await.unwrap();
+                assert_expiring_field(replica).await;
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn files_with_expiring_fields_go_from_valkey_to_a_node_and_back() {
+        let valkey = peer("valkey-9.1");
+        for (writer, own_line, reader) in [(&valkey, "", &ours()), (&ours(), "rdb-version 80", &valkey)] {
+            for line in ["appendonly no", "appendonly yes"] {
+                let scratch = scratch();
+                let mut writer = start(&scratch, "writer", writer, &format!("{line}\n{own_line}")).await;
+                dataset::fill(writer.addr()).await.unwrap();
+                add_expiring_field(&writer).await;
+                let contents = dataset::contents(writer.addr()).await.unwrap();
+                run(&writer, "SAVE").await;
+                writer.terminate().await.unwrap();
+                let reader =
+                    start(&scratch, "reader", reader, &format!("{line}\ndir {:?}", writer.dir())).await;
+                assert_expiring_field(&reader).await;
+                assert_eq!(
+                    dataset::difference(&contents, &dataset::contents(reader.addr()).await.unwrap()),
+                    None
+                );
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_with_a_type_that_a_node_lacks_costs_it_no_data() {
+        for (write, name) in [("VADD new VALUES 2 1 1 e", "vector set"), ("ARSET new 3 x", "sparse array")] {
+            let scratch = scratch();
+            let master = start(&scratch, "master", &peer("redis-8.8"), "").await;
+            let replica = start(&scratch, "replica", &ours(), "").await;
+            run(&master, write).await;
+            run(&replica, "SET mine kept").await;
+            follow(&replica, master.port()).await;
+            logged(&replica, &format!("key 'new' in database 0 is a {name}")).await;
+            assert_eq!(replica.ask::<String>(&["GET", "mine"]).await.unwrap(), "kept");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_node_takes_all_directives_of_a_peer_its_rewritten_file_and_rules_on_its_commands() {
+        for name in ["valkey-9.1", "redis-8.8"] {
+            let scratch = scratch();
+            let mut other = start(&scratch, name, &peer(name), "masterauth a\nslowlog-max-len 200").await;
+            let mut lines = Vec::new();
+            for (name, value) in other.ask::<Vec<(String, String)>>(&["CONFIG", "GET", "*"]).await.unwrap() {
+                if !value.is_empty() && !["port", "dir", "logfile"].contains(&name.as_str()) {
+                    lines.push(format!("{name} {value:?}"));
+                }
+            }
+            let commands: Vec<String> = other.ask(&["COMMAND", "LIST"]).await.unwrap();
+            let categories: Vec<String> = other.ask(&["ACL", "CAT"]).await.unwrap();
+            run(
+                &other,
+                &format!("ACL SETUSER app on >a +@all -{} -@{}", commands.join(" -"), categories.join(" -@")),
+            )
+            .await;
+            run(&other, "CONFIG REWRITE").await;
+            let file = other.info("server").await.unwrap()["config_file"].clone();
+            other.terminate().await.unwrap();
+            let rewritten = std::fs::read_to_string(file).unwrap();
+            let is_placeless =
+                |line: &&str| !["port ", "dir ", "logfile "].iter().any(|name| line.starts_with(name));
+            let rewritten = rewritten.lines().filter(is_placeless).map(String::from).collect();
+            for (name, lines) in [("defaults", lines), ("rewritten", rewritten)] {
+                let node = start(&scratch, name, &ours(), &lines.join("\n")).await;
+                let shown: Vec<String> = node.ask(&["CONFIG", "GET", "masterauth"]).await.unwrap();
+                assert_eq!(shown, ["masterauth", "a"]);
+            }
+        }
+    }
+}
