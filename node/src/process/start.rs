@@ -209,7 +209,7 @@ fn open_log(config: &Config, directives: &[Directive]) -> Result<(), String> {
     };
     let role = if config.replicaof.is_some() { log::Role::Replica } else { log::Role::Master };
     let file = (!config.logfile.as_os_str().is_empty()).then(|| config.logfile.clone());
-    log::init(log::Config { level, role, format, file, syslog: None }).map_err(|e| {
+    log::init(log::Config { level, role, format, file, syslog: config.syslog() }).map_err(|e| {
         let why = format!("{e}. Make its folder, or correct the directive 'logfile'.");
         blame("logfile", directives, why)
     })

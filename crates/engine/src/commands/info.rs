@@ -116,6 +116,7 @@ fn server(cx: &Cx<'_>, out: &mut Lines) {
         ("configured_hz", &config.hz),
         ("lru_clock", &cx.lru_clock()),
         ("executable", &process.executable),
+        ("availability_zone", &config.availability_zone),
         ("config_file", &process.config_file),
         ("io_threads_active", &u8::from(config.io_threads > 1)),
     ]);

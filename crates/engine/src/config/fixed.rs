@@ -1,4 +1,4 @@
-//! The directives of Redis 7.2 that this version does not act on, each with the value that holds
+//! The directives of Redis and Valkey that this version does not act on, each with the value that holds
 //! instead and the reason.
 //!
 //! Safety decides how a row is treated. If a file asks for something without which data or access would be less safe
@@ -28,7 +28,7 @@ fixed! {
         "aof-disable-auto-gc" [HIDDEN] = "no",
     }
     Warn "nothing forks for a rewrite" {
-        "aof_rewrite_cpulist" = "",
+        "aof_rewrite_cpulist" | "aof-rewrite-cpulist" = "",
     }
     Warn "keys are always exchanged by elliptic curves, which need no parameters" {
         "tls-dh-params-file" = "",
@@ -38,13 +38,6 @@ fixed! {
     }
     Warn "modules are not supported" {
         "enable-module-command" = "no",
-    }
-    Refuse "the log goes to a file or to standard output, from where a supervisor can pass it on" {
-        "syslog-enabled" = "no",
-    }
-    Warn "the log goes to a file or to standard output, from where a supervisor can pass it on" {
-        "syslog-ident" = "redis",
-        "syslog-facility" = "local0",
     }
     Refuse "sockets are not marked in this version" {
         "socket-mark-id" = "0",
@@ -62,6 +55,7 @@ fixed! {
         "active-defrag-threshold-upper" = "100",
         "active-defrag-cycle-min" = "1",
         "active-defrag-cycle-max" = "25",
+        "active-defrag-cycle-us" = "500",
         "active-defrag-max-scan-fields" = "1000",
     }
     Warn "the timer keeps its pace: what it does is bounded by time, not by the number of clients" {
@@ -88,9 +82,9 @@ fixed! {
         "io-threads-do-reads" = "yes",
     }
     Warn "threads run where the system puts them; start the node under taskset to bind it" {
-        "server_cpulist" = "",
-        "bio_cpulist" = "",
-        "bgsave_cpulist" = "",
+        "server_cpulist" | "server-cpulist" = "",
+        "bio_cpulist" | "bio-cpulist" = "",
+        "bgsave_cpulist" | "bgsave-cpulist" = "",
     }
     Warn "the process title is left alone" {
         "set-proc-title" = "no",
@@ -112,6 +106,83 @@ fixed! {
     }
     Warn "texts are compared byte by byte" {
         "locale-collate" = "",
+    }
+    Refuse "a cluster has database 0 only. Move the keys of other databases there, or use Sentinels" {
+        "cluster-databases" = "1",
+    }
+    Refuse "clients and nodes are told the same address. Use cluster-announce-hostname for clients" {
+        "cluster-announce-client-ipv4" = "",
+        "cluster-announce-client-ipv6" = "",
+        "cluster-announce-client-port" = "0",
+        "cluster-announce-client-tls-port" = "0",
+    }
+    Refuse "a master always expires and evicts keys. Import into a replica, or leave the directive out" {
+        "import-mode" = "no",
+    }
+    Refuse "the socket has the group of the process. Put it into a folder of that group with the setgid bit" {
+        "unixsocketgroup" = "",
+    }
+    Warn "the log may name keys and quote commands that fail" {
+        "hide-user-data-from-log" = "no",
+    }
+    Warn "times in the log have the form of log-format" {
+        "log-timestamp-format" = "legacy",
+    }
+    Warn "a node always presents itself as Redis" {
+        "extended-redis-compatibility" = "yes",
+    }
+    Warn "a file of an unknown version is always refused" {
+        "rdb-version-check" = "strict",
+    }
+    Warn "a damaged append-only file is never cut by itself; `redoubt-node check-aof --fix` does that" {
+        "aof-load-corrupt-tail-max-size" = "0",
+    }
+    Warn "nodes.conf is always on disk before a vote or a claim leaves" {
+        "cluster-config-save-behavior" = "sync",
+    }
+    Warn "the cluster's own value holds" {
+        "cluster-blacklist-ttl" = "60",
+        "cluster-manual-failover-timeout" = "5000",
+        "cluster-message-gossip-perc" [HIDDEN] = "10",
+    }
+    Warn "a slot migration decides itself when its target is close enough" {
+        "cluster-slot-migration-handoff-max-lag-bytes" = "1048576",
+        "cluster-slot-migration-sync-buffer-drain-timeout" [HIDDEN] = "60000",
+        "slot-migration-max-failover-repl-bytes" = "0",
+    }
+    Warn "these figures are not collected" {
+        "cluster-compatibility-sample-ratio" = "0",
+        "key-memory-histograms" = "no",
+    }
+    Warn "each process draws its own seed" {
+        "hash-seed" = "",
+    }
+    Warn "the node itself decides how much work it takes on at a time" {
+        "lookahead" = "16",
+        "prefetch-batch-max-size" = "16",
+        "max-new-connections-per-cycle" = "10",
+        "events-per-io-thread" [HIDDEN] = "2",
+    }
+    Warn "connections use plain TCP" {
+        "mptcp" = "no",
+        "repl-mptcp" = "no",
+        "rdma-bind" [MULTI_ARG] = "",
+        "rdma-port" = "0",
+        "rdma-completion-vector" = "-1",
+        "rdma-rx-size" = "1048576",
+    }
+    Warn "entries of the slow log have these limits" {
+        "slowlog-entry-max-argc" = "32",
+        "slowlog-entry-max-string-len" = "128",
+    }
+    Warn "arrays and vector sets are not supported" {
+        "array-slice-size" = "4096",
+        "array-sparse-kmax" = "10",
+        "array-sparse-kmin" = "5",
+        "vset-force-single-threaded-execution" = "no",
+    }
+    Warn "scripts have a getfenv and a setfenv that cannot change what others see, and no newproxy" {
+        "lua-enable-insecure-api" | "lua-enable-deprecated-api" [HIDDEN] = "no",
     }
     Warn "Redis itself has ignored it since version 7" {
         "list-max-ziplist-entries" [HIDDEN] = "",

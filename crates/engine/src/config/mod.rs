@@ -4,7 +4,7 @@
 //! `CONFIG GET` ([`Config::show`]), changed as a whole for `CONFIG SET` ([`Config::change`]) and
 //! written back into the text it came from for `CONFIG REWRITE` ([`Config::rewrite`]). All four run
 //! over the same rows (`table.rs` for the directives that this version acts on, `fixed.rs` for
-//! those of Redis 7.2 that it does not), so a directive is described in one place.
+//! those of Redis and Valkey that it does not), so a directive is described in one place.
 //!
 //! Nothing here does I/O: opening ports, changing the directory and replacing the file are
 //! the server's, which compares the old struct with the new one.
@@ -15,6 +15,7 @@ mod cluster;
 mod codec;
 mod fixed;
 mod insync;
+mod newer;
 mod ports;
 mod rewrite;
 mod row;
@@ -29,6 +30,7 @@ use std::collections::HashSet;
 pub use change::{Change, ChangeError, Circumstances};
 pub use choices::*;
 pub use codec::Choice;
+use newer::Substitute;
 pub use ports::is_of_network;
 use redoubt_persist::aof::{Folder, FolderError};
 use redoubt_wire::directives::{ConfigError, Directive, meant, suspicion};
@@ -181,6 +183,9 @@ impl Config {
         let args: Vec<&[u8]> = directive.args.iter().map(Vec::as_slice).collect();
         row.check_count(&args)?;
         let Standing::Live(binding) = &row.standing else { return Ok(()) };
+        if let Some(substitute) = Substitute::of(row.name, &directive.args) {
+            return binding.set(self, &[substitute.ours.as_bytes()], source);
+        }
         // One quoted argument may hold all values: `save "60 1"`, as command lines pass it.
         if let ([one], true) = (args.as_slice(), row.rules.has(Rules::MULTI_ARG))
             && !one.is_empty()
@@ -209,6 +214,10 @@ impl Loaded {
     /// Applies one directive, with a warning if it has no effect.
     fn take(&mut self, row: &Row, directive: &Directive, source: Source) -> Result<(), ValueError> {
         self.config.take(row, directive, source)?;
+        if let Some(Substitute { ours, is_synonym: false, .. }) = Substitute::of(row.name, &directive.args) {
+            let theirs = directive.args[0].escape_ascii();
+            self.warnings.push(format!("{} {theirs} is not available: {ours} holds instead", row.name));
+        }
         let Standing::Fixed { deviation, why, .. } = &row.standing else { return Ok(()) };
         let args: Vec<&[u8]> = directive.args.iter().map(Vec::as_slice).collect();
         match (row.is_fixed_at(&args), deviation) {

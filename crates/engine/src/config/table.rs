@@ -16,6 +16,7 @@ use redoubt_wire::service::Supervision;
 use super::choices::*;
 use super::cluster::Announced;
 use super::codec::*;
+use super::newer::{RdbVersion, SyslogFacility, Zone};
 use super::row::{Bound, Row, Rules, Standing};
 use super::seeds::Seeds;
 use super::special::*;
@@ -174,6 +175,14 @@ directives! {
     "loglevel" loglevel: LogLevel = LogLevel::Notice, OneOf;
     /// File to log to; empty for standard output.
     "logfile" [IMMUTABLE] logfile: PathBuf = PathBuf::new(), Text;
+    /// Sends the log to the system's logger as well.
+    "syslog-enabled" [IMMUTABLE] syslog_enabled: bool = false, YesNo;
+    /// Name under which the system's logger gets the log.
+    "syslog-ident" [IMMUTABLE] syslog_ident: String = "redis".into(), Text;
+    /// Facility under which the system's logger gets the log: user, or local0 to local7.
+    "syslog-facility" [IMMUTABLE] syslog_facility: String = "local0".into(), SyslogFacility;
+    /// Zone of this node, which INFO and HELLO tell clients that prefer replicas near them; empty for none. As in Valkey.
+    "availability-zone" availability_zone: String = String::new(), Zone;
     /// Whether a signal that ends the process leaves a line in the log.
     "crash-log-enabled" crash_log_enabled: bool = true, YesNo;
     /// Format of log lines: `redis`, or `json` for one object per line. Redoubt's own.
@@ -212,8 +221,8 @@ directives! {
     "rdbcompression" rdbcompression: bool = true, YesNo;
     /// Puts a checksum at the end of snapshots and checks it at load.
     "rdbchecksum" [IMMUTABLE] rdbchecksum: bool = true, YesNo;
-    /// Version of the snapshot format that is written, 9 to 12. Redoubt's own.
-    "rdb-version" rdb_version: u32 = 10, int(9, 12);
+    /// Version of the snapshot format that is written: 9 to 12, or 80 for Valkey 9. Redoubt's own.
+    "rdb-version" rdb_version: u32 = 10, RdbVersion;
     /// Syncs a snapshot to disk as it grows rather than all at its end.
     "rdb-save-incremental-fsync" rdb_save_incremental_fsync: bool = true, YesNo;
     /// Deletes snapshots made for replication alone, where nothing else persists.
@@ -259,9 +268,9 @@ directives! {
     /// Master to follow, as host and port; `no one` for none.
     "replicaof" | "slaveof" [IMMUTABLE MULTI_ARG] replicaof: Option<MasterAddress> = None, HostPort;
     /// Password to give to the master; empty for none.
-    "masterauth" [SENSITIVE] masterauth: Option<Secret> = None, Text;
+    "masterauth" | "primaryauth" [SENSITIVE] masterauth: Option<Secret> = None, Text;
     /// User to authenticate as with the master; empty for the default user.
-    "masteruser" [SENSITIVE] masteruser: Option<String> = None, Text;
+    "masteruser" | "primaryuser" [SENSITIVE] masteruser: Option<String> = None, Text;
     /// Answers reads from old data while the master is away.
     "replica-serve-stale-data" | "slave-serve-stale-data" replica_serve_stale_data: bool = true, YesNo;
     /// Refuses writes of clients on a replica.

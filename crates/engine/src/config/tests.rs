@@ -1,6 +1,7 @@
 //! Tests over the whole table and over files.
 
 mod manual;
+mod newer;
 mod rewriting;
 
 use std::path::{Path, PathBuf};
@@ -126,6 +127,10 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("supervised", "systemd"),
     ("loglevel", "verbose"),
     ("logfile", "\"node log\""),
+    ("syslog-enabled", "yes"),
+    ("syslog-ident", "\"node\""),
+    ("syslog-facility", "local3"),
+    ("availability-zone", "\"eu-west-1a\""),
     ("crash-log-enabled", "no"),
     ("log-format", "json"),
     ("shutdown-timeout", "0"),
@@ -345,7 +350,7 @@ jemalloc-bg-thread yes
 
 #[test]
 fn what_would_be_unsafe_to_leave_out_is_refused() {
-    for line in ["loadmodule /lib/module.so", "socket-mark-id 5", "syslog-enabled yes"] {
+    for line in ["loadmodule /lib/module.so", "socket-mark-id 5", "import-mode yes"] {
         let error = load_error(line);
         assert!(
             error.contains("not available") || error.contains("not supported") || error.contains("can't be"),

@@ -59,6 +59,10 @@ impl LoginHost for Cx<'_> {
     fn role(&self) -> Option<&'static str> {
         Some(if self.engine.is_master() { "master" } else { "replica" })
     }
+
+    fn availability_zone(&self) -> Option<&str> {
+        Some(self.config().availability_zone.as_str()).filter(|zone| !zone.is_empty())
+    }
 }
 
 impl ClientHost for Cx<'_> {

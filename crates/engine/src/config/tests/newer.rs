@@ -1,0 +1,53 @@
+//! The lines that Redis 8.8 and Valkey 9.1 ship or write.
+
+use redoubt_wire::log::syslog::Facility;
+
+use super::*;
+use crate::testing::Harness;
+
+#[test]
+fn valkeys_names_are_aliases() {
+    let loaded =
+        load("primaryauth a\nprimaryuser u\nlog-format legacy\nserver-cpulist \"\"\narray-slice-size 4096")
+            .unwrap();
+    assert_eq!((loaded.config, loaded.warnings), (config("masterauth a\nmasteruser u"), Vec::new()));
+    assert!(is_sensitive(b"primaryauth"));
+}
+
+#[test]
+fn tuning_draws_a_warning_and_what_would_be_less_safe_is_refused() {
+    for line in
+        ["array-sparse-kmax 20", "hide-user-data-from-log yes", "mptcp yes", "repl-diskless-load flushdb"]
+    {
+        let loaded = load(line).unwrap();
+        assert_eq!((loaded.config, loaded.warnings.len()), (Config::default(), 1), "{line}");
+    }
+    assert_eq!(config("maxmemory-policy allkeys-lrm"), config("maxmemory-policy allkeys-lru"));
+    for line in ["cluster-databases 16", "unixsocketgroup app", "cluster-announce-client-ipv4 10.0.0.1"] {
+        assert!(load_error(line).starts_with("not available: "), "{line}");
+    }
+}
+
+#[test]
+fn valkey_cli_learns_that_a_cluster_has_one_database() {
+    assert_eq!(get(&Config::default(), "cluster-databases"), "1");
+}
+
+#[test]
+fn syslog_is_configured_as_in_redis() {
+    assert_eq!(config("syslog-ident node").syslog(), None);
+    let syslog = config("syslog-enabled yes\nsyslog-ident node\nsyslog-facility USER").syslog().unwrap();
+    assert_eq!((&*syslog.ident, Some(syslog.facility)), ("node", Facility::from_name("user")));
+    assert!(load_error("syslog-facility local8").contains("local7"));
+}
+
+#[test]
+fn clients_are_told_the_zone() {
+    let mut h = Harness::new();
+    assert!(!h.run("HELLO").contains("zone"));
+    assert!(h.run(r#"CONFIG SET availability-zone "a\nrole:slave""#).contains("control characters"));
+    h.run("CONFIG SET availability-zone z-a");
+    assert!(h.run("INFO server").contains("\r\navailability_zone:z-a\r\n"));
+    let hello = h.run("HELLO");
+    assert!(hello.starts_with("*16\r\n") && hello.ends_with("availability_zone\r\n$3\r\nz-a\r\n"), "{hello}");
+}
