@@ -5,6 +5,7 @@ use redoubt_wire::glob::glob_match;
 use super::change::{parse_u64, refuse};
 use super::{Answer, Call};
 use crate::core::config::yes_no;
+use crate::core::timers::Ms;
 use crate::core::{Core, Output};
 
 /// The parameters of SENTINEL CONFIG, in the order in which GET shows those that a pattern matches.
@@ -20,6 +21,52 @@ const PARAMETERS: [&str; 7] = [
 const LOG_LEVELS: [&str; 5] = ["debug", "verbose", "notice", "warning", "nothing"];
 
 impl Core {
+    /// The parameters of SENTINEL CONFIG that `patterns` match, with their values. The driver has further ones.
+    pub fn parameters(&self, patterns: &[String]) -> Vec<(&'static str, String)> {
+        let mut shown: Vec<&str> = Vec::new();
+        for pattern in patterns {
+            let matches = |p: &&str| glob_match(pattern.as_bytes(), p.as_bytes(), true);
+            let more: Vec<&str> =
+                PARAMETERS.into_iter().filter(matches).filter(|p| !shown.contains(p)).collect();
+            shown.extend(more);
+        }
+        shown.into_iter().map(|parameter| (parameter, self.parameter(parameter))).collect()
+    }
+
+    /// Checks the names and values that follow SENTINEL CONFIG SET, and returns them as pairs.
+    ///
+    /// # Errors
+    /// The text of the refusal, without its code.
+    pub fn check_parameters(words: &[String]) -> Result<Vec<(String, String)>, String> {
+        let mut changes: Vec<(String, String)> = Vec::new();
+        for pair in words.chunks(2) {
+            let option = pair[0].to_ascii_lowercase();
+            if !PARAMETERS.contains(&option.as_str()) {
+                return Err(format!("Invalid argument '{}' to SENTINEL CONFIG SET", pair[0]));
+            }
+            if changes.iter().any(|(o, _)| *o == option) {
+                return Err(format!("Duplicate argument '{}' to SENTINEL CONFIG SET", pair[0]));
+            }
+            let Some(value) = pair.get(1) else {
+                return Err(format!("Missing argument '{}' value", pair[0]));
+            };
+            if !valid(&option, value) {
+                return Err(format!("Invalid value '{value}' to SENTINEL CONFIG SET '{}'", pair[0]));
+            }
+            changes.push((option, value.clone()));
+        }
+        Ok(changes)
+    }
+
+    /// Sets the port at which other Sentinels reach this one, and announces a new one at once.
+    pub fn set_port(&mut self, port: u16, now: Ms) {
+        if std::mem::replace(&mut self.globals.port, port) != port {
+            for m in 0..self.masters.len() {
+                self.publish_to_all(m, now);
+            }
+        }
+    }
+
     pub(super) fn config(&mut self, call: &mut Call) -> Answer {
         let action = call.args.first().map(|a| a.to_ascii_lowercase()).unwrap_or_default();
         match action.as_str() {
@@ -34,26 +81,10 @@ impl Core {
 
     /// SENTINEL CONFIG SET. All arguments are checked before anything is changed.
     fn config_set(&mut self, call: &mut Call) -> Answer {
-        let mut changes: Vec<(String, String)> = Vec::new();
-        for pair in call.args.clone()[1..].chunks(2) {
-            let option = pair[0].to_ascii_lowercase();
-            if !PARAMETERS.contains(&option.as_str()) {
-                return refuse(call, &format!("Invalid argument '{}' to SENTINEL CONFIG SET", pair[0]));
-            }
-            if changes.iter().any(|(o, _)| *o == option) {
-                return refuse(call, &format!("Duplicate argument '{}' to SENTINEL CONFIG SET", pair[0]));
-            }
-            let Some(value) = pair.get(1) else {
-                return refuse(call, &format!("Missing argument '{}' value", pair[0]));
-            };
-            if !valid(&option, value) {
-                return refuse(
-                    call,
-                    &format!("Invalid value '{value}' to SENTINEL CONFIG SET '{}'", pair[0]),
-                );
-            }
-            changes.push((option, value.clone()));
-        }
+        let changes = match Core::check_parameters(&call.args[1..]) {
+            Ok(changes) => changes,
+            Err(text) => return refuse(call, &text),
+        };
         let credentials = changes.iter().any(|(o, _)| o == "sentinel-user" || o == "sentinel-pass");
         for (option, value) in changes {
             self.set_parameter(&option, value);
@@ -83,30 +114,27 @@ impl Core {
     }
 
     fn config_get(&mut self, call: &mut Call) -> Answer {
-        let mut shown: Vec<&str> = Vec::new();
-        for pattern in &call.args[1..] {
-            let matches = |p: &&str| glob_match(pattern.as_bytes(), p.as_bytes(), true);
-            let more: Vec<&str> =
-                PARAMETERS.into_iter().filter(matches).filter(|p| !shown.contains(p)).collect();
-            shown.extend(more);
-        }
-        let g = &self.globals;
-        let yes_no = |b: bool| if b { "yes" } else { "no" }.to_string();
+        let shown = self.parameters(&call.args[1..]);
         call.reply.map(shown.len());
-        for parameter in shown {
-            let value = match parameter {
-                "resolve-hostnames" => yes_no(g.resolve_hostnames),
-                "announce-hostnames" => yes_no(g.announce_hostnames),
-                "announce-ip" => g.announce_ip.clone().unwrap_or_default(),
-                "announce-port" => g.announce_port.unwrap_or(0).to_string(),
-                "sentinel-user" => g.sentinel_user.clone().unwrap_or_default(),
-                "sentinel-pass" => g.sentinel_pass.clone().unwrap_or_default(),
-                _ => g.loglevel.clone(),
-            };
+        for (parameter, value) in shown {
             call.reply.bulk(parameter.as_bytes());
             call.reply.bulk(value.as_bytes());
         }
         Answer::Now
+    }
+
+    fn parameter(&self, name: &str) -> String {
+        let g = &self.globals;
+        let yes_no = |b: bool| if b { "yes" } else { "no" }.to_string();
+        match name {
+            "resolve-hostnames" => yes_no(g.resolve_hostnames),
+            "announce-hostnames" => yes_no(g.announce_hostnames),
+            "announce-ip" => g.announce_ip.clone().unwrap_or_default(),
+            "announce-port" => g.announce_port.unwrap_or(0).to_string(),
+            "sentinel-user" => g.sentinel_user.clone().unwrap_or_default(),
+            "sentinel-pass" => g.sentinel_pass.clone().unwrap_or_default(),
+            _ => g.loglevel.clone(),
+        }
     }
 
     pub(super) fn debug(&mut self, call: &mut Call) -> Answer {
