@@ -11,6 +11,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use redoubt_net::listen::MOST_HANDSHAKES;
+use redoubt_net::tls::{Certificates, Checked};
 use redoubt_wire::directives::{CommandLine, Directive};
 use redoubt_wire::service::{LOADING, PidFile, Service, daemonize};
 use redoubt_wire::{log, replace};
@@ -19,7 +21,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::core::config::Config;
 use crate::core::{Core, ScriptCall};
 use crate::driver::acl::Acl;
-use crate::driver::info::Facts;
 use crate::driver::server::Terms;
 use crate::driver::settings::{Settings, usual_lines};
 use crate::driver::state_file::{self, ScriptsFile, StateFile, clear_leftovers};
@@ -100,6 +101,7 @@ fn start(args: Vec<OsString>) -> Result<i32, String> {
     let mut config = Config::new(executable);
     let settings = Settings::load(&directives, &mut config).map_err(|e| e.to_string())?;
     check_writable(&file)?;
+    let tls_files = settings.network.read_files_of(&directives)?;
     let state_file = StateFile::new(file.clone(), usual_lines(&settings, &directives, &named));
     let resolved = resolve_names(&config, &directives)?;
     config.refuse_virtual_masters(&resolved)?;
@@ -137,6 +139,9 @@ fn start(args: Vec<OsString>) -> Result<i32, String> {
     for suspicion in &settings.suspicions {
         log::warning!("{suspicion}");
     }
+    for warning in settings.network.warnings() {
+        log::warning!("{warning}");
+    }
     for name in &settings.without_effect {
         log::notice!("The directive {name} has no effect on a Sentinel");
     }
@@ -144,7 +149,8 @@ fn start(args: Vec<OsString>) -> Result<i32, String> {
         .enable_all()
         .build()
         .map_err(|e| format!("Can't start the event loop: {e}"))?;
-    runtime.block_on(serve(config, settings, state_file, resolved, service, background)).or_else(|message| {
+    let served = serve(config, settings, tls_files, state_file, resolved, service, background);
+    runtime.block_on(served).or_else(|message| {
         log::warning!("{message}");
         if log::reaches_stderr() { Ok(FAILED) } else { Err(message) }
     })
@@ -170,6 +176,7 @@ fn open_log(settings: &Settings, directives: &[Directive]) -> Result<(), String>
 async fn serve(
     mut config: Config,
     mut settings: Settings,
+    tls_files: Option<Checked>,
     file: StateFile,
     resolved: BTreeMap<String, String>,
     service: Service,
@@ -177,27 +184,22 @@ async fn serve(
 ) -> Result<i32, String> {
     let acl = Acl::at_start(&settings.acl, config.globals.requirepass.as_deref())?;
     let (events, queue) = tokio::sync::mpsc::unbounded_channel();
-    settings.maxclients = files_for(settings.maxclients, config.masters.len());
-    let listeners =
-        listener::addresses(&settings).listen(&Default::default()).map_err(|error| error.to_string())?;
+    settings.maxclients = files_for(&settings, config.masters.len());
+    // This starts a thread, so it has to wait until the program is in the background.
+    let certificates = Certificates::default();
+    certificates.replace(tls_files);
+    let addresses = listener::addresses(&settings, &settings.network);
+    let listeners = addresses.listen(&certificates).map_err(|error| error.to_string())?;
     watch_signals(&events)?;
     let pidfile = PidFile::write(settings.pidfile.as_deref(), background);
-    log::notice!("Running mode=sentinel, port={}.", settings.port);
+    log::notice!("Running mode=sentinel, port={}.", settings.network.shown_port());
     let unixsocket = settings.unixsocket.as_deref().map(absolute);
-    let traffic = Arc::default();
-    let facts = Facts::new(listener::addresses(&settings).describe(), Arc::clone(&traffic));
-    let _ports = listener::accept(
-        listeners,
-        Terms {
-            keepalive_s: settings.keepalive_s,
-            query_limit: settings.query_limit,
-            traffic,
-            events: events.clone(),
-        },
-    );
+    let Settings { keepalive_s, query_limit, .. } = settings;
+    let terms = Arc::new(Terms { keepalive_s, query_limit, traffic: Arc::default(), events });
+    let sockets = listener::accept(listeners, certificates, terms.clone());
     config.scripts = left_over_scripts(&ScriptsFile::beside(file.path()));
     let core = Core::new(config, resolved, rand::random(), Driver::first_now());
-    let driver = Driver::new(core, settings, acl, facts, file, service, events);
+    let driver = Driver::new(core, settings, acl, sockets, file, service, &terms);
     let code = driver.run(queue).await;
     // The files may already have been removed by somebody else.
     if let Some(path) = unixsocket {
@@ -235,13 +237,16 @@ fn left_over_scripts(file: &ScriptsFile) -> Vec<ScriptCall> {
 }
 
 /// Raises the open-file limit for the clients and our own files. Returns how many clients fit.
-fn files_for(clients: usize, masters: usize) -> usize {
+fn files_for(settings: &Settings, masters: usize) -> usize {
     /// The log, the state, scripts, what the runtime opens, and clients that are turned away.
     const OWN: u64 = 256;
     /// Links to a master and its replicas.
     const PER_MASTER: u64 = 8;
-    let own = OWN + PER_MASTER * masters as u64;
-    let limit = redoubt_net::open_files::raise_to(clients as u64 + own);
+    let clients = settings.maxclients;
+    let own = OWN + PER_MASTER * masters as u64 + settings.maxclients_reserved as u64;
+    // A tls-port may be set later, so the files for handshakes are asked for in any case.
+    let limit = redoubt_net::open_files::raise_to(clients as u64 + own + MOST_HANDSHAKES);
+    let own = if settings.network.tls_port == 0 { own } else { own + MOST_HANDSHAKES };
     let possible = (limit - own.min(limit / 2)) as usize;
     if possible < clients {
         log::warning!(
@@ -301,7 +306,7 @@ fn check_writable(file: &Path) -> Result<(), String> {
             file.display()
         )
     })?;
-    state_file::check(file).map_err(|e| format!("{}: {e}", file.display()))
+    state_file::check(file, &[]).map_err(|e| format!("{}: {e}", file.display()))
 }
 
 /// The addresses of the host names in the configuration, as far as they are found soon. With

@@ -1,6 +1,6 @@
 //! The clients: who they are, what they subscribed to, and how replies and events reach them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use redoubt_wire::acl::User;
@@ -10,6 +10,7 @@ use redoubt_wire::resp::reply::{Protocol, Reply};
 use redoubt_wire::session::tracking::{PrefixChange, Tracking};
 use redoubt_wire::session::{Library, ReplyMode};
 
+use super::reserved::TRIAL_MS;
 use super::roster::{Listeners, Roster};
 use super::server::{Connection, NewClient, Remote};
 use super::settings::{OutputLimit, Settings};
@@ -18,6 +19,9 @@ use crate::core::timers::Ms;
 
 /// The interval of the check for idle clients, and for those that have not read for too long.
 const CHECK_MS: Ms = 1000;
+
+/// The error of a client for which there is no place.
+const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// The error that a remote client gets in protected mode.
 const PROTECTED: &[u8] = b"-DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the default user. In this mode connections are only accepted from the loopback interface. To let others connect, set 'protected-mode no' or a password ('requirepass', or an ACL user) in the configuration file of this Sentinel, and restart it.\r\n";
@@ -68,6 +72,21 @@ impl Client {
     }
 }
 
+/// A deadline for some of the clients. It is the same time after each has connected, so the lowest id's comes first.
+#[derive(Debug, Default)]
+struct Deadlines(BTreeMap<ClientId, Ms>);
+
+impl Deadlines {
+    fn due(&self) -> Ms {
+        self.0.first_key_value().map_or(Ms::MAX, |(_, at)| *at)
+    }
+
+    /// Takes out a client whose deadline has passed.
+    fn pop_passed(&mut self, now: Ms) -> Option<ClientId> {
+        Some(self.0.first_entry().filter(|first| *first.get() <= now)?.remove_entry().0)
+    }
+}
+
 /// All clients, by id.
 #[derive(Debug)]
 pub(crate) struct Clients {
@@ -80,7 +99,16 @@ pub(crate) struct Clients {
     pub(super) tracking: BTreeSet<ClientId>,
     /// The clients whose output buffer exceeds their soft limit.
     over_limit: BTreeSet<ClientId>,
+    /// The clients that have a reserved place.
+    reserved: BTreeSet<ClientId>,
+    /// Those of them that have yet to claim it.
+    on_trial: Deadlines,
+    /// The clients that had to authenticate when they connected.
+    unauthenticated: Deadlines,
+    /// The time that a client has to authenticate; 0: no limit.
+    unauthenticated_timeout_ms: Ms,
     most: usize,
+    most_reserved: usize,
     normal_limit: OutputLimit,
     pubsub_limit: OutputLimit,
     /// The idle time after which a client is dropped; 0: never.
@@ -102,7 +130,12 @@ impl Clients {
             prefixes: Listeners::default(),
             tracking: BTreeSet::new(),
             over_limit: BTreeSet::new(),
+            reserved: BTreeSet::new(),
+            on_trial: Deadlines::default(),
+            unauthenticated: Deadlines::default(),
+            unauthenticated_timeout_ms: settings.unauthenticated_timeout_secs * 1000,
             most: settings.maxclients,
+            most_reserved: settings.maxclients_reserved,
             normal_limit: settings.normal_limit,
             pubsub_limit: settings.pubsub_limit,
             timeout_ms: settings.timeout_s * 1000,
@@ -117,13 +150,38 @@ impl Clients {
 
     /// When to call [`Clients::check`].
     pub(crate) fn due(&self) -> Ms {
+        self.sweep_due().min(self.on_trial.due()).min(self.unauthenticated.due())
+    }
+
+    fn sweep_due(&self) -> Ms {
         let has_work = self.timeout_ms != 0 || !self.over_limit.is_empty();
         if has_work { self.checked_at + CHECK_MS } else { Ms::MAX }
     }
 
+    /// Drops the clients whose time is up. `default` is the default user.
+    pub(crate) fn check(&mut self, default: &User, now: Ms) {
+        while let Some(id) = self.on_trial.pop_passed(now) {
+            self.turn_away(id);
+        }
+        while let Some(id) = self.unauthenticated.pop_passed(now) {
+            if let Some(client) =
+                self.all.get(&id).filter(|client| !client.authenticated && !default.is_open())
+            {
+                redoubt_wire::log::verbose!(
+                    "Closing client {}, which has not authenticated",
+                    client.remote.addr
+                );
+                client.connection.abort();
+            }
+        }
+        if now >= self.sweep_due() {
+            self.sweep(now);
+        }
+    }
+
     /// Drops clients that have been idle for too long (subscribers may be silent), and those whose output buffer has
     /// exceeded the soft limit for too long, whether or not more is sent to them.
-    pub(crate) fn check(&mut self, now: Ms) {
+    fn sweep(&mut self, now: Ms) {
         self.checked_at = now;
         for id in self.over_limit.clone() {
             self.send(id, &[], false, now);
@@ -140,9 +198,11 @@ impl Clients {
     }
 
     /// Adds a client as the default user, or turns it away when there are too many.
-    pub(crate) fn add(&mut self, new: NewClient, user: &Arc<User>, now: Ms) {
-        let refusal: Option<&[u8]> = if self.all.len() >= self.most {
-            Some(b"-ERR max number of clients reached\r\n")
+    pub(crate) fn add(&mut self, new: NewClient, user: &Arc<User>, now: Ms) -> Option<&mut Client> {
+        let is_full = self.all.len() - self.reserved.len() >= self.most;
+        let displaces = is_full && self.reserved.len() >= self.most_reserved;
+        let refusal: Option<&[u8]> = if displaces && self.on_trial.0.is_empty() {
+            Some(FULL)
         } else if self.protected_mode && user.needs_no_password() && !new.remote.is_local {
             Some(PROTECTED)
         } else {
@@ -151,7 +211,19 @@ impl Clients {
         if let Some(text) = refusal {
             self.connections_rejected += 1;
             new.connection.send(text);
-            return new.connection.close();
+            new.connection.close();
+            return None;
+        }
+        // Silent connections must not keep a Sentinel out, so the one that has been on trial longest gives way.
+        if displaces && let Some((oldest, _)) = self.on_trial.0.pop_first() {
+            self.turn_away(oldest);
+        }
+        if is_full {
+            self.reserved.insert(new.id);
+            self.on_trial.0.insert(new.id, now + TRIAL_MS);
+        }
+        if self.unauthenticated_timeout_ms != 0 && !user.is_open() {
+            self.unauthenticated.0.insert(new.id, now + self.unauthenticated_timeout_ms);
         }
         self.connections_received += 1;
         new.connection.set_may_command(user.is_open());
@@ -176,6 +248,27 @@ impl Clients {
             over_limit_since: None,
         };
         self.all.insert(client);
+        self.all.get_mut(&new.id)
+    }
+
+    /// Whether a client has a reserved place that it has not claimed yet.
+    pub(super) fn is_on_trial(&self, id: ClientId) -> bool {
+        self.on_trial.0.contains_key(&id)
+    }
+
+    /// Lets a client keep its reserved place.
+    pub(super) fn end_trial(&mut self, id: ClientId) {
+        self.on_trial.0.remove(&id);
+    }
+
+    /// Takes its reserved place from a client, with the error that it would have got without such places.
+    pub(super) fn turn_away(&mut self, id: ClientId) {
+        if let Some(client) = self.all.get(&id) {
+            client.connection.send(FULL);
+            client.connection.close();
+            self.connections_rejected += 1;
+            self.remove(id);
+        }
     }
 
     pub(crate) fn remove(&mut self, id: ClientId) {
@@ -185,6 +278,9 @@ impl Clients {
         client.tracking.prefixes().iter().for_each(|prefix| self.prefixes.remove(prefix, id));
         self.tracking.remove(&id);
         self.over_limit.remove(&id);
+        self.reserved.remove(&id);
+        self.on_trial.0.remove(&id);
+        self.unauthenticated.0.remove(&id);
     }
 
     /// Runs `change` on a client's tracking settings, and keeps the tables of prefixes and tracking clients in step.

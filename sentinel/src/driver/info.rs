@@ -1,4 +1,4 @@
-//! INFO: the sections server, clients, stats, cpu and sentinel, with the fields of Redis 7.2.
+//! INFO: the sections server, clients, stats, cpu and sentinel, with the fields of Redis 7.2, and tls, with Valkey's.
 //!
 //! Fields about data are there too, with the figures that a server without data has, so that a tool that reads INFO of
 //! all servers alike finds what it looks for.
@@ -11,11 +11,11 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeVal;
 use redoubt_wire::rates::RateMeter;
 
-use super::Driver;
 use super::server::Traffic;
+use super::{Driver, listener};
 use crate::core::timers::Ms;
 
-const SECTIONS: [&str; 5] = ["server", "clients", "stats", "cpu", "sentinel"];
+const SECTIONS: [&str; 6] = ["server", "tls", "clients", "stats", "cpu", "sentinel"];
 /// The interval at which the totals behind rates are sampled.
 const SAMPLE_MS: Ms = 100;
 /// The period for peak buffer sizes: INFO shows the largest of the last one to two periods.
@@ -26,16 +26,15 @@ const PEAK_PERIOD_MS: Ms = 4000;
 pub(crate) struct Facts {
     /// The id of this run of the program; the Sentinel's id stays the same over restarts.
     run_id: String,
-    listeners: Vec<String>,
     traffic: Arc<Traffic>,
     rates: RateMeter<3>,
     sampled_at: Ms,
 }
 
 impl Facts {
-    pub(crate) fn new(listeners: Vec<String>, traffic: Arc<Traffic>) -> Self {
+    pub(crate) fn new(traffic: Arc<Traffic>) -> Self {
         let run_id = (0..40).map(|_| char::from(b"0123456789abcdef"[rand::random_range(0..16)])).collect();
-        Facts { run_id, listeners, traffic, rates: RateMeter::default(), sampled_at: 0 }
+        Facts { run_id, traffic, rates: RateMeter::default(), sampled_at: 0 }
     }
 
     /// Samples the totals if that is due.
@@ -61,6 +60,7 @@ pub(super) fn text(driver: &Driver, wanted: &[&[u8]], now: Ms) -> String {
     let texts: Vec<String> = chosen
         .map(|section| match section {
             "server" => server(driver),
+            "tls" => tls(driver),
             "clients" => clients(driver),
             "stats" => stats(driver),
             "cpu" => cpu(),
@@ -100,7 +100,7 @@ fn server(driver: &Driver) -> String {
             ("process_id", &std::process::id()),
             ("process_supervised", &driver.service.supervisor()),
             ("run_id", &driver.facts.run_id),
-            ("tcp_port", &driver.settings.port),
+            ("tcp_port", &driver.settings.network.shown_port()),
             ("server_time_usec", &since_1970.as_micros()),
             ("uptime_in_seconds", &uptime),
             ("uptime_in_days", &(uptime / 86400)),
@@ -114,8 +114,14 @@ fn server(driver: &Driver) -> String {
             ("io_threads_active", &0),
         ],
     );
-    let listeners = driver.facts.listeners.iter().enumerate();
+    let listeners = listener::addresses(&driver.settings, &driver.settings.network).describe();
+    let listeners = listeners.iter().enumerate();
     text + &listeners.map(|(n, listener)| format!("listener{n}:{listener}\r\n")).collect::<String>()
+}
+
+fn tls(driver: &Driver) -> String {
+    let fields = driver.sockets.certificates.info().into_iter();
+    section("TLS", &[]) + &fields.map(|(name, value)| format!("{name}:{value}\r\n")).collect::<String>()
 }
 
 fn clients(driver: &Driver) -> String {

@@ -1,20 +1,24 @@
 //! Connections to data nodes and other Sentinels.
 //!
-//! Plain sockets with the net crate's reader of values rather than a client library: the state
+//! Sockets with the net crate's reader of values rather than a client library: the state
 //! machine wants to know the moment a connection is refused or breaks, pairs replies with
 //! commands itself, and keeps sending on a connection whose other end is silent.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use redoubt_net::dial;
 use redoubt_net::stream::Stream;
+use redoubt_net::tls::Certificates;
 use redoubt_net::values::{Limits, ReadError, ValueReader};
 use redoubt_wire::resp::value::{ValueLimits, encode_command};
 use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::task::AbortHandle;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{sleep, timeout};
 
 use super::{Event, Events};
 use crate::core::Input;
@@ -26,29 +30,53 @@ use crate::core::model::Addr;
 const LIMITS: ValueLimits =
     ValueLimits { max_blob_len: 16 << 20, max_line_len: 64 << 10, max_elements: 4096, max_depth: 8 };
 
+/// The pause between two links that move to the other kind of connection, so that their handshakes delay no PING.
+const SWITCH_PAUSE: Duration = Duration::from_millis(10);
+/// The time in which an instance has to answer in a [`Trial`].
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);
+/// The most instances that a [`Trial`] asks at once.
+const TRIED_AT_ONCE: usize = 8;
+
 struct Handle {
     outgoing: UnboundedSender<Vec<u8>>,
     task: AbortHandle,
+    /// The other end, once the connection is established.
+    peer: Arc<OnceLock<SocketAddr>>,
+}
+
+/// How connections are made.
+#[derive(Clone)]
+struct Dialler {
+    source: Option<IpAddr>,
+    tls: Option<Certificates>,
+}
+
+impl Dialler {
+    async fn dial(&self, address: SocketAddr) -> io::Result<Stream> {
+        dial::to_any([address], self.source, self.tls.as_ref()).await
+    }
 }
 
 /// The connections that are established or being made.
 pub(crate) struct Links {
     open: HashMap<ConnId, Handle>,
     events: Events,
-    bind_source: Option<IpAddr>,
+    dialler: Dialler,
 }
 
 impl Links {
-    pub(crate) fn new(events: Events, bind_source: Option<IpAddr>) -> Self {
-        Links { open: HashMap::new(), events, bind_source }
+    /// No connections yet. They will come from the address `source`, and are encrypted if there is `tls`.
+    pub(crate) fn new(events: Events, source: Option<IpAddr>, tls: Option<Certificates>) -> Self {
+        Links { open: HashMap::new(), events, dialler: Dialler { source, tls } }
     }
 
     /// Starts to connect; the outcome comes as an event.
     pub(crate) fn connect(&mut self, conn: ConnId, addr: Addr) {
         let (outgoing, queue) = unbounded_channel();
-        let (events, source) = (self.events.clone(), self.bind_source);
+        let peer = Arc::new(OnceLock::new());
+        let (events, dialler, reached) = (self.events.clone(), self.dialler.clone(), peer.clone());
         let task = tokio::spawn(async move {
-            let input = match run(conn, &addr, source, queue, &events).await {
+            let input = match run(conn, &addr, &dialler, &reached, queue, &events).await {
                 Ok(()) => Input::Disconnected { conn, reason: "Connection closed by the other end".into() },
                 Err(Ended::Attempt(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
                     Input::Refused { conn }
@@ -59,7 +87,7 @@ impl Links {
             };
             drop(events.send(Event::Core(input)));
         });
-        self.open.insert(conn, Handle { outgoing, task: task.abort_handle() });
+        self.open.insert(conn, Handle { outgoing, task: task.abort_handle(), peer });
         self.open.retain(|_, handle| !handle.task.is_finished());
     }
 
@@ -79,6 +107,66 @@ impl Links {
             handle.task.abort();
         }
     }
+
+    /// A trial of the instances that are in reach now.
+    pub(super) fn trial(&self) -> Trial {
+        let open = self.open.values().filter(|handle| !handle.task.is_finished());
+        let addresses = open.filter_map(|handle| handle.peer.get().copied()).collect();
+        Trial { addresses, source: self.dialler.source }
+    }
+
+    /// Makes new connections with `tls`, or plain. The open ones are ended one after the other, by [`Event::Redial`].
+    pub(super) fn switch(&mut self, tls: Option<Certificates>) {
+        self.dialler.tls = tls;
+        let (old, events): (BTreeSet<ConnId>, _) = (self.open.keys().copied().collect(), self.events.clone());
+        tokio::spawn(async move {
+            for conn in old {
+                drop(events.send(Event::Redial(conn)));
+                sleep(SWITCH_PAUSE).await;
+            }
+        });
+    }
+}
+
+/// A check that instances take the other kind of connection, before their links move to it.
+pub(super) struct Trial {
+    addresses: BTreeSet<SocketAddr>,
+    source: Option<IpAddr>,
+}
+
+impl Trial {
+    /// Asks each instance for a PING, with `tls` or plain. Any reply will do, also one that asks for a password.
+    ///
+    /// # Errors
+    /// The first instance that gives none, why, and the fix.
+    pub(super) async fn run(self, tls: Option<Certificates>) -> Result<(), String> {
+        let kind = if tls.is_some() { "with TLS" } else { "without TLS" };
+        let dialler = Dialler { source: self.source, tls };
+        let (mut addresses, mut asked) = (self.addresses.into_iter(), JoinSet::new());
+        loop {
+            for address in addresses.by_ref().take(TRIED_AT_ONCE - asked.len()) {
+                let dialler = dialler.clone();
+                asked.spawn(async move { (address, timeout(TRIAL_TIMEOUT, ping(&dialler, address)).await) });
+            }
+            let Some(done) = asked.join_next().await else { return Ok(()) };
+            let (address, why) = match done.map_err(|error| error.to_string())? {
+                (_, Ok(Ok(()))) => continue,
+                (address, Ok(Err(error))) => (address, error.to_string()),
+                (address, Err(_)) => (address, format!("no reply within {} s", TRIAL_TIMEOUT.as_secs())),
+            };
+            return Err(format!(
+                "tls-replication is unchanged, since {address} would seem down. It does not answer {kind}: {why}. \
+                 First let every node and Sentinel take both kinds, with a tls-port that equals its port"
+            ));
+        }
+    }
+}
+
+async fn ping(dialler: &Dialler, address: SocketAddr) -> io::Result<()> {
+    let mut stream = dialler.dial(address).await?;
+    stream.write_all(b"*1\r\n$4\r\nPING\r\n").await?;
+    ValueReader::new(Limits::of_parts(LIMITS)).read_async(&mut stream).await?;
+    Ok(())
 }
 
 /// The failure that ended a connection's task.
@@ -92,14 +180,15 @@ enum Ended {
 async fn run(
     conn: ConnId,
     addr: &Addr,
-    source: Option<IpAddr>,
+    dialler: &Dialler,
+    peer: &OnceLock<SocketAddr>,
     queue: UnboundedReceiver<Vec<u8>>,
     events: &Events,
 ) -> Result<(), Ended> {
     let no_ip = |_| Ended::Attempt(io::Error::other(format!("'{}' is no IP address", addr.ip)));
-    let ip = addr.ip.parse().map_err(no_ip)?;
-    let stream =
-        dial::to_any([SocketAddr::new(ip, addr.port)], source, None).await.map_err(Ended::Attempt)?;
+    let address = SocketAddr::new(addr.ip.parse().map_err(no_ip)?, addr.port);
+    let stream = dialler.dial(address).await.map_err(Ended::Attempt)?;
+    peer.get_or_init(|| address);
     let local_ip = stream.tcp().local_addr().ok().map(|a| a.ip().to_canonical().to_string());
     drop(events.send(Event::Core(Input::Connected { conn, local_ip })));
     let (reader, writer) = tokio::io::split(stream);

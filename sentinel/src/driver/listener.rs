@@ -7,28 +7,42 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use redoubt_net::listen::{self, Accepted, Addresses, Listeners, Ports};
+use redoubt_net::tls::Certificates;
 use tokio::net::UnixListener;
 
 use super::server::{Remote, Terms, serve};
-use super::settings::Settings;
+use super::settings::{Network, Settings};
 use crate::core::ClientId;
 
-/// The addresses to listen on.
-pub(crate) fn addresses(settings: &Settings) -> Addresses<'_> {
-    let &Settings { port, backlog, unixsocketperm, .. } = settings;
+/// The TCP listeners, and the certificates that they share with the outgoing links.
+#[derive(Debug)]
+pub(crate) struct Sockets {
+    pub(super) ports: Ports,
+    pub(super) certificates: Certificates,
+}
+
+impl Sockets {
+    /// The certificates of outgoing links, if those use TLS.
+    pub(super) fn for_links(&self, network: &Network) -> Option<Certificates> {
+        network.tls_replication.then(|| self.certificates.clone())
+    }
+}
+
+/// The addresses to listen on. `network` is that of `settings`, or one that is to replace it.
+pub(crate) fn addresses<'a>(settings: &'a Settings, network: &'a Network) -> Addresses<'a> {
     Addresses {
-        bind: &settings.bind,
-        port,
-        tls_port: 0,
-        backlog,
+        bind: &network.bind,
+        port: network.port,
+        tls_port: network.tls_port,
+        backlog: settings.backlog,
         unixsocket: settings.unixsocket.as_deref(),
-        unixsocketperm,
+        unixsocketperm: settings.unixsocketperm,
     }
 }
 
 /// Accepts clients for as long as the result lives, in tasks of their own.
-pub(crate) fn accept(listeners: Listeners, terms: Terms) -> Ports {
-    let (ids, terms) = (Arc::new(AtomicU64::new(1)), Arc::new(terms));
+pub(crate) fn accept(listeners: Listeners, certificates: Certificates, terms: Arc<Terms>) -> Sockets {
+    let ids = Arc::new(AtomicU64::new(1));
     if let Some((listener, addr)) = listeners.unix {
         tokio::spawn(accept_unix(listener, addr, ids.clone(), terms.clone()));
     }
@@ -39,7 +53,7 @@ pub(crate) fn accept(listeners: Listeners, terms: Terms) -> Ports {
             redoubt_wire::log::verbose!("Error registering the client {peer}: {error}");
         }
     });
-    listeners.tcp
+    Sockets { ports: listeners.tcp, certificates }
 }
 
 fn welcome(ids: &AtomicU64, accepted: Accepted, terms: &Arc<Terms>) -> io::Result<()> {
@@ -53,6 +67,7 @@ fn welcome(ids: &AtomicU64, accepted: Accepted, terms: &Arc<Terms>) -> io::Resul
         fd: stream.tcp().as_raw_fd(),
         is_unix: false,
         is_local: peer.ip().to_canonical().is_loopback(),
+        certificate: stream.peer_certificate().map(Box::new),
     };
     serve(next(ids), remote, stream, terms);
     Ok(())
@@ -62,7 +77,14 @@ async fn accept_unix(listener: UnixListener, addr: String, ids: Arc<AtomicU64>, 
     loop {
         let (stream, _) = listen::next(|| listener.accept()).await;
         let fd = stream.as_raw_fd();
-        let remote = Remote { addr: addr.clone(), laddr: addr.clone(), fd, is_unix: true, is_local: true };
+        let remote = Remote {
+            addr: addr.clone(),
+            laddr: addr.clone(),
+            fd,
+            is_unix: true,
+            is_local: true,
+            certificate: None,
+        };
         serve(next(&ids), remote, stream, &terms);
     }
 }

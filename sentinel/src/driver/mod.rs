@@ -17,6 +17,8 @@ mod links;
 pub(crate) mod listener;
 mod pause;
 mod process;
+mod reconfigure;
+mod reserved;
 pub(crate) mod resolver;
 mod roster;
 mod script_output;
@@ -34,14 +36,16 @@ use std::time::Instant;
 use acl::Acl;
 use clients::Clients;
 use links::Links;
+use listener::Sockets;
 use redoubt_wire::resp::http;
 use redoubt_wire::service::Service;
 use resolver::Resolver;
-use server::NewClient;
+use server::{NewClient, Terms};
 use settings::Settings;
 use state_file::{Saved, ScriptsFile, StateFile};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 
+use crate::core::link::ConnId;
 use crate::core::timers::Ms;
 use crate::core::{ClientId, Core, Input, Level, Output};
 
@@ -64,6 +68,10 @@ pub(crate) enum Event {
     Saved(u64, Result<Saved, String>),
     /// The result of a disk check: whether the disk is full except for the reserve, or why the state cannot be saved.
     DiskTried(Result<bool, String>),
+    /// A change of the ports or of TLS has been tried.
+    ChangeTried(Box<reconfigure::Tried>),
+    /// A link's connection is of the kind that is no longer wanted.
+    Redial(ConnId),
     /// SIGTERM or SIGINT.
     Stop,
 }
@@ -79,6 +87,8 @@ pub(crate) struct Driver {
     scripts: process::Scripts,
     resolver: Resolver,
     settings: Settings,
+    sockets: Sockets,
+    changes: reconfigure::Changes,
     acl: Acl,
     pause: pause::Pause,
     /// Decides which connections that spoke HTTP are logged.
@@ -104,22 +114,25 @@ impl Driver {
         core: Core,
         settings: Settings,
         acl: Acl,
-        facts: info::Facts,
+        sockets: Sockets,
         state_file: StateFile,
         service: Service,
-        events: Events,
+        terms: &Terms,
     ) -> Self {
+        let events = terms.events.clone();
         Driver {
             core,
             clients: Clients::new(&settings, CLOCK_START_MS),
-            links: Links::new(events.clone(), settings.bind_source),
+            links: Links::new(events.clone(), settings.bind_source, sockets.for_links(&settings.network)),
             scripts: process::Scripts::new(events.clone()),
             resolver: Resolver::new(redoubt_net::dial::address_of, resolved_to(events.clone())),
             settings,
+            sockets,
+            changes: reconfigure::Changes::default(),
             acl,
             pause: pause::Pause::default(),
             http_warnings: http::Warnings::default(),
-            facts,
+            facts: info::Facts::new(terms.traffic.clone()),
             watchdog: watchdog::Watchdog::new(&service, CLOCK_START_MS),
             service,
             scripts_file: ScriptsFile::beside(state_file.path()),
@@ -169,7 +182,7 @@ impl Driver {
             }
             let now = self.now();
             if now >= self.clients.due() {
-                self.clients.check(now);
+                self.clients.check(self.acl.default_user(), now);
             }
             if now >= self.pause.due() {
                 self.end_pause(now);
@@ -192,7 +205,11 @@ impl Driver {
         let now = self.now();
         match event {
             Event::Core(input) => self.core.handle(now, input),
-            Event::NewClient(client) => self.clients.add(client, self.acl.default_user(), now),
+            Event::NewClient(client) => {
+                if let Some(client) = self.clients.add(client, self.acl.default_user(), now) {
+                    self.acl.log_in_by_certificate(client, self.settings.network.tls.auth_clients_user, now);
+                }
+            }
             Event::Request(client, argv) => self.request(client, argv, now),
             Event::BadRequest(client, text) => self.clients.refuse(client, &text),
             Event::ClientGone(client) => self.clients.remove(client),
@@ -205,6 +222,12 @@ impl Driver {
             }
             Event::DiskTried(Ok(full)) => self.disk.found(&self.state_file, full),
             Event::DiskTried(Err(_)) => self.core.try_to_save(now),
+            Event::ChangeTried(tried) => self.change_tried(*tried, now),
+            Event::Redial(conn) => {
+                self.links.close(conn);
+                self.core
+                    .handle(now, Input::Disconnected { conn, reason: "tls-replication has changed".into() });
+            }
             Event::Stop => {
                 redoubt_wire::log::notice!("User requested shutdown...");
                 self.exit_code = Some(0);
@@ -268,6 +291,7 @@ impl Driver {
 
     /// Writes the state on a thread that may block; its end comes back as an event.
     fn persist(&self, seq: u64, mut lines: Vec<crate::core::StateLine>) {
+        lines.extend(self.changes.lines(&self.settings.network));
         lines.extend(self.acl.state_lines());
         let (file, events) = (self.state_file.clone(), self.events.clone());
         tokio::task::spawn_blocking(move || {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use redoubt_net::tls::Certificate;
 use redoubt_wire::resp::request::{Limits, Parsed, RequestParser};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
@@ -140,7 +141,7 @@ impl Connection {
 }
 
 /// The origin of a client's connection.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Remote {
     /// The client's address, `ip:port` or `path:0`.
     pub(crate) addr: String,
@@ -151,6 +152,8 @@ pub(crate) struct Remote {
     pub(crate) is_unix: bool,
     /// Whether the client is on this machine.
     pub(crate) is_local: bool,
+    /// The certificate that the client has shown, which has been verified.
+    pub(crate) certificate: Option<Box<Certificate>>,
 }
 
 /// A client that has just connected.
@@ -327,8 +330,7 @@ mod tests {
         ours: tokio::io::DuplexStream,
         query_limit: usize,
     ) -> (Connection, UnboundedReceiver<Event>) {
-        let remote =
-            Remote { addr: String::new(), laddr: String::new(), fd: 0, is_unix: false, is_local: true };
+        let remote = Remote::default();
         let (events, mut heard) = unbounded_channel();
         let terms = Terms { keepalive_s: 0, query_limit, traffic: Arc::default(), events };
         serve(ClientId(1), remote, ours, &Arc::new(terms));

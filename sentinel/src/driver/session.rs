@@ -11,7 +11,7 @@ use super::caller::Caller;
 use super::clients::Client;
 use super::command_table::{self, Renames};
 use super::roster::Listeners;
-use super::{Driver, info};
+use super::{Driver, info, reserved};
 use crate::core::timers::Ms;
 use crate::core::{ClientId, Input};
 
@@ -51,6 +51,16 @@ impl Driver {
         let Some(client) = self.clients.all.get_mut(&id) else { return };
         let protocol = client.protocol;
         let admitted = admit(client, &argv, &self.settings.renames, &mut self.acl, now);
+        if self.clients.is_on_trial(id) {
+            let words: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
+            let spec = admitted.as_ref().ok().copied().or_else(|| command_table::find(&words));
+            if admitted.as_ref().is_ok_and(|spec| reserved::is_claim(spec)) {
+                self.clients.end_trial(id);
+            } else if !spec.is_some_and(reserved::is_introduction) {
+                return self.clients.turn_away(id);
+            }
+        }
+        let Some(client) = self.clients.all.get_mut(&id) else { return };
         let spec = match admitted {
             Ok(spec) => spec,
             // The rest of an HTTP request holds no commands, except those that a web page may have planted.
@@ -73,6 +83,11 @@ impl Driver {
         if spec.parent != Some("client") {
             client.tracking.end_caching();
         }
+        if (spec.parent, spec.name) == (Some("sentinel"), "config")
+            && let Some(then) = self.config(id, &argv[2..], protocol)
+        {
+            return self.then(id, then, now);
+        }
         match spec.parent.unwrap_or(spec.name) {
             name @ ("sentinel" | "publish" | "role") => {
                 // The command may have been renamed, so pass on its original name.
@@ -90,7 +105,11 @@ impl Driver {
     pub(super) fn then(&mut self, id: ClientId, then: Then, now: Ms) {
         let open = self.acl.default_user().is_open();
         if let Some(client) = self.clients.all.get(&id) {
-            client.connection.set_may_command(open || client.authenticated);
+            let may_command = open || client.authenticated;
+            client.connection.set_may_command(may_command);
+            if may_command && self.clients.is_on_trial(id) && reserved::is_sentinel(client) {
+                self.clients.end_trial(id);
+            }
         }
         match then {
             Then::Later => {}

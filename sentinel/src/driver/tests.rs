@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use redoubt_net::listen::Ports;
+use redoubt_net::tls::{Audience, Certificates};
 use redoubt_wire::service::{LOADING, Supervision};
 use tokio::io::{AsyncWriteExt, DuplexStream};
 use tokio::sync::mpsc::unbounded_channel;
@@ -25,22 +27,16 @@ impl Bench {
         let settings = Settings::default();
         let acl = Acl::at_start(&settings.acl, None).unwrap();
         let (events, queue) = unbounded_channel();
-        let terms = Terms {
-            keepalive_s: 0,
-            query_limit: usize::MAX,
-            traffic: Arc::default(),
-            events: events.clone(),
-        };
-        let facts = info::Facts::new(Vec::new(), terms.traffic.clone());
+        let terms = Terms { keepalive_s: 0, query_limit: usize::MAX, traffic: Arc::default(), events };
+        let certificates = Certificates::default();
+        let ports = Ports::new(tokio::runtime::Handle::current(), certificates.clone(), Audience::Clients);
         let file = StateFile::new("never-written.conf".into(), Vec::new());
         let service = Service::start(Supervision::No, LOADING);
-        let driver = Driver::new(core, settings, acl, facts, file, service, events);
+        let driver = Driver::new(core, settings, acl, Sockets { ports, certificates }, file, service, &terms);
         let (mut bench, terms) = (Bench { driver, queue, ends: Vec::new() }, Arc::new(terms));
         for id in 0..count {
             let (theirs, ours) = tokio::io::duplex(1 << 16);
-            let remote =
-                Remote { addr: String::new(), laddr: String::new(), fd: 0, is_unix: false, is_local: true };
-            serve(ClientId(id), remote, ours, &terms);
+            serve(ClientId(id), Remote::default(), ours, &terms);
             bench.ends.push(theirs);
             bench.take_event().await;
         }
@@ -84,7 +80,7 @@ async fn requests_and_events_cost_the_same_beside_many_other_clients() {
         bench.request(1, "PSUBSCRIBE +s*").await;
         let now = bench.driver.now();
         bench.driver.clients.publish("+sdown", "master m", now);
-        bench.driver.clients.check(now);
+        bench.driver.clients.check(bench.driver.acl.default_user(), now);
         bench.driver.take(Event::ClientGone(ClientId(1)));
         costs.push(bench.driver.clients.all.visits.get());
     }

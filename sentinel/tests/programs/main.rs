@@ -3,8 +3,10 @@
 mod acl;
 mod failover;
 mod files;
+mod places;
 mod program;
 mod replies;
 mod scripts;
 mod service;
 mod support;
+mod tls;

@@ -9,7 +9,7 @@ use redoubt_wire::resp::value::Value;
 
 use crate::support::{Client, OURS, Process, ask, field, free_port, text, texts, wait_for};
 
-fn run(conf: &str) -> (Output, tempfile::TempDir) {
+pub fn run(conf: &str) -> (Output, tempfile::TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("sentinel.conf");
     fs::write(&file, conf).unwrap();
@@ -53,7 +53,7 @@ fn help_fits_a_terminal_and_the_version_has_three_names() {
     assert!(say("--help").lines().all(|line| line.len() <= 80));
 }
 
-fn start(lines: &str) -> (Process, tempfile::TempDir) {
+pub fn start(lines: &str) -> (Process, tempfile::TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let port = free_port();
     let file = dir.path().join("sentinel.conf");

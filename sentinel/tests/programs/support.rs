@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use redoubt_net::blocking::Connection;
+use redoubt_net::tls::Certificates;
 use redoubt_net::values::{Limits, ReadError};
 use redoubt_wire::resp::value::Value;
 
@@ -42,7 +43,21 @@ pub struct Client(Connection);
 
 impl Client {
     pub fn connect(port: u16) -> Option<Client> {
-        Connection::open([([127, 0, 0, 1], port).into()], TIMEOUT, Limits::default(), None).ok().map(Client)
+        Client::connect_with(port, None)
+    }
+
+    /// With `tls`, the connection is encrypted.
+    pub fn connect_with(port: u16, tls: Option<&Certificates>) -> Option<Client> {
+        Connection::open([([127, 0, 0, 1], port).into()], TIMEOUT, Limits::default(), tls).ok().map(Client)
+    }
+
+    /// Sends a command whose words are separated by spaces, and returns the reply as text; empty if there is none.
+    pub fn say(&mut self, line: &str) -> String {
+        fn flat(value: &Value) -> String {
+            let joined = |items: &[Value]| items.iter().map(flat).collect::<Vec<_>>().join(" ");
+            value.as_slice().map_or_else(|| text(value), joined)
+        }
+        self.ask(&line.split(' ').collect::<Vec<_>>()).as_ref().map(flat).unwrap_or_default()
     }
 
     pub fn send(&mut self, words: &[&str]) -> Option<()> {

@@ -13,6 +13,7 @@ use std::time::SystemTime;
 
 use catalog::CATALOG;
 use rand::RngCore;
+use redoubt_net::tls::ClientUser;
 use redoubt_wire::acl::file::{self, Origin};
 use redoubt_wire::acl::{
     Call, Change, ChannelUses, Context, Denials, Denied, Event, KeyUses, Log, Reason, User, Users, answers,
@@ -155,6 +156,21 @@ impl Acl {
         }
     }
 
+    /// Logs a new client in as the user that `part` of its certificate names (`tls-auth-clients-user`). If no such user is on,
+    /// the client stays the default user, and the log gets an entry.
+    pub(super) fn log_in_by_certificate(&mut self, client: &mut Client, part: ClientUser, now: Ms) {
+        let names = client.remote.certificate.as_ref().map_or(&[][..], |shown| shown.user_names(part));
+        let user =
+            names.iter().find_map(|name| self.users.get(name.as_bytes()).filter(|user| user.is_enabled()));
+        if let Some(user) = user {
+            client.user = user.clone();
+            client.authenticated = true;
+            client.connection.set_may_command(true);
+        } else if let Some(name) = names.first() {
+            self.log_denial(client, Reason::TlsCert, name.as_bytes(), name.as_bytes(), now);
+        }
+    }
+
     fn log_denial(&mut self, client: &Client, reason: Reason, object: &[u8], user: &[u8], now: Ms) {
         let event = Event {
             reason,
@@ -165,6 +181,11 @@ impl Acl {
         };
         self.log.add(event, unix_ms(), self.log_limit);
     }
+}
+
+/// Whether a user may run the command that `words` name, which has no channels.
+pub(super) fn may_run(user: &User, words: &[&[u8]]) -> bool {
+    command_table::find(words).is_some_and(|spec| check(user, spec, words).is_ok())
 }
 
 /// Whether a user may make this call.

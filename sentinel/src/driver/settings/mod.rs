@@ -4,12 +4,14 @@
 //! nothing to a Sentinel are named in the log; those that would mean something and are not
 //! supported end the program, since ignoring them would leave a gap nobody sees.
 
+mod network;
 mod usual;
 mod without_effect;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+pub use network::Network;
 use redoubt_wire::directives::{ConfigError, Directive, meant, memory, suspicion};
 use redoubt_wire::log::{Format, Level, syslog};
 use redoubt_wire::service::Supervision;
@@ -40,10 +42,8 @@ struct Syslog {
 /// Where to listen, what to log, who may connect.
 #[derive(Debug)]
 pub struct Settings {
-    /// TCP port; 0: none.
-    pub port: u16,
-    /// Addresses to listen on; one with a leading `-` may be missing.
-    pub bind: Vec<String>,
+    /// The ports, and TLS.
+    pub network: Network,
     /// The address that connections to others come from.
     pub bind_source: Option<IpAddr>,
     /// Without a password, only the local host may connect.
@@ -74,6 +74,10 @@ pub struct Settings {
     pub timeout_s: u64,
     /// The maximum number of connected clients.
     pub maxclients: usize,
+    /// The places beyond `maxclients` for other Sentinels and administrators.
+    pub maxclients_reserved: usize,
+    /// Seconds after which a client that has not authenticated is dropped; 0: never.
+    pub unauthenticated_timeout_secs: u64,
     /// The maximum size of a client's input buffer, in bytes.
     pub query_limit: usize,
     /// The output buffer limit of clients that do not subscribe.
@@ -93,8 +97,7 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         Settings {
-            port: 26379,
-            bind: vec!["*".into(), "-::*".into()],
+            network: Network::default(),
             bind_source: None,
             protected_mode: false,
             unixsocket: None,
@@ -110,6 +113,8 @@ impl Default for Settings {
             keepalive_s: 300,
             timeout_s: 0,
             maxclients: 10000,
+            maxclients_reserved: 16,
+            unauthenticated_timeout_secs: 60,
             query_limit: 16 << 20,
             normal_limit: OutputLimit::default(),
             pubsub_limit: OutputLimit { hard_bytes: 32 << 20, soft_bytes: 8 << 20, soft_s: 60 },
@@ -123,7 +128,6 @@ impl Default for Settings {
 
 /// Directives that have an effect and are read here.
 const OWN: [&str; 21] = [
-    "bind",
     "bind-source-addr",
     "client-output-buffer-limit",
     "client-query-buffer-limit",
@@ -133,8 +137,8 @@ const OWN: [&str; 21] = [
     "logfile",
     "loglevel",
     "maxclients",
+    "maxclients-reserved",
     "pidfile",
-    "port",
     "protected-mode",
     "rename-command",
     "requirepass",
@@ -142,6 +146,7 @@ const OWN: [&str; 21] = [
     "tcp-backlog",
     "tcp-keepalive",
     "timeout",
+    "unauthenticated-timeout",
     "unixsocket",
     "unixsocketperm",
 ];
@@ -161,7 +166,7 @@ const OTHERS: [&str; 9] = [
 /// The error for an unknown directive.
 fn unknown(name: &str) -> String {
     let why = "Bad directive or wrong number of arguments";
-    let known = OWN.iter().chain(&OTHERS).chain(WITHOUT_EFFECT).copied();
+    let known = OWN.iter().chain(&OTHERS).chain(WITHOUT_EFFECT).copied().chain(Network::names());
     match meant(name, known) {
         // If the name only has an extra colon, the error already says so and needs no suggestion.
         Some(known) if !name.starts_with(known) => format!("{why}\nDid you mean '{known}'?"),
@@ -197,24 +202,24 @@ impl Settings {
             let name = directive.name.as_str();
             let taken = settings.acl.apply(directive).and_then(|known| match known {
                 true => Ok(()),
+                false if settings.network.apply(directive)? => Ok(()),
                 false if syslog.apply(name, &words)? => Ok(()),
                 false => settings.apply(name, &words, config),
             });
             errors.extend(taken.err().map(|text| (at, text)));
         }
         settings.syslog = syslog.enabled.then_some(syslog.config);
-        config.globals.port = settings.port;
+        config.globals.port = settings.network.announced_port();
         config.globals.loglevel = settings.loglevel.name().to_string();
         errors.extend(config.load(&sentinel).err().into_iter().flatten());
         errors.sort_by_key(|(at, _)| *at);
-        ConfigError::of_all(errors.into_iter().map(|(at, text)| directives[at].error(text)).collect())?;
+        let errors = errors.into_iter().map(|(at, text)| network::blame(&directives[at], text));
+        ConfigError::of_all(errors.collect())?;
         Ok(settings)
     }
 
     fn apply(&mut self, name: &str, args: &[&str], config: &mut Config) -> Result<(), String> {
         match (name, args) {
-            ("port", &[p]) => self.port = number(p, 0, 65535)? as u16,
-            ("bind", hosts @ [_, ..]) => self.bind = hosts.iter().map(|h| h.to_string()).collect(),
             ("unixsocket", &[path]) => self.unixsocket = (!path.is_empty()).then(|| path.into()),
             ("unixsocketperm", &[mode]) => {
                 let mode = u32::from_str_radix(mode, 8).ok().filter(|m| *m <= 0o1777);
@@ -246,6 +251,10 @@ impl Settings {
             ("tcp-keepalive", &[n]) => self.keepalive_s = number(n, 0, i32::MAX as u64)?,
             ("timeout", &[n]) => self.timeout_s = number(n, 0, i32::MAX as u64)?,
             ("maxclients", &[n]) => self.maxclients = number(n, 1, u32::MAX.into())? as usize,
+            ("maxclients-reserved", &[n]) => self.maxclients_reserved = number(n, 0, 1024)? as usize,
+            ("unauthenticated-timeout", &[n]) => {
+                self.unauthenticated_timeout_secs = number(n, 0, i32::MAX as u64)?
+            }
             ("client-output-buffer-limit", groups @ [_, ..]) => self.output_limits(groups)?,
             ("client-query-buffer-limit", &[limit]) => {
                 let bytes = memory(limit.as_bytes()).and_then(|n| usize::try_from(n).ok());
@@ -264,9 +273,6 @@ impl Settings {
             ("latency-tracking-info-percentiles", &["50", "99", "99.9"]) => {}
             (name, _) if WITHOUT_EFFECT.contains(&name) => self.without_effect.push(name.to_string()),
             (name, _) if OWN.contains(&name) => return Err("wrong number of arguments".into()),
-            (name, _) if name.starts_with("tls-") => {
-                return Err("TLS is not supported by redoubt-sentinel yet: remove the directive".into());
-            }
             _ => return Err(unknown(name)),
         }
         Ok(())
@@ -352,7 +358,7 @@ mod tests {
              user default on nopass sanitize-payload ~* &* +@all\nsentinel current-epoch 3\n",
         )
         .unwrap();
-        assert_eq!((settings.port, config.globals.requirepass), (5000, None));
+        assert_eq!((settings.network.port, config.globals.requirepass), (5000, None));
         assert_eq!(config.masters.len(), 1);
         assert_eq!(settings.without_effect, [] as [&str; 0], "the user wrote none of it");
         let (settings, _) = load("latency-tracking-info-percentiles 50").unwrap();
@@ -373,7 +379,9 @@ mod tests {
             ("supervised init", "argument(s) must be one of the following: upstart, systemd, auto, no"),
             ("port", "wrong number of arguments"),
             ("frobnicate 1", "Bad directive or wrong number of arguments"),
-            ("tls-port 1", "TLS is not supported"),
+            ("tls-auth-clients maybe", "argument(s) must be one of the following: no, yes, optional"),
+            ("tls-key-file-pass two words", "tls-key-file-pass ***"),
+            ("tls-prot 1", "Did you mean 'tls-port'?"),
             ("aclfile", "wrong number of arguments"),
             ("acllog-max-len x", "argument couldn't be parsed into an integer"),
             ("acl-pubsub-default x", "argument(s) must be one of the following: allchannels, resetchannels"),

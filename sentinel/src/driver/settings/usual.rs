@@ -25,7 +25,7 @@ pub(crate) fn usual_lines(settings: &Settings, directives: &[Directive], file: &
         directives.iter().filter(elsewhere).any(says_it)
     };
     let mut lines = vec![
-        ("port", format!("port {}", settings.port)),
+        ("port", format!("port {}", settings.network.port)),
         ("protected-mode", format!("protected-mode {}", if settings.protected_mode { "yes" } else { "no" })),
     ];
     // A relative `--dir` is resolved from the file's `dir`, so writing the result would move it further at the next

@@ -125,18 +125,18 @@ fn sibling(path: &Path, purpose: &str) -> PathBuf {
     folder(path).join(parts.collect::<OsString>())
 }
 
-/// Checks that the state can be merged into the file as it is.
+/// Checks that the state, and `more` lines, can be merged into the file as it is.
 ///
 /// # Errors
 /// The file cannot be read, or is YAML of a form that is not rewritten.
-pub(crate) fn check(path: &Path) -> Result<(), String> {
+pub(crate) fn check(path: &Path, more: &[StateLine]) -> Result<(), String> {
     let old = fs::read(path).map_err(|e| e.to_string())?;
     let probe = StateLine {
         key: "sentinel current-epoch".into(),
         text: "sentinel current-epoch 0".into(),
         only_if_present: false,
     };
-    rewritten(path, &old, &[probe], &[]).map(drop)
+    rewritten(path, &old, &[&[probe][..], more].concat(), &[]).map(drop)
 }
 
 #[cfg(test)]

@@ -1,0 +1,238 @@
+//! SENTINEL CONFIG for the directives about ports and TLS. The state machine has the other parameters.
+//!
+//! A change is all or nothing. It is first tried beside the loop: the files are read, and before `tls-replication` changes, every
+//! instance in reach has to answer over the new kind of connection. Otherwise one command could make a healthy master look down.
+//! Changes take turns, so that each builds on the one before.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use redoubt_net::listen::ListenError;
+use redoubt_net::tls::{Certificates, Checked};
+use redoubt_wire::glob::glob_match;
+use redoubt_wire::log;
+use redoubt_wire::resp::reply::{Protocol, Reply};
+
+use super::session::Then;
+use super::settings::Network;
+use super::state_file::{self, StateFile};
+use super::{Driver, Event, listener};
+use crate::core::timers::Ms;
+use crate::core::{ClientId, Core, Input, StateLine};
+
+/// The changes that wait or are being tried, and those that were made.
+#[derive(Debug, Default)]
+pub(super) struct Changes {
+    waiting: VecDeque<Request>,
+    is_trying: bool,
+    /// The directives that were changed. The lines of the others stay as the user wrote them.
+    made: BTreeSet<&'static str>,
+}
+
+impl Changes {
+    /// The lines that the file needs for the changes that were made.
+    pub(super) fn lines<'a>(&'a self, network: &'a Network) -> impl Iterator<Item = StateLine> + 'a {
+        self.made.iter().map(|name| network.line(name))
+    }
+}
+
+/// A SENTINEL CONFIG SET that names one of our directives.
+struct Request {
+    client: ClientId,
+    protocol: Protocol,
+    own: Vec<(&'static str, Vec<u8>)>,
+    /// The names and values that are the state machine's.
+    others: Vec<Vec<u8>>,
+}
+
+impl std::fmt::Debug for Request {
+    /// Leaves the values out, since some are passphrases.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_list().entries(self.own.iter().map(|(name, _)| name)).finish()
+    }
+}
+
+impl Request {
+    /// Whether the files of TLS are read again. As in Redis, a value that has not changed does that too.
+    fn concerns_tls(&self) -> bool {
+        self.own.iter().any(|(name, _)| name.starts_with("tls-"))
+    }
+}
+
+/// A change that has been tried.
+#[derive(Debug)]
+pub(crate) struct Tried {
+    request: Request,
+    network: Network,
+    /// The files of TLS as they were read, or why the change is refused.
+    outcome: Result<Option<Checked>, String>,
+}
+
+impl Driver {
+    /// Takes SENTINEL CONFIG with these `words` after it. Returns `None` if they concern only the state machine.
+    pub(super) fn config(&mut self, client: ClientId, words: &[Vec<u8>], protocol: Protocol) -> Option<Then> {
+        let (action, words) = words.split_first()?;
+        if action.eq_ignore_ascii_case(b"get") {
+            return self.config_get(words, protocol).map(Then::Reply);
+        }
+        let mut request = Request { client, protocol, own: Vec::new(), others: Vec::new() };
+        for pair in words.chunks(2).filter(|_| action.eq_ignore_ascii_case(b"set")) {
+            let refuse = |text: String| Some(refusal(protocol, &text));
+            match (Network::names().find(|name| pair[0].eq_ignore_ascii_case(name.as_bytes())), pair.get(1)) {
+                (None, _) => request.others.extend_from_slice(pair),
+                (Some(name), _) if request.own.iter().any(|(other, _)| *other == name) => {
+                    return refuse(format!("Duplicate argument '{name}' to SENTINEL CONFIG SET"));
+                }
+                (Some(name), None) => return refuse(format!("Missing argument '{name}' value")),
+                (Some(name), Some(value)) => request.own.push((name, value.clone())),
+            }
+        }
+        if request.own.is_empty() {
+            return None;
+        }
+        self.changes.waiting.push_back(request);
+        self.try_next_change();
+        Some(Then::Later)
+    }
+
+    fn config_get(&self, patterns: &[Vec<u8>], protocol: Protocol) -> Option<Reply> {
+        let is_asked =
+            |name: &&str| patterns.iter().any(|pattern| glob_match(pattern, name.as_bytes(), true));
+        let own: Vec<&str> = Network::names().filter(is_asked).collect();
+        if own.is_empty() {
+            return None;
+        }
+        let others = self.core.parameters(&texts(patterns));
+        let mut reply = Reply::new(protocol);
+        reply.map(others.len() + own.len());
+        let others = others.into_iter().map(|(name, value)| (name, value.into_bytes()));
+        for (name, value) in others.chain(own.into_iter().map(|name| (name, self.settings.network.get(name))))
+        {
+            reply.bulk(name.as_bytes());
+            reply.bulk(&value);
+        }
+        Some(reply)
+    }
+
+    /// Begins to try the first change that waits, unless one is being tried. The outcome comes back as an event.
+    fn try_next_change(&mut self) {
+        while !self.changes.is_trying
+            && let Some(request) = self.changes.waiting.pop_front()
+        {
+            let network = match self.changed_by(&request) {
+                Ok(network) => network,
+                Err(text) => {
+                    self.then(request.client, refusal(request.protocol, &text), self.now());
+                    continue;
+                }
+            };
+            self.changes.is_trying = true;
+            let switches = network.tls_replication != self.settings.network.tls_replication;
+            let trial = switches.then(|| self.links.trial());
+            let (file, events) = (self.state_file.clone(), self.events.clone());
+            tokio::spawn(async move {
+                let outcome = async {
+                    if let Some(trial) = trial {
+                        let certificates = Certificates::default();
+                        certificates.replace(check_files(&request, &network, &file).await?);
+                        trial.run(network.tls_replication.then_some(certificates)).await?;
+                    }
+                    check_files(&request, &network, &file).await
+                }
+                .await;
+                drop(events.send(Event::ChangeTried(Box::new(Tried { request, network, outcome }))));
+            });
+        }
+    }
+
+    /// The settings that a request asks for, if all of its values are valid.
+    fn changed_by(&self, request: &Request) -> Result<Network, String> {
+        Core::check_parameters(&texts(&request.others))?;
+        let mut network = self.settings.network.clone();
+        for (name, value) in &request.own {
+            network.set(name, value).map_err(|why| {
+                let value = String::from_utf8_lossy(value);
+                format!("Invalid value '{value}' to SENTINEL CONFIG SET '{name}': {why}")
+            })?;
+        }
+        let has_tcp = !network.bind.is_empty() && network.shown_port() != 0;
+        if !has_tcp && self.settings.unixsocket.is_none() {
+            return Err(
+                "Nobody could connect to this Sentinel any more. Keep bind, and port or tls-port".into()
+            );
+        }
+        Ok(network)
+    }
+
+    /// Makes a change that has been tried, or tells the client why not.
+    pub(super) fn change_tried(&mut self, Tried { request, network, outcome }: Tried, now: Ms) {
+        let Request { client, protocol, .. } = request;
+        let made =
+            outcome.and_then(|files| self.make(&request, network, files, now).map_err(|e| e.to_string()));
+        match made {
+            Ok(()) => {
+                // The state machine sets its own parameters, and answers once the file holds all.
+                let command: &[&str] = match request.others.is_empty() {
+                    true => &["sentinel", "flushconfig"],
+                    false => &["sentinel", "config", "set"],
+                };
+                let argv =
+                    command.iter().map(|word| word.as_bytes().to_vec()).chain(request.others).collect();
+                self.core.handle(now, Input::Command { client, argv, protocol });
+            }
+            Err(text) => self.then(client, refusal(protocol, &text), now),
+        }
+        self.changes.is_trying = false;
+        self.try_next_change();
+    }
+
+    fn make(
+        &mut self,
+        request: &Request,
+        network: Network,
+        files: Option<Checked>,
+        now: Ms,
+    ) -> Result<(), ListenError> {
+        // This is the only step that can still fail, so it comes first. Nothing is accepted before the loop yields.
+        listener::addresses(&self.settings, &network).move_to(&mut self.sockets.ports)?;
+        if request.concerns_tls() {
+            self.sockets.certificates.replace(files);
+        }
+        if network.tls_replication != self.settings.network.tls_replication {
+            self.links.switch(self.sockets.for_links(&network));
+        }
+        self.core.set_port(network.announced_port(), now);
+        let names: Vec<&str> = request.own.iter().map(|(name, _)| *name).collect();
+        log::notice!("SENTINEL CONFIG SET has changed {}", names.join(", "));
+        network.warnings().for_each(|warning| log::warning!("{warning}"));
+        self.changes.made.extend(names);
+        self.settings.network = network;
+        Ok(())
+    }
+}
+
+/// Checks that the Sentinel's file can take the change, and reads the files of TLS if it concerns them.
+async fn check_files(
+    request: &Request,
+    network: &Network,
+    file: &StateFile,
+) -> Result<Option<Checked>, String> {
+    let lines: Vec<StateLine> = request.own.iter().map(|(name, _)| network.line(name)).collect();
+    let (concerns_tls, network, path) = (request.concerns_tls(), network.clone(), file.path().to_owned());
+    let checked = tokio::task::spawn_blocking(move || {
+        // A line that could not be merged would fail every later write, and with it every vote.
+        state_file::check(&path, &lines).map_err(|why| format!("{}: {why}", path.display()))?;
+        let files = if concerns_tls { network.read_files() } else { Ok(None) };
+        files.map_err(|error| format!("Unable to update TLS configuration. {error}"))
+    });
+    checked.await.map_err(|error| error.to_string())?
+}
+
+fn refusal(protocol: Protocol, text: &str) -> Then {
+    let mut reply = Reply::new(protocol);
+    reply.error(&format!("ERR {text}"));
+    Then::Reply(reply)
+}
+
+fn texts(words: &[Vec<u8>]) -> Vec<String> {
+    words.iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect()
+}

@@ -1,0 +1,218 @@
+//! The directives about ports and TLS, which SENTINEL CONFIG SET can change while the Sentinel runs.
+
+use std::path::PathBuf;
+
+use redoubt_net::tls::{self, AuthClients, Checked, ClientUser, Purpose, SetupError};
+use redoubt_wire::directives::{ConfigError, Directive};
+use redoubt_wire::quoting::quote;
+use redoubt_wire::secret::Secret;
+
+use super::{flag, number};
+use crate::core::StateLine;
+
+/// The directives that [`Network`] takes besides those of [`tls::Settings`].
+const OWN: [&str; 5] = ["port", "bind", "tls-port", "tls-replication", "tls-dh-params-file"];
+
+/// Where the Sentinel listens, and which of its connections are encrypted.
+#[derive(Clone, Debug)]
+pub struct Network {
+    /// The port for plain connections; 0: none.
+    pub port: u16,
+    /// The port for TLS; 0: none. If it equals `port`, that port takes both kinds.
+    pub tls_port: u16,
+    /// Addresses to listen on; one with a leading `-` may be missing.
+    pub bind: Vec<String>,
+    /// All links to nodes and to other Sentinels use TLS.
+    pub tls_replication: bool,
+    /// The files and options of TLS.
+    pub tls: tls::Settings,
+    /// `tls-dh-params-file`, which only leads to a warning.
+    dh_params_file: String,
+}
+
+impl Default for Network {
+    fn default() -> Self {
+        Network {
+            port: 26379,
+            tls_port: 0,
+            bind: vec!["*".into(), "-::*".into()],
+            tls_replication: false,
+            tls: tls::Settings::default(),
+            dh_params_file: String::new(),
+        }
+    }
+}
+
+impl Network {
+    /// The names of all its directives.
+    pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+        OWN.into_iter().chain(tls::Settings::DIRECTIVES)
+    }
+
+    /// Applies a line of the configuration. Returns whether it is one of these directives.
+    pub(super) fn apply(&mut self, directive: &Directive) -> Result<bool, String> {
+        let name = directive.name.as_str();
+        if !Network::names().any(|known| known == name) {
+            return Ok(false);
+        }
+        let takes_words = matches!(name, "bind" | "tls-protocols" | "tls-expected-peer-name");
+        if directive.args.is_empty() || directive.args.len() > 1 && !takes_words {
+            return Err("wrong number of arguments".into());
+        }
+        self.set(name, &directive.args.join(&b' ')).map(|()| true)
+    }
+
+    /// Sets one of [`Network::names`].
+    ///
+    /// # Errors
+    /// What the value should have been.
+    pub(crate) fn set(&mut self, name: &str, value: &[u8]) -> Result<(), String> {
+        let text = String::from_utf8_lossy(value);
+        match name {
+            "port" => self.port = number(&text, 0, 65535)? as u16,
+            "tls-port" => self.tls_port = number(&text, 0, 65535)? as u16,
+            "bind" => self.bind = text.split_whitespace().map(str::to_owned).collect(),
+            "tls-replication" => self.tls_replication = flag(&text)?,
+            "tls-dh-params-file" => self.dh_params_file = text.into_owned(),
+            _ => self.tls.set(name, value)?,
+        }
+        Ok(())
+    }
+
+    /// The value of one of [`Network::names`], as [`Network::set`] takes it.
+    pub(crate) fn get(&self, name: &str) -> Vec<u8> {
+        let path = |path: &Option<PathBuf>| {
+            path.as_ref().map_or_else(Vec::new, |path| path.as_os_str().as_encoded_bytes().to_vec())
+        };
+        let secret =
+            |secret: &Option<Secret>| secret.as_ref().map_or_else(Vec::new, |secret| secret.0.clone());
+        let yes_no = |is_on: bool| if is_on { "yes" } else { "no" }.into();
+        let tls = &self.tls;
+        match name {
+            "port" => self.port.to_string().into(),
+            "tls-port" => self.tls_port.to_string().into(),
+            "bind" => self.bind.join(" ").into(),
+            "tls-replication" => yes_no(self.tls_replication),
+            "tls-dh-params-file" => self.dh_params_file.clone().into(),
+            "tls-cert-file" => path(&tls.cert_file),
+            "tls-key-file" => path(&tls.key_file),
+            "tls-key-file-pass" => secret(&tls.key_file_pass),
+            "tls-client-cert-file" => path(&tls.client_cert_file),
+            "tls-client-key-file" => path(&tls.client_key_file),
+            "tls-client-key-file-pass" => secret(&tls.client_key_file_pass),
+            "tls-ca-cert-file" => path(&tls.ca_cert_file),
+            "tls-ca-cert-dir" => path(&tls.ca_cert_dir),
+            "tls-auth-clients" => match tls.auth_clients {
+                AuthClients::Optional => "optional".into(),
+                other => yes_no(other == AuthClients::Yes),
+            },
+            "tls-auth-clients-user" => match tls.auth_clients_user {
+                ClientUser::Off => "off".into(),
+                ClientUser::CommonName => "CN".into(),
+                ClientUser::Uri => "URI".into(),
+            },
+            "tls-expected-peer-name" => tls.expected_peer_name.join(" ").into(),
+            "tls-protocols" => tls.protocols.clone().into(),
+            "tls-ciphers" => tls.ciphers.clone().into(),
+            "tls-ciphersuites" => tls.ciphersuites.clone().into(),
+            "tls-prefer-server-ciphers" => yes_no(tls.prefer_server_ciphers),
+            "tls-session-caching" => yes_no(tls.session_caching),
+            "tls-session-cache-size" => tls.session_cache_size.to_string().into(),
+            "tls-session-cache-timeout" => tls.session_cache_timeout_secs.to_string().into(),
+            "tls-auto-reload-interval" => tls.auto_reload_interval_secs.to_string().into(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// One directive as a line of the Sentinel's file.
+    pub(crate) fn line(&self, name: &str) -> StateLine {
+        let value = match name {
+            "bind" if !self.bind.is_empty() => {
+                self.bind.iter().map(|host| quote(host.as_bytes())).collect::<Vec<_>>().join(" ")
+            }
+            _ => quote(&self.get(name)),
+        };
+        StateLine { key: name.into(), text: format!("{name} {value}"), only_if_present: false }
+    }
+
+    /// The port that hello messages name. Other Sentinels are taken to dial as this one does.
+    pub(crate) fn announced_port(&self) -> u16 {
+        if self.tls_replication && self.tls_port != 0 { self.tls_port } else { self.port }
+    }
+
+    /// The port that INFO and the log show.
+    pub(crate) fn shown_port(&self) -> u16 {
+        if self.port == 0 { self.tls_port } else { self.port }
+    }
+
+    /// Reads and checks the files of TLS, if any connection uses it.
+    pub(crate) fn read_files(&self) -> Result<Option<Checked>, SetupError> {
+        let purpose = match (self.tls_port != 0, self.tls_replication) {
+            (false, false) => return Ok(None),
+            (false, true) => Purpose::Client,
+            (true, false) => Purpose::Server,
+            (true, true) => Purpose::Member,
+        };
+        Checked::read(&self.tls, purpose).map(Some)
+    }
+
+    /// As [`Network::read_files`], for the start. An error blames its directive's line, or the line that turns TLS on.
+    pub(crate) fn read_files_of(&self, directives: &[Directive]) -> Result<Option<Checked>, String> {
+        self.read_files().map_err(|error| {
+            let cause = if self.tls_port == 0 { "tls-replication" } else { "tls-port" };
+            let last = |name: &str| directives.iter().rfind(|directive| directive.name == name);
+            match last(error.directive).or_else(|| last(cause)) {
+                Some(directive) => blame(directive, error.to_string()).to_string(),
+                None => error.to_string(),
+            }
+        })
+    }
+
+    /// What is allowed in these settings, and probably not meant.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = &'static str> + use<> {
+        let warnings = [
+            (
+                !self.dh_params_file.is_empty(),
+                "tls-dh-params-file has no effect: there are no DHE ciphers, only ECDHE. Remove the directive.",
+            ),
+            (
+                self.tls_replication && self.tls_port == 0,
+                "Other Sentinels that use tls-replication cannot reach this one, since it has no tls-port. Set one.",
+            ),
+            (
+                !self.tls_replication && self.tls_port != 0 && self.port == 0,
+                "Other Sentinels cannot reach this one: it has no plain port, and announces its tls-port only with \
+                 tls-replication. Set that to yes.",
+            ),
+        ];
+        warnings.into_iter().filter_map(|(applies, text)| applies.then_some(text))
+    }
+}
+
+/// An error about a line of the configuration, which shows no passphrase.
+pub(super) fn blame(directive: &Directive, text: String) -> ConfigError {
+    if !directive.name.ends_with("-file-pass") {
+        return directive.error(text);
+    }
+    ConfigError::Line {
+        origin: directive.origin.clone(),
+        line_text: format!("{} ***", directive.name),
+        message: text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_directive_shows_the_value_that_it_was_given() {
+        for name in Network::names() {
+            let mut network = Network::default();
+            let is_news = |value: &&str| Network::default().get(name) != value.as_bytes();
+            let mut values = ["7", "yes", "no", "CN"].into_iter().filter(is_news);
+            let value = values.find(|value| network.set(name, value.as_bytes()).is_ok()).unwrap();
+            assert_eq!(network.line(name).text, format!("{name} {value}"));
+        }
+    }
+}
