@@ -8,6 +8,7 @@ use clap::{Args, Parser, Subcommand, value_parser};
 
 use super::Result;
 use super::link::Address;
+use super::tls::TlsFlags;
 
 const AFTER_HELP: &str = "\
 HOST:PORT is any working node of the cluster. Every flag may be written without `cluster-`, as for redis-trib.rb.
@@ -54,6 +55,8 @@ pub(super) struct Cli {
     pub verb: Verb,
     #[command(flatten)]
     pub common: Common,
+    #[command(flatten)]
+    pub tls: TlsFlags,
 }
 
 #[derive(Debug, Args)]
@@ -298,6 +301,9 @@ pub(super) struct Import {
     /// Ask for that password
     #[arg(long = "cluster-from-askpass", alias = "from-askpass")]
     pub from_askpass: bool,
+    /// Connect to that server without TLS, although the cluster needs it
+    #[arg(long = "cluster-from-plain", alias = "from-plain")]
+    pub from_plain: bool,
     /// Leave the keys on that server too; without this they are deleted there
     #[arg(long = "cluster-copy", alias = "copy")]
     pub copy: bool,

@@ -9,7 +9,7 @@ use redoubt_wire::resp::value::Value;
 use redoubt_wire::slot_set::SlotSet;
 
 use super::args::Keys;
-use super::link::{Address, Link, is_error, strings};
+use super::link::{Address, Link, is_error, strings, text};
 use super::survey::{Node, Survey};
 use super::terminal::joined;
 use super::{Admin, Result};
@@ -26,7 +26,7 @@ pub(super) struct Carrier<'a> {
     pub source: &'a Link,
     pub target: &'a Link,
     /// The address at which the source reaches the target.
-    pub way: &'a Address,
+    pub way: Address,
     pub copy: bool,
 }
 
@@ -86,7 +86,7 @@ impl<'a> Carrier<'a> {
             keys,
             source: &source.link,
             target: &target.link,
-            way: source.way_to(target),
+            way: way_for_migrate(admin, &source.link, source.way_to(target), target)?,
             copy: false,
         })
     }
@@ -154,6 +154,45 @@ impl<'a> Carrier<'a> {
             joined(&conflicts, "\n    - ")
         ))
     }
+}
+
+/// The address that MIGRATE on `source` needs for `target`. `known` has the target's port for our own kind of connection, but
+/// MIGRATE uses TLS if and only if the source has `tls-cluster yes`.
+pub(super) fn way_for_migrate(
+    admin: &Admin,
+    source: &Link,
+    known: &Address,
+    target: &Node,
+) -> Result<Address> {
+    let setting = source.try_call("CONFIG GET tls-cluster")?;
+    let uses_tls = strings(&setting).get(1).is_some_and(|value| *value == b"yes");
+    // A source that does not tell is taken to be like us.
+    if setting.error_text().is_some() || uses_tls == admin.tls.is_some() {
+        return Ok(known.clone());
+    }
+    let (name, kind, fix) = if uses_tls { ("tls-port", "with", "no") } else { ("port", "without", "yes") };
+    let shards = target.link.try_call("CLUSTER SHARDS")?;
+    let members =
+        shards.as_slice().unwrap_or_default().iter().filter_map(|shard| field(shard, "nodes")?.as_slice());
+    let own = members
+        .flatten()
+        .find(|member| field(member, "id").is_some_and(|id| text(id) == target.me.id.as_str()));
+    match own.and_then(|own| field(own, name)?.as_integer()?.try_into().ok()) {
+        Some(port @ 1..) => Ok(Address { host: known.host.clone(), port }),
+        _ => Err(format!(
+            "{} sends keys {kind} TLS, and {target} has no port for that. Set `tls-cluster {fix}` on the first, or `{name}` on \
+             the second.",
+            source.address
+        )),
+    }
+}
+
+/// The value of a field in a flat map.
+fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
+    map.as_slice()?
+        .chunks_exact(2)
+        .find(|pair| pair[0].as_bytes() == Some(name.as_bytes()))
+        .map(|pair| &pair[1])
 }
 
 /// A key's value, in a form that is equal only for equal values. Servers encode a value differently, so it is encoded anew.

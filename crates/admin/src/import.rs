@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use redoubt_wire::slots::key_slot;
 
 use super::args::Import;
-use super::by_keys::Carrier;
+use super::by_keys::{Carrier, way_for_migrate};
 use super::functions::Delivery;
 use super::link::{Link, strings};
 use super::terminal::joined;
@@ -19,7 +19,8 @@ pub(super) fn run(admin: &Admin, args: &Import) -> Result {
     let survey = admin.survey(&entry)?;
     check::demand_health(admin, &survey, "before importing")?;
     let login = out.login(args.from_user.clone(), args.from_pass.clone(), args.from_askpass)?;
-    let source = &Link::open(&args.from, &login, admin.timeout)?;
+    let tls = admin.tls.as_ref().filter(|_| !args.from_plain);
+    let source = &Link::open(&args.from, &login, tls, admin.timeout)?;
     let info = source.info("INFO")?;
     if info.get("cluster_enabled") == "1" {
         return Err(
@@ -32,6 +33,14 @@ pub(super) fn run(admin: &Admin, args: &Import) -> Result {
     let total = source.count("DBSIZE")?;
     out.say(format_args!("*** Importing {total} keys from DB 0"));
     out.record("keys", total);
+    let mut carriers = Vec::new();
+    for node in survey.nodes.iter().filter(|node| !node.me.slots.is_empty()) {
+        let way = way_for_migrate(admin, source, node.way_to(node), node)?;
+        carriers.push((
+            node,
+            Carrier { admin, keys: &args.keys, source, target: &node.link, way, copy: args.copy },
+        ));
+    }
     let plan = |node| Delivery::plan(admin, [source], node, args.keys.replace);
     let functions = survey.masters().map(|node| plan(&node.link)).collect::<Result<Vec<_>>>()?;
     let libraries: BTreeSet<&str> = functions.iter().flat_map(Delivery::names).collect();
@@ -67,14 +76,7 @@ pub(super) fn run(admin: &Admin, args: &Import) -> Result {
             by_owner[survey.owner(key_slot(key))?].push(key);
         }
         for (node, keys) in survey.nodes.iter().zip(by_owner) {
-            let carrier = Carrier {
-                admin,
-                keys: &args.keys,
-                source,
-                target: &node.link,
-                way: node.way_to(node),
-                copy: args.copy,
-            };
+            let Some((_, carrier)) = carriers.iter().find(|(owner, _)| *owner == node) else { continue };
             for keys in keys.chunks(args.keys.pipeline as usize) {
                 carrier.carry(keys)?;
                 keys.iter().for_each(|key| {

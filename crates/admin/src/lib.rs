@@ -32,6 +32,7 @@ mod simulate;
 mod strays;
 mod survey;
 mod terminal;
+mod tls;
 mod transfer;
 
 use std::ffi::OsString;
@@ -40,6 +41,7 @@ use std::time::{Duration, Instant};
 
 use args::{Cli, Verb};
 use link::{Address, Link, Login};
+use redoubt_net::tls::Certificates;
 use terminal::Terminal;
 
 /// The initial and the maximum delay between two polls while waiting for something.
@@ -53,16 +55,18 @@ type Result<T = ()> = std::result::Result<T, String>;
 
 /// Runs a verb, if the command line (the program's name first) asks for one.
 pub fn run(args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
-    let Cli { common, verb } = args::parse(args.collect())?.unwrap_or_else(|error| error.exit());
+    let Cli { common, verb, tls } = args::parse(args.collect())?.unwrap_or_else(|error| error.exit());
     redoubt_net::open_files::raise_to(OPEN_FILES);
     let mut admin = Admin {
         out: Terminal::new(&common),
         login: Login::default(),
+        tls: None,
         timeout: Duration::from_millis(common.timeout_ms),
         dry_run: common.dry_run,
     };
-    let result = admin.out.login(common.user, common.pass, common.askpass).and_then(|login| {
-        admin.login = login;
+    let result = tls.load().and_then(|tls| {
+        admin.tls = tls;
+        admin.login = admin.out.login(common.user, common.pass, common.askpass)?;
         admin.carry_out(verb)
     });
     Some(admin.out.finish(result))
@@ -72,6 +76,8 @@ pub fn run(args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
 struct Admin {
     out: Terminal,
     login: Login,
+    /// The certificates, with `--tls`.
+    tls: Option<Certificates>,
     /// The timeout for a reply, and for anything else that makes no progress.
     timeout: Duration,
     dry_run: bool,
@@ -98,7 +104,7 @@ impl Admin {
     }
 
     fn connect(&self, address: &Address) -> Result<Link> {
-        Link::open(address, &self.login, self.timeout)
+        Link::open(address, &self.login, self.tls.as_ref(), self.timeout)
     }
 
     /// Whether this is a dry run, which ends before the verb's first change. If so, tells the user.

@@ -1,6 +1,6 @@
 //! A blocking connection to one server. Every error names the server.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::io::{self, ErrorKind, Write};
 use std::net::{IpAddr, ToSocketAddrs};
@@ -8,13 +8,16 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use redoubt_net::blocking::Connection;
+use redoubt_net::tls::Certificates;
 use redoubt_net::values::Limits;
 use redoubt_wire::resp::value::{Value, encode_command};
 
-use super::Result;
+use super::{Result, tls};
 
 /// A short timeout, so that a dead host does not hold up the survey of the others for long.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for the handshake that shows why a plain connection has failed.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// MIGRATE gets the same timeout as the link. Its own error is more informative, so the link waits this much longer.
 const GRACE: Duration = Duration::from_millis(500);
 
@@ -91,13 +94,26 @@ pub(super) struct Link {
     pub ip: IpAddr,
     /// The socket, or `None` after a failure: a late reply would be mistaken for that of the next command.
     stream: RefCell<Option<Connection>>,
+    /// The connection is plain, and the server has yet to show that it takes such.
+    may_want_tls: Cell<bool>,
 }
 
 impl Link {
-    pub fn open(address: &Address, login: &Login, timeout: Duration) -> Result<Link> {
-        let (stream, ip) = dial(address, timeout)
-            .map_err(|error| format!("Could not connect to Redis at {address}: {error}"))?;
-        let link = Link { address: address.clone(), ip, stream: RefCell::new(Some(stream)) };
+    pub fn open(
+        address: &Address,
+        login: &Login,
+        tls: Option<&Certificates>,
+        timeout: Duration,
+    ) -> Result<Link> {
+        if address.port == 0 {
+            let kind = if tls.is_some() { "TLS" } else { "plain connections" };
+            return Err(format!("A node on {} has no port for {kind}: see --tls.", address.host));
+        }
+        let (stream, ip) = dial(address, tls, timeout).map_err(|error| {
+            format!("Could not connect to Redis at {address}: {error}{}", flags_for(&error, tls.is_some()))
+        })?;
+        let may_want_tls = Cell::new(tls.is_none());
+        let link = Link { address: address.clone(), ip, stream: RefCell::new(Some(stream)), may_want_tls };
         if login.password.is_some() {
             link.call_words(&[&b"AUTH"[..]].into_iter().chain(login.words()).collect::<Vec<_>>())?;
         }
@@ -130,8 +146,22 @@ impl Link {
     }
 
     pub fn try_all(&self, batch: &Batch) -> Result<Vec<Value>> {
-        self.send(batch)?;
-        self.with_stream(|stream| (0..batch.count).map(|_| Ok(stream.receive()?)).collect())
+        let receive = |stream: &mut Connection| (0..batch.count).map(|_| Ok(stream.receive()?)).collect();
+        let replies: Result<Vec<Value>> = self.send(batch).and_then(|()| self.with_stream(receive));
+        if self.may_want_tls.take() && replies.is_err() && self.speaks_tls() {
+            return Err(format!(
+                "Node {} speaks TLS on this port. Pass --tls and --cacert: see --help.",
+                self.address
+            ));
+        }
+        replies
+    }
+
+    fn speaks_tls(&self) -> bool {
+        let address = [(self.ip, self.address.port).into()];
+        tls::for_probing().is_some_and(|any| {
+            Connection::open(address, PROBE_TIMEOUT, Limits::default(), Some(&any)).is_ok()
+        })
     }
 
     /// Sends commands, and leaves their replies to the caller.
@@ -143,12 +173,13 @@ impl Link {
         let address = &self.address;
         let mut stream =
             self.stream.take().ok_or_else(|| format!("The connection to {address} was lost."))?;
+        let is_tls = stream.stream().is_tls();
         let done = work(&mut stream).map_err(|error| match error.kind() {
             ErrorKind::TimedOut => {
                 format!("Node {address} does not answer in time (--cluster-timeout).")
             }
             ErrorKind::UnexpectedEof => format!("Node {address} closed the connection."),
-            _ => format!("The connection to {address} failed: {error}"),
+            _ => format!("The connection to {address} failed: {error}{}", flags_for(&error, is_tls)),
         })?;
         self.stream.replace(Some(stream));
         Ok(done)
@@ -223,13 +254,22 @@ fn words(line: &str) -> Vec<&[u8]> {
     line.split(' ').map(str::as_bytes).collect()
 }
 
+/// The end of an error's text, which names the flags to look at if TLS has failed.
+fn flags_for(error: &io::Error, is_tls: bool) -> &'static str {
+    if is_tls && error.kind() == ErrorKind::InvalidData { " (--tls, --cacert, --cert, --key)." } else { "" }
+}
+
 /// Tries IPv4 addresses first. If none accepts, the error is that of the first, where a server most likely listens.
-fn dial(address: &Address, timeout: Duration) -> io::Result<(Connection, IpAddr)> {
+fn dial(
+    address: &Address,
+    tls: Option<&Certificates>,
+    timeout: Duration,
+) -> io::Result<(Connection, IpAddr)> {
     let mut candidates: Vec<_> = (address.host.as_str(), address.port).to_socket_addrs()?.collect();
     candidates.sort_by_key(|candidate| candidate.is_ipv6());
     let mut failure = None;
     for candidate in candidates {
-        match Connection::open([candidate], timeout.min(CONNECT_TIMEOUT), Limits::default(), None) {
+        match Connection::open([candidate], timeout.min(CONNECT_TIMEOUT), Limits::default(), tls) {
             Ok(connection) => {
                 connection.set_timeouts(timeout + GRACE, timeout)?;
                 return Ok((connection, candidate.ip()));

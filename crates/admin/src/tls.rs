@@ -1,0 +1,121 @@
+//! The flags of TLS, which are redis-cli's, and the certificates that they name.
+
+use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
+
+use clap::Args;
+use redoubt_net::tls::{Certificates, Purpose, Settings, SetupError};
+use redoubt_wire::secret::Secret;
+
+use super::Result;
+
+/// The variable with the passphrase of `--key`. A flag would show it to other users.
+const PASSPHRASE: &str = "REDOUBT_TLS_KEY_PASS";
+
+/// The flag that stands for each directive. A name comes before those that it starts with.
+const FLAGS: [(&str, &str); 6] = [
+    ("tls-key-file-pass", PASSPHRASE),
+    ("tls-key-file", "--key"),
+    ("tls-cert-file", "--cert"),
+    ("tls-ca-cert-file", "--cacert"),
+    ("tls-ca-cert-dir", "--cacertdir"),
+    ("tls-protocols", "--tls"),
+];
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "TLS")]
+pub(super) struct TlsFlags {
+    /// Connect with TLS
+    #[arg(long, global = true)]
+    tls: bool,
+    /// The PEM file of the authorities that sign the nodes' certificates
+    #[arg(long, global = true, value_name = "FILE")]
+    cacert: Option<PathBuf>,
+    /// A directory of such files
+    #[arg(long, global = true, value_name = "DIR")]
+    cacertdir: Option<PathBuf>,
+    /// The certificate to show to the nodes
+    #[arg(long, global = true, value_name = "FILE")]
+    cert: Option<PathBuf>,
+    /// Its key; a passphrase comes from REDOUBT_TLS_KEY_PASS
+    #[arg(long, global = true, value_name = "FILE")]
+    key: Option<PathBuf>,
+    /// The host name to ask the nodes for
+    #[arg(long, global = true, value_name = "HOST")]
+    sni: Option<String>,
+    /// Accept any certificate
+    #[arg(long, global = true)]
+    insecure: bool,
+    /// The ciphers of TLS 1.2, in OpenSSL's notation
+    #[arg(long, global = true, value_name = "LIST")]
+    tls_ciphers: Option<String>,
+    /// The ciphers of TLS 1.3, with colons between them
+    #[arg(long, global = true, value_name = "LIST")]
+    tls_ciphersuites: Option<String>,
+}
+
+impl TlsFlags {
+    /// Reads the files that the flags name. Without `--tls` there are none.
+    pub fn load(self) -> Result<Option<Certificates>> {
+        let settings = Settings {
+            ca_cert_file: self.cacert,
+            ca_cert_dir: self.cacertdir,
+            cert_file: self.cert,
+            key_file: self.key,
+            server_name: self.sni,
+            insecure: self.insecure,
+            ciphers: self.tls_ciphers.unwrap_or_default(),
+            ciphersuites: self.tls_ciphersuites.unwrap_or_default(),
+            ..Settings::default()
+        };
+        if !self.tls {
+            return match settings == Settings::default() {
+                true => Ok(None),
+                false => {
+                    Err("The options of TLS have no effect without --tls. Add it, or leave them out.".into())
+                }
+            };
+        }
+        let key_file_pass = std::env::var_os(PASSPHRASE).map(|passphrase| Secret(passphrase.into_vec()));
+        Certificates::load(&Settings { key_file_pass, ..settings }, Purpose::Client)
+            .map(Some)
+            .map_err(in_flags)
+    }
+}
+
+/// Certificates that accept every server, to find out whether a port speaks TLS. Nothing may be sent with them.
+pub(super) fn for_probing() -> Option<Certificates> {
+    Certificates::load(&Settings { insecure: true, ..Settings::default() }, Purpose::Client).ok()
+}
+
+/// The text of an error, with flags in the place of directives.
+fn in_flags(SetupError { directive, why }: SetupError) -> String {
+    let flag = FLAGS.iter().find(|(name, _)| *name == directive).map(|(_, flag)| (*flag).to_owned());
+    let why = FLAGS.iter().fold(why, |why, (name, flag)| why.replace(name, flag));
+    format!("{}: {why}", flag.unwrap_or_else(|| format!("--{directive}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::args::parse;
+
+    #[test]
+    fn errors_name_flags_and_no_directives() {
+        for (flags, start) in [
+            ("--cacert ca.crt", "The options of TLS have no effect without --tls"),
+            ("--tls", "--cacert: "),
+            ("--tls --cacert /no/such/file", "--cacert: /no/such/file"),
+            ("--tls --insecure --cert a.crt", "--key: "),
+            ("--tls --insecure --tls-ciphers RC4", "--tls-ciphers: "),
+            ("--tls --insecure --sni a/b", "--sni: "),
+        ] {
+            let line = format!("redoubt-node cluster check a:1 {flags}");
+            let cli = parse(line.split(' ').map(Into::into).collect()).unwrap().unwrap();
+            let error = cli.tls.load().unwrap_err();
+            assert!(
+                error.starts_with(start) && !error.contains("-file") && !error.contains("-dir"),
+                "{error}"
+            );
+        }
+    }
+}
