@@ -31,6 +31,23 @@
 # on a host that is cut off, so two hosts may hold it. It is for hosts that cannot run the agent.
 #without-agent: retry
 
+# --- TLS -----------------------------------------------------------------------------------------------------------
+
+# With this section, every link to the node and to the Sentinels is encrypted, so `node` and `sentinels` name their
+# tls-ports. Each key means what a node's directive with `tls-` before its name does. Only an authority is required,
+# and a certificate where the servers ask for one. The agent notices changed files within seconds. It has to be able
+# to read them without privileges: mode 0640 and the group redoubt do that.
+#tls:
+#  ca-cert-file: /etc/redoubt/tls/ca.crt
+#  ca-cert-dir: /etc/redoubt/tls/authorities
+#  cert-file: /etc/redoubt/tls/host.crt
+#  key-file: /etc/redoubt/tls/host.key
+#  key-file-pass: secret
+#  expected-peer-name: db.example.com
+#  protocols: TLSv1.2 TLSv1.3
+#  ciphers: ECDHE+AESGCM
+#  ciphersuites: TLS_AES_256_GCM_SHA384
+
 # --- the Sentinels -------------------------------------------------------------------------------------------------
 
 # CHANGE: all Sentinels that watch the masters below, also those on other hosts: a majority of this list decides, and

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::unistd::{Gid, Group, geteuid};
+use redoubt_net::tls::Certificates;
 use serde::{Deserialize, Serialize};
 use socket2::{Domain, SockAddr, Socket, Type};
 
@@ -115,8 +116,57 @@ pub struct Status {
     pub config_error: Option<String>,
     /// The protection that the kernel gives if the agent dies.
     pub fence: Fence,
+    /// The certificates in force; `None` if the links are plain.
+    pub tls: Option<Tls>,
     /// The state of each master.
     pub masters: Vec<Master>,
+}
+
+/// The certificates of the links.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Tls {
+    /// The time until the agent's own certificate expires, if it has one; 0 once it has expired.
+    pub cert_expires_in_secs: Option<u64>,
+    /// The time until the first of the trusted authorities expires.
+    pub ca_cert_expires_in_secs: Option<u64>,
+    /// The files have changed and cannot be used, so the old ones are in force.
+    pub reload_failed: bool,
+}
+
+impl Tls {
+    /// The state of `certificates`; `None` if there are none.
+    pub fn of(certificates: &Certificates) -> Option<Tls> {
+        let fields = certificates.info();
+        let field = |name: &str| fields.iter().find(|field| field.0 == name).map(|field| field.1.as_str());
+        let left_secs = |kind: &str| {
+            field(&format!("tls_{kind}_cert_serial")).filter(|serial| *serial != "none")?;
+            field(&format!("tls_{kind}_cert_expires_in_seconds"))?.parse().ok()
+        };
+        certificates.are_loaded().then(|| Tls {
+            cert_expires_in_secs: left_secs("server"),
+            ca_cert_expires_in_secs: left_secs("ca"),
+            reload_failed: field("tls_last_reload_status") != Some("ok"),
+        })
+    }
+
+    /// The time until the first of the certificates expires.
+    pub fn first_expiry_secs(&self) -> Option<u64> {
+        self.cert_expires_in_secs.into_iter().chain(self.ca_cert_expires_in_secs).min()
+    }
+}
+
+impl std::fmt::Display for Tls {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let end = |secs: Option<u64>| match secs {
+            None => "is not set".into(),
+            Some(0) => "has expired".into(),
+            Some(secs @ ..172_800) => format!("expires in {} h {} min", secs / 3600, secs % 3600 / 60),
+            Some(secs) => format!("expires in {} days", secs / 86_400),
+        };
+        let (own, authority) = (end(self.cert_expires_in_secs), end(self.ca_cert_expires_in_secs));
+        write!(f, "the certificate {own}, the authority's {authority}")
+    }
 }
 
 /// The mechanism that ends an address's traffic when the agent is dead.

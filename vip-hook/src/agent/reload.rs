@@ -64,7 +64,7 @@ impl<H: Host> Agent<H> {
     }
 
     fn read_again(&mut self) -> Result<Config, String> {
-        let config = Config::load(&self.config_file).map_err(|e| e.to_string())?;
+        let mut config = Config::load(&self.config_file).map_err(|e| e.to_string())?;
         let old = &self.config;
         for (key, changed) in [
             ("socket", config.socket != old.socket),
@@ -83,6 +83,9 @@ impl<H: Host> Agent<H> {
         for master in config.masters.iter().filter(|master| self.running(&master.name).is_none()) {
             Store::open(&config.state_dir, &master.name)?;
         }
+        // This is the last step that can fail. It changes the certificates of the links that stay, too.
+        config.share(old.certificates.clone());
+        config.load_certificates().map_err(|error| format!("{}: {error}", self.config_file.display()))?;
         Ok(config)
     }
 

@@ -7,7 +7,7 @@ use redoubt_wire::service::STATUS_MAX;
 use super::host::Host;
 use super::{Agent, Running};
 use crate::clock;
-use crate::control::{Address, Fence, Master, Said, Sentinel, Status};
+use crate::control::{Address, Fence, Master, Said, Sentinel, Status, Tls};
 use crate::core::AddressView;
 use crate::core::types::Answer;
 
@@ -20,6 +20,7 @@ impl<H: Host> Agent<H> {
             config: self.config_file.display().to_string(),
             config_error: self.config_error.clone(),
             fence: self.fence(),
+            tls: Tls::of(&self.config.certificates.0),
             masters: self.masters.values().map(|running| self.master(running)).collect(),
         }
     }

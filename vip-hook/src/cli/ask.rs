@@ -38,11 +38,15 @@ impl Peer {
         let addresses = (to.host.as_str(), to.port)
             .to_socket_addrs()
             .map_err(|e| format!("no address for {}: {e}", to.host))?;
+        if login.certificates().is_some_and(|certificates| !certificates.are_loaded()) {
+            return Err("not asked, since the files of the section tls cannot be used".into());
+        }
         if addresses.len() == 0 {
             return Err(format!("no address for {}", to.host));
         }
         let mut peer = Peer(
-            Connection::open(addresses, LIMIT, LIMITS, None).map_err(|e| format!("cannot connect: {e}"))?,
+            Connection::open(addresses, LIMIT, LIMITS, login.certificates())
+                .map_err(|e| format!("cannot connect: {e}"))?,
         );
         if let Some(auth) = login.command()
             && let Some(text) = peer.ask(&auth)?.error_text()
@@ -61,6 +65,9 @@ impl Peer {
             ReadError::TooLong => format!("the reply to {} is too long", shown()),
             ReadError::Io(e) if e.kind() == ErrorKind::TimedOut => {
                 format!("no answer to {} within {} ms", shown(), LIMIT.as_millis())
+            }
+            other @ (ReadError::Closed | ReadError::Io(_)) if !self.0.stream().is_tls() => {
+                format!("{other}; if the port is one for TLS, the file needs a section tls")
             }
             other => other.to_string(),
         })

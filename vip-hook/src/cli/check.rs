@@ -6,6 +6,7 @@
 mod access;
 mod node;
 mod sentinels;
+mod tls;
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
@@ -97,6 +98,7 @@ pub(super) fn run(config: &Config, file: &Path, json: bool) -> u8 {
     let mut findings = Findings::default();
     check_file(config, file, &mut findings);
     let status = check_agent(config, &mut findings);
+    tls::check(config, status.as_ref(), &mut findings);
     let agent_age = status.as_ref().map(|status| Duration::from_millis(status.uptime_ms));
     let own = linux::own_addresses().unwrap_or_default();
     for master in &config.masters {
@@ -145,7 +147,9 @@ fn check_file(config: &Config, file: &Path, findings: &mut Findings) {
     let has_password =
         |master: &Master| master.node_login.password.is_some() || master.sentinel_login.password.is_some();
     let mode = std::fs::metadata(file).map(|found| found.permissions().mode());
-    if config.masters.iter().any(has_password) && mode.is_ok_and(|mode| mode & 0o004 != 0) {
+    let has_passphrase = config.tls.as_ref().is_some_and(|tls| tls.key_file_pass.is_some());
+    if (has_passphrase || config.masters.iter().any(has_password)) && mode.is_ok_and(|mode| mode & 0o004 != 0)
+    {
         findings.warning(
             "",
             format!(

@@ -203,6 +203,16 @@ fn run(args: Vec<OsString>) -> u8 {
             return without_config(&cli).unwrap_or(MISUSE);
         }
     };
+    // `check` reports such an error among its findings. The agent reads the files again once it has dropped its privileges.
+    let tls_files = match cli.verb {
+        Verb::Agent => config.read_tls_files().map(drop),
+        Verb::Plan(_) => config.load_certificates(),
+        _ => Ok(()),
+    };
+    if let Err(error) = tls_files {
+        eprintln!("{}: {error}", cli.config.display());
+        return MISUSE;
+    }
     match cli.verb {
         Verb::Agent => agent(config, &cli.config),
         Verb::Notify(args) => notify::run(&config, &args),

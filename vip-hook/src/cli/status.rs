@@ -49,6 +49,9 @@ impl Display for Text<'_> {
             writeln!(f, "  the file was read again and is NOT in use: {error}")?;
         }
         writeln!(f, "  fence: {}", status.fence.text)?;
+        if let Some(tls) = &status.tls {
+            writeln!(f, "  tls: {tls}")?;
+        }
         for trouble in troubles(status) {
             writeln!(f, "  TROUBLE  {trouble}")?;
         }
@@ -61,6 +64,14 @@ fn troubles(status: &Status) -> Vec<String> {
     let mut troubles = Vec::new();
     if status.config_error.is_some() {
         troubles.push("the configuration in use is not that of the file".to_owned());
+    }
+    if let Some(tls) = &status.tls {
+        if tls.reload_failed {
+            troubles.push("the TLS files have changed and cannot be used".to_owned());
+        }
+        if tls.first_expiry_secs() == Some(0) {
+            troubles.push("a certificate has expired".to_owned());
+        }
     }
     for master in &status.masters {
         let mut say = |text: &str| troubles.push(format!("{}: {text}", master.name));
@@ -154,6 +165,7 @@ mod tests {
             config: "/etc/redoubt/vip-hook.yaml".into(),
             config_error: None,
             fence: Fence { in_kernel: true, text: "the kernel ends it".into() },
+            tls: None,
             masters: vec![Master {
                 name: "mymaster".into(),
                 holds: true,

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use super::scalar::{
     Endpoint, Interface, Interval, LeaseMs, LogFile, MasterName, Port, Prefixed, Text, WithoutAgent, Word,
 };
-use super::{Config, DEFAULT_SOCKET, DEFAULT_STATE_DIR, Login, Master};
+use super::{Config, DEFAULT_SOCKET, DEFAULT_STATE_DIR, Login, Master, Shared, tls};
 use crate::core::types::{OnConflict, OnQuorumLoss, VirtualAddress};
 
 /// The maximum number of Sentinels. More are certainly a mistake, and each costs a connection.
@@ -34,6 +34,8 @@ pub(super) struct File {
     log_level: Option<Word<Level>>,
     logfile: Option<Word<LogFile>>,
     without_agent: Option<Word<WithoutAgent>>,
+    #[serde(default, deserialize_with = "tls::Section::even_if_empty")]
+    tls: Option<tls::Section>,
     sentinels: Option<Vec<Word<Endpoint>>>,
     sentinel_user: Option<Word<Text>>,
     sentinel_password: Option<Word<Text>>,
@@ -103,6 +105,8 @@ impl File {
             log_level: given(self.log_level, Level::Notice),
             logfile: self.logfile.and_then(|file| file.0.0),
             without_agent: given(self.without_agent, WithoutAgent::Retry),
+            tls: self.tls.map(tls::Section::into_settings),
+            certificates: Shared::default(),
             masters,
         })
     }
@@ -207,7 +211,7 @@ impl LoginKeys<'_> {
         if self.user.is_some() && password.is_none() {
             return Err(format!("{}: needs {} or {} beside it", self.key(0), self.keys[1], self.keys[2]));
         }
-        Ok(Login { user: self.user.as_ref().map(|user| user.0.0.clone()), password })
+        Ok(Login { user: self.user.as_ref().map(|user| user.0.0.clone()), password, tls: None })
     }
 }
 

@@ -9,6 +9,7 @@ mod scalar;
 #[cfg(test)]
 mod tests;
 mod text;
+mod tls;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -16,9 +17,11 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use redoubt_net::tls::Certificates;
 use redoubt_wire::log;
 pub use scalar::{Endpoint, WithoutAgent};
 pub use text::decode;
+pub use tls::Shared;
 
 use crate::core::types::{OnConflict, OnQuorumLoss, Settings, VirtualAddress};
 
@@ -30,7 +33,7 @@ pub const DEFAULT_SOCKET: &str = "/run/redoubt/vip-agent.sock";
 pub const DEFAULT_STATE_DIR: &str = "/var/lib/redoubt-vip";
 
 /// A whole configuration.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Config {
     /// The agent's Unix socket.
     pub socket: PathBuf,
@@ -44,6 +47,10 @@ pub struct Config {
     pub logfile: Option<PathBuf>,
     /// What `notify` does where no agent answers.
     pub without_agent: WithoutAgent,
+    /// The section `tls`; without it, links are plain.
+    pub tls: Option<redoubt_net::tls::Settings>,
+    /// The certificates that the logins share. They are empty until [`Config::load_certificates`].
+    pub certificates: Shared,
     /// The masters, each with its addresses; at least one.
     pub masters: Vec<Master>,
 }
@@ -77,16 +84,23 @@ pub struct Master {
     pub announce_interval: Duration,
 }
 
-/// User and password; none where the server wants none.
+/// User, password and certificates; none where the server wants none.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Login {
     /// The user; the default one where there is a password alone.
     pub user: Option<String>,
     /// The password.
     pub password: Option<String>,
+    /// The certificates, if the link is encrypted.
+    pub tls: Option<Shared>,
 }
 
 impl Login {
+    /// The certificates to connect with, if any.
+    pub fn certificates(&self) -> Option<&Certificates> {
+        self.tls.as_ref().map(|shared| &shared.0)
+    }
+
     /// The AUTH command, where one is needed.
     pub fn command(&self) -> Option<Vec<&str>> {
         let password = self.password.as_deref()?;
@@ -151,7 +165,8 @@ impl Config {
     /// # Errors
     /// What is wrong, where, and what is allowed.
     pub fn parse(text: &str) -> Result<Config, String> {
-        let config = from_yaml::<file::File>(text)?.into_config()?;
+        let mut config = from_yaml::<file::File>(text)?.into_config()?;
+        config.share(Shared::default());
         config.check_between()?;
         Ok(config)
     }

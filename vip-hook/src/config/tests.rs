@@ -331,8 +331,11 @@ fn a_file_of_the_first_release_loads_whole() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/991e51f/vip-hook.yaml");
     let config = Config::load(&file).unwrap();
     let endpoint = |host: &str, port| Endpoint { host: host.into(), port };
-    let login =
-        |user: &str, password: &str| Login { user: Some(user.into()), password: Some(password.into()) };
+    let login = |user: &str, password: &str| Login {
+        user: Some(user.into()),
+        password: Some(password.into()),
+        tls: None,
+    };
     let address = |address: &str, prefix_len, interface: &str| VirtualAddress {
         address: address.parse().unwrap(),
         prefix_len,
@@ -377,6 +380,8 @@ fn a_file_of_the_first_release_loads_whole() {
         log_level: log::Level::Verbose,
         logfile: Some("/var/log/shop/vip.log".into()),
         without_agent: WithoutAgent::Retry,
+        tls: None,
+        certificates: Shared::default(),
         masters: vec![shop, new],
     };
     assert_eq!(config, expected);

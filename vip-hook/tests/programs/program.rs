@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
+use redoubt_net::tls::authority::Authority;
 use redoubt_net::values::{Limits, ValueReader};
 use redoubt_wire::resp::value::encode_command;
 
@@ -343,6 +344,23 @@ fn check_finds_what_does_not_work() {
     let output = setup.run(&["check", "--json"]);
     let findings: serde_json::Value = serde_json::from_str(stdout(&output)).unwrap();
     assert!(findings.as_array().unwrap().iter().any(|finding| finding["severity"] == "error"));
+}
+
+#[test]
+fn check_shows_when_certificates_expire_and_unusable_files_stop_the_agent() {
+    let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new("tests").unwrap());
+    authority.equip(folder.path(), "agent", &[]).unwrap();
+    let section = "tls: {ca-cert-file: @/ca.crt, cert-file: @/agent.crt, key-file: @/agent.key}";
+    let setup = Setup::new(&section.replace('@', &folder.path().display().to_string()));
+    let output = setup.run(&["check"]);
+    assert!(stdout(&output).contains("note    TLS: the certificate expires in 36"), "{}", stdout(&output));
+
+    let setup = Setup::new("tls:");
+    assert!(stdout(&setup.run(&["check"])).contains("ERROR   tls.ca-cert-file: "));
+    for verb in ["agent", "plan"] {
+        let output = setup.run(&[verb]);
+        assert!(code(&output) == 2 && stderr(&output).contains("tls.ca-cert-file: "), "{}", stderr(&output));
+    }
 }
 
 #[test]

@@ -40,17 +40,17 @@ impl Connection {
         let addresses = tokio::net::lookup_host((to.host.as_str(), to.port)).await;
         let addresses: Vec<_> =
             addresses.map_err(|e| OpenError::Other(format!("no address for {}: {e}", to.host)))?.collect();
-        let stream = match timeout(CONNECT_LIMIT, redoubt_net::dial::to_any(addresses, None, None)).await {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(e)) if e.kind() == io::ErrorKind::ConnectionRefused => return Err(OpenError::Refused),
-            Ok(Err(e)) => return Err(OpenError::Other(format!("cannot connect: {e}"))),
-            Err(_) => {
-                return Err(OpenError::Other(format!(
-                    "no connection within {} ms",
-                    CONNECT_LIMIT.as_millis()
-                )));
-            }
-        };
+        // A handshake takes as many round trips again.
+        let limit = if login.tls.is_some() { 2 * CONNECT_LIMIT } else { CONNECT_LIMIT };
+        let stream =
+            match timeout(limit, redoubt_net::dial::to_any(addresses, None, login.certificates())).await {
+                Ok(Ok(stream)) => stream,
+                Ok(Err(e)) if e.kind() == io::ErrorKind::ConnectionRefused => return Err(OpenError::Refused),
+                Ok(Err(e)) => return Err(OpenError::Other(format!("cannot connect: {e}"))),
+                Err(_) => {
+                    return Err(OpenError::Other(format!("no connection within {} ms", limit.as_millis())));
+                }
+            };
         let mut connection = Connection { stream, replies: ValueReader::new(LIMITS) };
         if let Some(auth) = login.command() {
             match timeout(CONNECT_LIMIT, connection.log_in(&auth)).await {

@@ -2,6 +2,7 @@
 
 mod sockets;
 mod stage;
+mod tls;
 
 use std::time::Duration;
 

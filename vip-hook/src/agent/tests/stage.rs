@@ -346,7 +346,7 @@ fn reply(plays: &mut Plays, words: &[String], allowed: &mut bool) -> Option<Stri
 
 /// The whole test setup. The agent runs until the test ends or stops it.
 pub(super) struct Stage {
-    dir: tempfile::TempDir,
+    pub(super) dir: tempfile::TempDir,
     pub(super) node: Played,
     pub(super) sentinels: Vec<Played>,
     pub(super) hosted: Arc<Mutex<Hosted>>,

@@ -82,7 +82,7 @@ fn check_node(master: &Master, own: &[IpAddr], findings: &mut Findings) {
         check_from_here(about, SocketAddr::new(*ip, master.node.port), findings);
     }
     if let Some(ip) = served.iter().find_map(|served| reachable(&listening, own, *served))
-        && let Some(text) = turned_away(ip, master.node.port)
+        && let Some(text) = turned_away(ip, master.node.port, &master.node_login)
     {
         findings.error(
             about,
@@ -145,8 +145,9 @@ fn reachable(listening: &BTreeSet<IpAddr>, own: &[IpAddr], ip: IpAddr) -> Option
 }
 
 /// The error that a client without a password gets at once, if it may not even ask.
-fn turned_away(ip: IpAddr, port: u16) -> Option<String> {
-    let mut peer = Peer::connect(&Endpoint { host: ip.to_string(), port }, &Login::default()).ok()?;
+fn turned_away(ip: IpAddr, port: u16, own: &Login) -> Option<String> {
+    let login = Login { tls: own.tls.clone(), ..Login::default() };
+    let mut peer = Peer::connect(&Endpoint { host: ip.to_string(), port }, &login).ok()?;
     let reply = peer.ask(&["PING"]).ok()?;
     let text = reply.error_text()?;
     text.starts_with(b"DENIED").then(|| "protected-mode is on, and there is no password".to_owned())
