@@ -219,6 +219,7 @@ fn yaml_takes_free_text_as_it_stands() {
         ("requirepass: 1.10", "requirepass 1.10"),
         ("requirepass: 2024-05-01", "requirepass 2024-05-01"),
         ("requirepass: \"my secret\"", "requirepass \"my secret\""),
+        ("tls-key-file-pass: it's mine", "tls-key-file-pass \"it's mine\""),
         ("requirepass: it's mine", "requirepass \"it's mine\""),
         ("requirepass: '\"my secret\"'", "requirepass \"my secret\""),
         ("dir: /srv/my data", "dir \"/srv/my data\""),

@@ -42,7 +42,7 @@ pub const REPEATABLE: [&str; 7] =
     ["save", "client-output-buffer-limit", "user", "loadmodule", "rename-command", "include", "sentinel"];
 
 /// Directives with one free text: passwords, names and paths.
-pub const TEXTS: [&str; 10] = [
+pub const TEXTS: [&str; 18] = [
     "aclfile",
     "dbfilename",
     "dir",
@@ -52,6 +52,14 @@ pub const TEXTS: [&str; 10] = [
     "pidfile",
     "requirepass",
     "syslog-ident",
+    "tls-ca-cert-dir",
+    "tls-ca-cert-file",
+    "tls-cert-file",
+    "tls-client-cert-file",
+    "tls-client-key-file",
+    "tls-client-key-file-pass",
+    "tls-key-file",
+    "tls-key-file-pass",
     "unixsocket",
 ];
 
