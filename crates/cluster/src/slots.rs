@@ -301,7 +301,12 @@ impl Cluster {
     pub(super) fn follow_master(&mut self) {
         let Some(master) = self.members[self.me].master().map(|master| &self.members[master]) else { return };
         if master.has_address() {
-            let port = if self.config.tls_replication { master.tls_port } else { master.tcp_port };
+            // A master may lack the wanted kind of port. Its other one keeps the link's address, and the log then says what is wrong.
+            let port = match (master.tcp_port, master.tls_port) {
+                (0, port) | (port, 0) => port,
+                (_, port) if self.config.tls_replication => port,
+                (port, _) => port,
+            };
             self.out.push_back(Output::Follow { node: master.id, ip: master.ip.clone(), port });
             self.disk.following = true;
         }

@@ -9,12 +9,14 @@ use crate::commands::spec::Flags;
 use crate::commands::{COMMANDS, Command};
 use crate::error::CommandError;
 use crate::request::Output;
-use crate::session::{ClientId, Session};
+use crate::session::{Class, ClientId, Session};
 
 /// The error for a client that gets no place.
 pub const TOO_MANY_CLIENTS: &str = "ERR max number of clients reached";
 /// The time in which a client on trial has to claim its place.
 const TRIAL_MS: i64 = 3000;
+/// The start of the names that Sentinels give their connections.
+const SENTINEL: &[u8] = b"sentinel-";
 
 /// The kind of place that a client has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,15 +31,16 @@ pub enum Admission {
 
 impl Engine {
     /// Finds a place for a client that is about to connect. If all reserved ones are taken, the client that has been on trial longest
-    /// loses its own.
+    /// loses its own, or else the administrator who came first.
     pub fn find_place(&mut self) -> Option<Admission> {
         let (config, clients) = (&self.settings.config, &self.clients);
         if clients.sessions.len().saturating_sub(clients.reserved.len()) < config.maxclients as usize {
             return Some(Admission::Regular);
         }
         if clients.reserved.len() >= config.maxclients_reserved as usize {
-            let oldest = self.on_trial().next()?.id;
-            self.end_trial(oldest);
+            let is_administrator = |s: &&Session| s.class == Class::Normal && !s.name.starts_with(SENTINEL);
+            let oldest = self.on_trial().chain(self.in_reserved_places().filter(is_administrator)).next()?.id;
+            self.take_place_away(oldest);
         }
         Some(Admission::OnTrial)
     }
@@ -54,7 +57,7 @@ impl Engine {
     pub fn close_unproven(&mut self, now_ms: i64) {
         let late = self.on_trial().filter(|session| now_ms - session.created_ms > TRIAL_MS);
         for id in late.map(|session| session.id).collect::<Vec<_>>() {
-            self.end_trial(id);
+            self.take_place_away(id);
         }
         let timeout_ms = i64::from(self.settings.config.unauthenticated_timeout_secs) * 1000;
         if timeout_ms == 0 || self.clients.acl.users().default_user().is_open() {
@@ -75,15 +78,20 @@ impl Engine {
         command: &Command,
         args: &[&[u8]],
     ) -> Result<(), CommandError> {
-        if command.has(Flags::ADMIN) || is_sentinel(session, command, args) {
+        let name = command.full_name.as_str();
+        // Some client libraries read the configuration when they connect.
+        if command.has(Flags::ADMIN) && name != "config|get" || is_sentinel(session, command, args) {
             session.admission = Admission::Claimed;
         }
-        let name = command.full_name.as_str();
         let passes = match session.admission {
-            Admission::Claimed => !command.has(Flags::WRITE) && !command.has(Flags::READONLY),
+            Admission::Claimed => {
+                !command.has(Flags::WRITE) && !command.has(Flags::READONLY) && !command.runs_script()
+            }
             _ => {
-                matches!(name, "auth" | "hello" | "quit" | "info" | "client|setname" | "client|setinfo")
-                    || name.starts_with("command")
+                matches!(
+                    name,
+                    "auth" | "hello" | "quit" | "info" | "client|setname" | "client|setinfo" | "config|get"
+                ) || name.starts_with("command")
             }
         };
         if passes {
@@ -97,13 +105,16 @@ impl Engine {
         Err(CommandError::new(TOO_MANY_CLIENTS))
     }
 
-    /// The clients on trial, the oldest first.
-    fn on_trial(&self) -> impl Iterator<Item = &Session> {
-        let reserved = self.clients.reserved.iter().filter_map(|id| self.clients.sessions.get(*id));
-        reserved.filter(|session| session.admission == Admission::OnTrial)
+    /// The clients in reserved places, the oldest first.
+    fn in_reserved_places(&self) -> impl Iterator<Item = &Session> {
+        self.clients.reserved.iter().filter_map(|id| self.clients.sessions.get(*id))
     }
 
-    fn end_trial(&mut self, client: ClientId) {
+    fn on_trial(&self) -> impl Iterator<Item = &Session> {
+        self.in_reserved_places().filter(|session| session.admission == Admission::OnTrial)
+    }
+
+    fn take_place_away(&mut self, client: ClientId) {
         self.clients.reserved.retain(|id| *id != client);
         if self.clients.sessions.get(client).is_some_and(|session| !session.close_asap) {
             self.figures.stats.connections_rejected += 1;
@@ -119,7 +130,7 @@ fn is_sentinel(session: &Session, command: &Command, args: &[&[u8]]) -> bool {
         COMMANDS.find(name).is_some_and(|it| it.check(session.user(), &[name, b"no", b"one"]).is_ok())
     };
     command.full_name == "client|setname"
-        && args[2].starts_with(b"sentinel-")
+        && args[2].starts_with(SENTINEL)
         && (may(b"slaveof") || may(b"replicaof"))
 }
 
@@ -160,13 +171,14 @@ mod tests {
             (&["CLIENT SETNAME sentinel-1-cmd"][..], true),
             (&["PING", "REPLCONF listening-port 1"], true),
             (&["CLIENT LIST"], true),
-            (&["HELLO 3", "INFO"], false),
+            (&["HELLO 3", "INFO", "CONFIG GET save"], false),
             (&["AUTH app p", "CLIENT SETNAME sentinel-1-cmd", "CLIENT LIST"], false),
         ] {
             let id = arrive(&mut h).unwrap();
             commands.iter().for_each(|command| drop(h.run_as(id, command)));
             assert_eq!(h.run_as(id, "PING"), if keeps { "+PONG\r\n" } else { REFUSED }, "{commands:?}");
             assert_eq!(h.run_as(id, "GET k"), REFUSED, "{commands:?}");
+            assert_eq!(h.run_as(id, "EVAL 'return 1' 0"), REFUSED, "{commands:?}");
             assert!(h.engine.clients.sessions.get(id).unwrap().close_asap);
             h.engine.disconnect(id);
         }
@@ -183,7 +195,11 @@ mod tests {
         assert_eq!(closed(&mut h), [second]);
         h.engine.disconnect(second);
         let fourth = arrive(&mut h).unwrap();
-        h.run_as(fourth, "CLIENT LIST");
+        h.run_as(fourth, "CLIENT SETNAME sentinel-1-cmd");
+        let fifth = arrive(&mut h).unwrap();
+        assert_eq!(closed(&mut h), [third]);
+        h.engine.disconnect(third);
+        h.run_as(fifth, "CLIENT SETNAME sentinel-2-cmd");
         assert_eq!(arrive(&mut h), None);
     }
 

@@ -57,12 +57,14 @@ pub enum Task {
     /// CONFIG REWRITE.
     ConfigRewrite,
     /// CONFIG SET of directives that the driver has to apply before the reply; the engine's configuration has them
-    /// already. `previous` restores them if that fails.
+    /// already, except those of the network. `previous` restores them if that fails.
     ConfigApply {
         /// Names of the directives that changed.
         changed: Vec<&'static str>,
         /// The configuration before the change.
         previous: Box<crate::config::Config>,
+        /// The whole new configuration, if directives of the network are among the changed ones.
+        wanted: Option<Box<crate::config::Config>>,
     },
     /// ACL GENPASS: unguessable hexadecimal digits, which must not come from a seeded generator.
     Genpass {

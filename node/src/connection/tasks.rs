@@ -63,13 +63,15 @@ impl Shared {
                     Err(text) => reply.error(&text),
                 }
             }
-            Task::ConfigApply { changed, previous } => match self.apply_config(&changed, &previous) {
-                Ok(()) => reply.ok(),
-                Err((name, reason)) => {
-                    self.undo_config(&changed, &previous);
-                    reply.error(&ChangeError::failed(name, reason).to_string());
+            Task::ConfigApply { changed, previous, wanted } => {
+                match self.apply_config(&changed, &previous, wanted.as_deref()) {
+                    Ok(()) => reply.ok(),
+                    Err((name, reason)) => {
+                        self.undo_config(&changed, &previous);
+                        reply.error(&ChangeError::failed(name, reason).to_string());
+                    }
                 }
-            },
+            }
             Task::Genpass { digits } => reply.bulk(acl::new_password(digits).as_bytes()),
             Task::AclLoad { file } => {
                 let shared = self.clone();

@@ -46,12 +46,13 @@ impl Shared {
         &self,
         changed: &[&'static str],
         previous: &Config,
+        wanted: Option<&Config>,
     ) -> Result<(), (&'static str, String)> {
         let config = self.lock().engine.settings.config.clone();
         // Apply the directives that can fail first, so that there is nothing to undo. A higher limit of open files
         // harms nobody.
         if changed.iter().any(|name| name.starts_with("maxclients") || *name == "tls-port") {
-            let possible = open_files::make_room(&config);
+            let possible = open_files::make_room(wanted.unwrap_or(&config));
             if possible < config.maxclients {
                 let why = format!(
                     "The operating system is not able to handle the specified number of clients, try with {possible}"
@@ -69,8 +70,8 @@ impl Shared {
                 ("appendonly", "Unable to turn on AOF. Check server logs.".to_owned())
             })?;
         }
-        if changed.iter().any(|name| is_of_network(name)) {
-            self.apply_network(changed, previous).inspect_err(|_| {
+        if let Some(wanted) = wanted {
+            self.apply_network(changed, wanted).inspect_err(|_| {
                 if changed.contains(&"dir") {
                     let _ = std::env::set_current_dir(&previous.dir);
                 }
@@ -92,7 +93,8 @@ impl Shared {
     pub fn undo_config(&self, changed: &[&'static str], previous: &Config) {
         let mut core = self.lock();
         let mut config = core.engine.settings.config.clone();
-        config.take_back(changed, previous);
+        let adopted: Vec<&str> = changed.iter().copied().filter(|name| !is_of_network(name)).collect();
+        config.take_back(&adopted, previous);
         core.engine.adopt(config, None);
     }
 }
@@ -150,8 +152,10 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         // No system allows this many open files.
         let config = Config { dir: dir.path().to_path_buf(), maxclients: u32::MAX, ..Config::default() };
-        let (name, _) =
-            Stage::new(config).shared.apply_config(&["dir", "maxclients"], &Config::default()).unwrap_err();
+        let (name, _) = Stage::new(config)
+            .shared
+            .apply_config(&["dir", "maxclients"], &Config::default(), None)
+            .unwrap_err();
         assert_eq!(name, "maxclients");
         assert_eq!(std::env::current_dir().expect("it has a name"), before);
     }

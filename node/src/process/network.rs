@@ -1,6 +1,6 @@
 //! The node's listeners and certificates, as the directives ask for them at the start and after CONFIG SET.
 
-use redoubt_engine::config::{Config, row};
+use redoubt_engine::config::{Config, is_of_network, row};
 use redoubt_engine::facts::TlsFacts;
 use redoubt_net::listen::{Addresses, Ports};
 use redoubt_net::tls::{Certificates, Checked, Purpose, Settings, SetupError};
@@ -53,18 +53,21 @@ impl Shared {
         uses_tls.then(|| self.certificates.clone())
     }
 
-    /// Applies the `changed` directives of listeners and TLS. Open connections of clients continue.
+    /// Applies the `changed` directives of listeners and TLS as `wanted` has them, and then gives them to the engine. Open connections of clients continue.
     ///
     /// # Errors
-    /// The directive that could not be applied, and why. Listeners and certificates are then as in `previous`.
+    /// The directive that could not be applied, and why. Listeners and certificates are then as before.
     pub(super) fn apply_network(
         &self,
         changed: &[&'static str],
-        previous: &Config,
+        wanted: &Config,
     ) -> Result<(), (&'static str, String)> {
         // The lock on the listeners keeps two CONFIG SETs apart.
         let mut ports = self.ports.lock();
-        let config = self.lock().engine.settings.config.clone();
+        let previous = self.lock().engine.settings.config.clone();
+        let changed: Vec<_> = changed.iter().copied().filter(|name| is_of_network(name)).collect();
+        let mut config = previous.clone();
+        config.take_back(&changed, wanted);
         let among = |names: &[&str]| changed.iter().copied().find(|name| names.contains(name));
         let is_of_tls = changed.iter().any(|name| name.starts_with("tls-"));
         let checked = is_of_tls.then(|| read_certificates(&config)).transpose().map_err(|error| {
@@ -78,7 +81,7 @@ impl Shared {
             && let Err(error) = self.listen(ports, &config)
         {
             warning!("{error}");
-            let _ = self.listen(ports, previous);
+            let _ = self.listen(ports, &previous);
             return Err(match among(&["port", "tls-port"]) {
                 Some(name) => (name, format!("Unable to listen on this port. {error}")),
                 None => (changed[0], format!("Failed to bind to specified addresses. {error}")),
@@ -87,8 +90,12 @@ impl Shared {
         if let Some(checked) = checked {
             self.certificates.replace(checked);
         }
+        let mut core = self.lock();
+        let mut config = core.engine.settings.config.clone();
+        config.take_back(&changed, wanted);
+        core.engine.figures.facts.process.listeners = addresses(&config).describe();
+        core.engine.adopt(config, None);
         self.cluster.iter().for_each(|bus| bus.close_links_of_other_kind());
-        self.lock().engine.figures.facts.process.listeners = addresses(&config).describe();
         Ok(())
     }
 

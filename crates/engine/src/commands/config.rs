@@ -63,9 +63,14 @@ fn set(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         let why = "a replica takes the in-sync set's directives from its master: change them there";
         return Err(CommandError::new(ChangeError::failed(changed[0], why).to_string()));
     }
+    // Other nodes would hear of a new port or of TLS at once, so those directives count only when the driver has applied them.
+    let of_network: Vec<&str> =
+        changed.iter().copied().filter(|name| crate::config::is_of_network(name)).collect();
+    let wanted = (!of_network.is_empty()).then(|| Box::new(change.config.clone()));
+    change.config.take_back(&of_network, cx.config());
     let previous = cx.adopt_config(change.config);
-    if changed.iter().any(|name| needs_the_outside(name) || crate::config::is_of_network(name)) {
-        cx.pend(Task::ConfigApply { changed, previous: Box::new(previous) }, reply);
+    if wanted.is_some() || changed.iter().any(|name| needs_the_outside(name)) {
+        cx.pend(Task::ConfigApply { changed, previous: Box::new(previous), wanted }, reply);
     } else {
         reply.ok();
     }
@@ -147,7 +152,7 @@ mod tests {
         let mut h = Harness::new();
         assert_eq!(h.run("CONFIG SET repl-timeout 7"), "");
         let holes = h.engine.take_holes();
-        assert!(matches!(&holes[0].task, Task::ConfigApply { changed, previous }
+        assert!(matches!(&holes[0].task, Task::ConfigApply { changed, previous, .. }
             if changed[..] == ["repl-timeout"] && previous.repl_timeout_secs == 60));
         assert_eq!(h.run("CONFIG SET repl-timeout 7"), "+OK\r\n");
         assert_eq!(h.run("CONFIG REWRITE"), "");
@@ -155,6 +160,16 @@ mod tests {
             h.engine.take_holes()[..],
             [crate::request::Hole { at: 0, task: Task::ConfigRewrite }]
         ));
+    }
+
+    #[test]
+    fn a_directive_of_the_network_counts_only_when_the_driver_has_applied_it() {
+        let mut h = Harness::new();
+        h.run("CONFIG SET tls-replication yes timeout 9");
+        assert!(!h.engine.settings.config.tls_replication && h.engine.settings.config.timeout_secs == 9);
+        assert!(
+            matches!(&h.engine.take_holes()[0].task, Task::ConfigApply { wanted: Some(it), .. } if it.tls_replication)
+        );
     }
 
     #[test]

@@ -40,11 +40,26 @@ impl Config {
     /// find the bus where it was, also after a restart. Returns whether `cluster-port` was set.
     ///
     /// # Errors
-    /// The node could no longer be a member.
+    /// The node could no longer be a member, or the others would lose track of it.
     pub fn keep_bus_port(&mut self, before: &Config) -> Result<bool, &'static str> {
         let Some(port) = before.bus_port().ok().filter(|_| self.cluster_enabled) else { return Ok(false) };
         if self.bind.is_empty() {
             return Err("No bind address is configured, but it is required for the Cluster bus.");
+        }
+        let is_closing = self.port == 0 && (before.port != 0 || before.tls_replication);
+        if is_closing && self.tls_cluster && !self.tls_replication {
+            return Err(
+                "Without 'port', replicas need TLS to reach their master: set 'tls-replication yes' on all nodes first.",
+            );
+        }
+        let announced = |port: u16| if port == 0 { self.port } else { port };
+        if self.tls_cluster != before.tls_cluster
+            && self.port == self.tls_port
+            && announced(self.cluster_announce_port) != announced(self.cluster_announce_tls_port)
+        {
+            return Err(
+                "While nodes differ in 'tls-cluster' they must announce one port for both kinds: set 'cluster-announce-tls-port' to 'cluster-announce-port' on all nodes first.",
+            );
         }
         let would_move = self.bus_port() != Ok(port);
         if would_move {
@@ -56,7 +71,7 @@ impl Config {
 
 /// Whether a directive concerns the listeners or TLS.
 pub fn is_of_network(name: &str) -> bool {
-    matches!(name, "port" | "bind") || name.starts_with("tls-")
+    matches!(name, "port" | "bind" | "cluster-port") || name.starts_with("tls-")
 }
 
 #[cfg(test)]
@@ -66,10 +81,15 @@ mod tests {
     #[test]
     fn the_bus_stays_where_it_is() {
         let before = Config { cluster_enabled: true, port: 7000, ..Config::default() };
-        let mut same = Config { port: 0, tls_port: 7000, tls_cluster: true, ..before.clone() };
+        let mut same =
+            Config { port: 0, tls_port: 7000, tls_cluster: true, tls_replication: true, ..before.clone() };
         assert_eq!((same.keep_bus_port(&before), same.cluster_port), (Ok(false), 0));
         let mut other = Config { tls_port: 7100, ..same };
         assert_eq!((other.keep_bus_port(&before), other.cluster_port), (Ok(true), 17000));
+        let mut unreachable = Config { tls_replication: false, ..other.clone() };
+        assert!(unreachable.keep_bus_port(&before).unwrap_err().contains("tls-replication yes"));
+        let mut behind_nat = Config { port: 7100, cluster_announce_port: 30001, ..other };
+        assert!(behind_nat.keep_bus_port(&before).unwrap_err().contains("cluster-announce-tls-port"));
         let mut closed = Config { port: 0, tls_port: 7000, ..before.clone() };
         assert!(closed.keep_bus_port(&before).unwrap_err().contains("tls-cluster yes"));
     }

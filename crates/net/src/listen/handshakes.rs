@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use super::ports::{Accepted, Admit, Takes};
@@ -32,9 +32,7 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 #[derive(Debug)]
 pub(super) struct Handshakes {
     runtime: Handle,
-    places: Arc<Semaphore>,
-    /// A connection waits for a place.
-    is_crowded: watch::Sender<bool>,
+    places: Arc<Places>,
     certificates: Certificates,
     audience: Audience,
     _running: oneshot::Sender<()>,
@@ -47,27 +45,26 @@ impl Handshakes {
         std::thread::Builder::new().name("tls-handshakes".into()).spawn(move || runtime.block_on(dropped))?;
         Ok(Handshakes {
             runtime: handle,
-            places: Arc::new(Semaphore::new((open_files::limit() / 8).clamp(4, MOST_HANDSHAKES) as usize)),
-            is_crowded: watch::Sender::new(false),
+            places: Arc::new(Places {
+                free: Arc::new(Semaphore::new((open_files::limit() / 8).clamp(4, MOST_HANDSHAKES) as usize)),
+                waiting: watch::Sender::new(0),
+            }),
             certificates,
             audience,
             _running: running,
         })
     }
 
-    /// Waits for a place, and begins the handshake. `admit` gets the connection if that succeeds.
+    /// Begins the handshake, and on a port only for TLS waits for a place first. `admit` gets the connection if all goes well.
     pub async fn begin(&self, accepted: Accepted, takes: Takes, admit: Admit) {
-        if self.places.available_permits() == 0 {
-            self.is_crowded.send_replace(true);
-        }
-        let Ok(place) = self.places.clone().acquire_owned().await else { return };
-        self.is_crowded.send_if_modified(std::mem::take);
-        let (certificates, audience) = (self.certificates.clone(), self.audience);
-        let is_crowded = self.is_crowded.subscribe();
+        // A plain client may be silent for long, and must not keep a place from others meanwhile.
+        let place = if takes == Takes::Tls { self.places.take().await } else { None };
+        let (certificates, audience, places) =
+            (self.certificates.clone(), self.audience, self.places.clone());
         self.runtime.spawn(async move {
             let Accepted { peer, socket, .. } = accepted;
             let Ok(socket) = TcpStream::from_std(socket) else { return };
-            let mut handshake = Handshake { socket: &socket, is_crowded, has_spoken: false };
+            let mut handshake = Handshake { socket: &socket, places: &places, place, has_spoken: false };
             let done = timeout(DEADLINE, handshake.run(takes, || certificates.accept(audience))).await;
             match done.unwrap_or_else(|_| Err(too_slow())) {
                 Ok(session) => {
@@ -80,14 +77,39 @@ impl Handshakes {
                 Err(error) if handshake.has_spoken => failure::log(peer, &error),
                 Err(_) => {}
             }
-            drop(place);
         });
+    }
+}
+
+/// The places for handshakes.
+#[derive(Debug)]
+struct Places {
+    free: Arc<Semaphore>,
+    /// The number of connections that wait for one.
+    waiting: watch::Sender<usize>,
+}
+
+impl Places {
+    async fn take(&self) -> Option<OwnedSemaphorePermit> {
+        struct Waiting<'a>(&'a watch::Sender<usize>);
+        impl Drop for Waiting<'_> {
+            fn drop(&mut self) {
+                self.0.send_modify(|count| *count -= 1);
+            }
+        }
+        if let Ok(place) = self.free.clone().try_acquire_owned() {
+            return Some(place);
+        }
+        self.waiting.send_modify(|count| *count += 1);
+        let _waiting = Waiting(&self.waiting);
+        self.free.clone().acquire_owned().await.ok()
     }
 }
 
 struct Handshake<'a> {
     socket: &'a TcpStream,
-    is_crowded: watch::Receiver<bool>,
+    places: &'a Places,
+    place: Option<OwnedSemaphorePermit>,
     has_spoken: bool,
 }
 
@@ -104,6 +126,7 @@ impl Handshake<'_> {
             if first != [HANDSHAKE_RECORD] {
                 return Ok(None);
             }
+            self.place = self.places.take().await;
         } else if self.unless_displaced(socket.peek(&mut first)).await? == 0 {
             return Err(failure::hung_up());
         }
@@ -121,10 +144,10 @@ impl Handshake<'_> {
     }
 
     /// Waits for the peer, unless it stays silent while others wait for its place.
-    async fn unless_displaced<T>(&mut self, wait: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    async fn unless_displaced<T>(&self, wait: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         let displaced = async {
             sleep(SILENCE).await;
-            let _ = self.is_crowded.wait_for(|is_crowded| *is_crowded).await;
+            let _ = self.places.waiting.subscribe().wait_for(|count| *count > 0).await;
         };
         tokio::select! {
             biased;

@@ -111,10 +111,20 @@ pub(super) fn weakness(parsed: &X509Certificate<'_>) -> Option<String> {
     if !is_usable {
         return Some(format!("has a kind of key that is not supported. {USE}"));
     }
-    let broken = [oid::OID_PKCS1_SHA1WITHRSA, oid::OID_SHA1_WITH_RSA, oid::OID_PKCS1_MD5WITHRSAENC];
+    let signature = &parsed.signature_algorithm.algorithm;
+    let verifiable = [
+        oid::OID_PKCS1_SHA256WITHRSA,
+        oid::OID_PKCS1_SHA384WITHRSA,
+        oid::OID_PKCS1_SHA512WITHRSA,
+        oid::OID_PKCS1_RSASSAPSS,
+        oid::OID_SIG_ECDSA_WITH_SHA256,
+        oid::OID_SIG_ECDSA_WITH_SHA384,
+        oid::OID_SIG_ED25519,
+    ];
     // Nobody relies on the signature of a self-signed certificate.
-    (broken.contains(&parsed.signature_algorithm.algorithm) && !is_self_issued(parsed))
-        .then(|| "is signed with SHA-1 or MD5, which can be forged. Issue it again with SHA-256".into())
+    (!verifiable.contains(signature) && !is_self_issued(parsed)).then(|| {
+        "is signed in a way that is not supported, such as SHA-1 or ECDSA with SHA-512. Issue it again with SHA-256".into()
+    })
 }
 
 /// The Unix time in seconds.

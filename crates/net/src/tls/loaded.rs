@@ -6,12 +6,12 @@ use std::sync::Arc;
 use redoubt_wire::secret::Secret;
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ServerConfig, SignatureScheme, SupportedProtocolVersion};
 
-use super::certificate::{self, Certificate, now, weakness};
+use super::certificate::{self, Certificate, is_self_issued, now, weakness};
 use super::files::{File, Fingerprint, entries};
 use super::resumption::{Cache, Tickets};
 use super::verify::{Trusted, Verifier};
@@ -59,12 +59,12 @@ impl Loaded {
             reason = "ring lacks post-quantum key exchange, but the other provider takes minutes to build"
         )]
         let provider = Arc::new(CryptoProvider { cipher_suites, ..ring::default_provider() });
-        let own = Identity::read(
+        let mut own = Identity::read(
             ("tls-cert-file", &settings.cert_file),
             ("tls-key-file", &settings.key_file),
             &settings.key_file_pass,
         )?;
-        let as_client = Identity::read(
+        let mut as_client = Identity::read(
             ("tls-client-cert-file", &settings.client_cert_file),
             ("tls-client-key-file", &settings.client_key_file),
             &settings.client_key_file_pass,
@@ -73,6 +73,9 @@ impl Loaded {
             return Err(missing("tls-cert-file", "Name the PEM file of this host's certificate"));
         }
         let (trusted, first_to_expire) = read_authorities(&settings)?;
+        for identity in [&mut own, &mut as_client].into_iter().flatten() {
+            identity.complete_chain(&trusted);
+        }
         let needs_authority = match purpose {
             Purpose::Client => !settings.insecure,
             Purpose::Server => settings.auth_clients != AuthClients::No,
@@ -122,6 +125,24 @@ fn missing(directive: &'static str, fix: &str) -> SetupError {
 }
 
 impl Identity {
+    /// Adds the trusted intermediate authorities to a certificate that comes alone, as OpenSSL does. Peers may know only the root.
+    fn complete_chain(&mut self, trusted: &Trusted) {
+        let chain = &mut Arc::make_mut(&mut self.key).cert;
+        let is_intermediate =
+            |der: &&CertificateDer<'_>| certificate::parse(der).is_some_and(|it| !is_self_issued(&it));
+        let mut last = chain.first().filter(|_| chain.len() == 1).cloned();
+        while let Some(signed) = last.as_deref().and_then(certificate::parse) {
+            let issuer = trusted
+                .issuer_of(&signed)
+                .filter(is_intermediate)
+                .filter(|der| !chain.contains(der))
+                .cloned();
+            chain.extend(issuer.clone());
+            drop(signed);
+            last = issuer;
+        }
+    }
+
     /// Reads a certificate and its key, each given as its directive and that directive's value. Returns `None` if neither is set.
     fn read(
         certificate: (&'static str, &Option<PathBuf>),

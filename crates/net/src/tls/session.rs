@@ -86,7 +86,13 @@ impl Session {
         loop {
             match self.connection.reader().read(&mut into[filled..]) {
                 Ok(0) => self.has_ended = true,
-                Ok(count) => filled += count,
+                Ok(count) => {
+                    filled += count;
+                    // The announcement of the end may wait behind the text.
+                    if filled < into.len() {
+                        continue;
+                    }
+                }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Err(error) => return Err(error),
             }

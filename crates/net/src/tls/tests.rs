@@ -247,6 +247,54 @@ fn with_openssl_a_peer_without_a_valid_certificate_is_refused_and_both_sides_lea
 }
 
 #[test]
+fn with_openssl_the_limits_of_a_trusted_certificate_hold() {
+    let files = Files::new();
+    files.issue("server", "ca", EC, "");
+    for (limits, is_direct) in [
+        ("keyUsage=digitalSignature", true),
+        ("basicConstraints=CA:true\nkeyUsage=digitalSignature", true),
+        ("basicConstraints=CA:true\nextendedKeyUsage=serverAuth", true),
+        ("basicConstraints=CA:true,pathlen:0", false),
+    ] {
+        files.issue("limited", "ca", EC, limits);
+        files.openssl("x509 -req -in limited.csr -key limited.key -extfile extensions -out limited.crt");
+        files.issue("below", "limited", EC, "basicConstraints=CA:true");
+        for extensions in ["", "keyUsage=digitalSignature"] {
+            files.issue("client", if is_direct { "limited" } else { "below" }, EC, extensions);
+            files.write("client.crt", files.read("client.crt") + &files.read("below.crt"));
+            let server = files.settings("server", &[("tls-ca-cert-file", "limited.crt")]);
+            let [refusal, _] =
+                meet(&server, Audience::Clients, &files.settings("client", &[])).expect_err(limits);
+            assert!(refusal.starts_with("its certificate"), "{refusal}");
+        }
+    }
+}
+
+#[test]
+fn with_openssl_a_lone_certificate_is_sent_with_its_trusted_intermediate() {
+    let files = Files::new();
+    files.issue("middle", "ca", EC, "basicConstraints=CA:true");
+    files.issue("server", "middle", EC, "keyUsage=digitalSignature");
+    files.write("both.crt", files.read("middle.crt") + &files.read("ca.crt"));
+    let server = files.settings("server", &[("tls-ca-cert-file", "both.crt")]);
+    meet(&server, Audience::Clients, &files.settings("ca", &[])).unwrap();
+}
+
+#[test]
+fn the_end_is_noticed_when_it_arrives_together_with_the_last_bytes() {
+    let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca").unwrap());
+    let certificates = unwatched(&authority.equip(folder.path(), "node", &[]).unwrap(), Purpose::Member);
+    let mut server = certificates.accept(Audience::Members).unwrap();
+    let mut client = certificates.connect([127, 0, 0, 1].into()).unwrap();
+    let (one, other) = UnixStream::pair().unwrap();
+    [&one, &other].iter().for_each(|socket| socket.set_nonblocking(true).unwrap());
+    while client.handshake(&mut &other).and(server.handshake(&mut &one)).is_err() {}
+    client.write(&mut &other, &[io::IoSlice::new(b"QUIT")]).unwrap();
+    client.close(std::os::fd::AsFd::as_fd(&other));
+    assert_eq!([(); 2].map(|()| server.read(&mut &one, &mut [0; 64]).unwrap()), [4, 0]);
+}
+
+#[test]
 fn expected_names_hold_between_members_and_not_for_clients() {
     let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca").unwrap());
     let expected_peer_name = vec!["db.example.org".to_owned()];

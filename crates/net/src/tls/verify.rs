@@ -4,6 +4,7 @@
 //! version 1, those marked as an authority, and a self-signed one that is its own authority. For the first two the chain is followed
 //! here; the third has to equal a trusted certificate byte for byte. The handshake's signature is checked against the bare key.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -24,22 +25,65 @@ const MOST_INTERMEDIATES: usize = 8;
 #[derive(Debug, Default)]
 pub(super) struct Trusted {
     all: Vec<CertificateDer<'static>>,
-    /// Those that may sign others, each also in webpki's form.
-    issuers: Vec<CertificateDer<'static>>,
-    anchors: Vec<TrustAnchor<'static>>,
+    /// Those that may sign others.
+    issuers: Vec<Issuer>,
+}
+
+/// A trusted authority, with the limits that webpki does not check for one.
+#[derive(Debug)]
+struct Issuer {
+    der: CertificateDer<'static>,
+    subject: Vec<u8>,
+    validity: RangeInclusive<i64>,
+    sides: Vec<Side>,
+    /// The most intermediate authorities below it.
+    most_below: usize,
 }
 
 impl Trusted {
     pub fn add(&mut self, der: &CertificateDer<'static>, parsed: &X509Certificate<'_>) {
-        let is_unmarked_root = matches!(parsed.basic_constraints(), Ok(None)) && is_self_issued(parsed);
-        if (parsed.is_ca() || is_unmarked_root)
-            && let Ok(anchor) = webpki::anchor_from_trusted_cert(der)
-        {
-            self.anchors.push(anchor.to_owned());
-            self.issuers.push(der.clone());
+        let signs =
+            parsed.key_usage().map_or(Some(false), |usage| usage.map(|usage| usage.value.key_cert_sign()));
+        let is_unmarked_root = matches!(parsed.basic_constraints(), Ok(None))
+            && is_self_issued(parsed)
+            && (parsed.version() == X509Version::V1 || signs == Some(true));
+        if (parsed.is_ca() || is_unmarked_root) && signs != Some(false) {
+            let Certificate { not_before, not_after, .. } = Certificate::of(parsed);
+            self.issuers.push(Issuer {
+                der: der.clone(),
+                subject: parsed.subject().as_raw().to_vec(),
+                validity: not_before..=not_after,
+                sides: [Side::Server, Side::Client]
+                    .into_iter()
+                    .filter(|side| may_be_used_by(parsed, *side))
+                    .collect(),
+                most_below: most_below(parsed),
+            });
         }
         self.all.push(der.clone());
     }
+
+    /// The trusted authority that has signed `signed`.
+    pub fn issuer_of(&self, signed: &X509Certificate<'_>) -> Option<&CertificateDer<'static>> {
+        let mut named = self.issuers.iter().filter(|issuer| issuer.subject == signed.issuer().as_raw());
+        let has_signed =
+            |issuer: X509Certificate<'_>| signed.verify_signature(Some(issuer.public_key())).is_ok();
+        named.find(|issuer| certificate::parse(&issuer.der).is_some_and(has_signed)).map(|issuer| &issuer.der)
+    }
+
+    /// The authorities that may vouch for this side of a connection now.
+    fn usable(&self, side: Side, now: UnixTime) -> impl Iterator<Item = &Issuer> {
+        let now = now.as_secs() as i64;
+        self.issuers
+            .iter()
+            .filter(move |issuer| issuer.sides.contains(&side) && issuer.validity.contains(&now))
+    }
+}
+
+fn most_below(authority: &X509Certificate<'_>) -> usize {
+    let limit =
+        authority.basic_constraints().ok().flatten().and_then(|limits| limits.value.path_len_constraint);
+    limit.map_or(usize::MAX, |most| most as usize)
 }
 
 /// The check of one kind of peer.
@@ -53,7 +97,7 @@ pub(super) struct Verifier {
     pub is_lenient: bool,
 }
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum Side {
     Server,
     Client,
@@ -115,9 +159,29 @@ impl Verifier {
             Side::Server => webpki::KeyUsage::server_auth(),
             Side::Client => webpki::KeyUsage::client_auth(),
         };
-        let (algorithms, anchors) = (self.algorithms.all, &self.trusted.anchors);
+        let (anchors, limits): (Vec<TrustAnchor<'_>>, Vec<usize>) = (self.trusted.usable(side, now))
+            .filter_map(|issuer| {
+                Some((webpki::anchor_from_trusted_cert(&issuer.der).ok()?, issuer.most_below))
+            })
+            .unzip();
+        let is_short_enough = |path: &webpki::VerifiedPath<'_>| {
+            let below = path.intermediate_certificates().count();
+            let allows =
+                anchors.iter().zip(&limits).any(|(anchor, most)| anchor == path.anchor() && below <= *most);
+            if allows { Ok(()) } else { Err(webpki::Error::PathLenConstraintViolated) }
+        };
         let verified = webpki::EndEntityCert::try_from(der).and_then(|leaf| {
-            leaf.verify_for_usage(algorithms, anchors, intermediates, now, usage, None, None).map(drop)
+            let algorithms = self.algorithms.all;
+            leaf.verify_for_usage(
+                algorithms,
+                &anchors,
+                intermediates,
+                now,
+                usage,
+                None,
+                Some(&is_short_enough),
+            )
+            .map(drop)
         });
         verified.map_err(|error| match error {
             // An authority that was made anew often has its predecessor's name.
@@ -140,22 +204,21 @@ impl Verifier {
         side: Side,
         now: UnixTime,
     ) -> Result<(), CertificateError> {
-        let roots: Vec<_> = self.trusted.issuers.iter().filter_map(|der| certificate::parse(der)).collect();
         let sent: Vec<_> = intermediates.iter().filter_map(|der| certificate::parse(der)).collect();
         let mut signed = leaf;
         for below in 0..=sent.len() {
             let has_signed = |issuer: &X509Certificate<'_>| {
-                let most_below =
-                    issuer.basic_constraints().ok().flatten().and_then(|c| c.value.path_len_constraint);
                 issuer.subject().as_raw() == signed.issuer().as_raw()
-                    && most_below.is_none_or(|most| below <= most as usize)
+                    && below <= most_below(issuer)
                     && issuer
                         .key_usage()
                         .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()))
                     && matches!(issuer.name_constraints(), Ok(None))
                     && signed.verify_signature(Some(issuer.public_key())).is_ok()
             };
-            if roots.iter().any(has_signed) {
+            let named =
+                self.trusted.usable(side, now).filter(|root| root.subject == signed.issuer().as_raw());
+            if named.filter_map(|root| certificate::parse(&root.der)).any(|root| has_signed(&root)) {
                 return Ok(());
             }
             let usable = |issuer: &&X509Certificate<'_>| issuer.is_ca() && may_be_used_by(issuer, side);
