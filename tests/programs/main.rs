@@ -18,6 +18,7 @@ mod difference;
 mod handover;
 mod interop_replication;
 mod links;
+mod listeners;
 mod newer_peers;
 mod promotion;
 mod relay;
