@@ -54,8 +54,12 @@ mod with_peers {
     async fn behind(name: &str) -> Cluster {
         let peer = peers::installed().into_iter().find(|peer| peer.name == name).expect(peers::HINT).program;
         let shape = Shape { node_timeout_ms: 60_000, ..Shape::mixed(vec![vec![peer, crate::node()]; 2]) };
-        let cluster =
-            Cluster::start(&shape.line("cluster-ping-interval 100"), crate::scratch()).await.unwrap();
+        let cluster = Cluster::start(
+            &shape.line("cluster-ping-interval 100").line("enable-debug-command yes"),
+            crate::scratch(),
+        )
+        .await
+        .unwrap();
         for write in ["SET # 1", "SADD # a", "XADD # 1-1 a b", "HSETEX # EX 9000 FIELDS 1 a 1"] {
             run(&cluster.nodes[0], &write.replace('#', &format!("{{{}}}{}", key_in(5), &write[..3]))).await;
         }
@@ -91,6 +95,24 @@ mod with_peers {
         replicas_have(&cluster, [4, 0]).await;
         run(&cluster.nodes[1], "CLUSTER MIGRATION IMPORT 5 6").await;
         replicas_have(&cluster, [0, 4]).await;
+    }
+
+    #[tokio::test]
+    async fn a_replica_hides_an_unfinished_import_and_deletes_it_when_it_is_promoted() {
+        let cluster = behind("valkey-9.1").await;
+        let (replica, source, target) =
+            (&cluster.nodes[3], cluster.id(0).await.unwrap(), cluster.id(1).await.unwrap());
+        run(&cluster.nodes[0], "DEBUG SLOTMIGRATION PREVENT-PAUSE 1").await;
+        run(&cluster.nodes[0], &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 5 6 NODE {target}")).await;
+        let has_key =
+            async || replica.info("commandstats").await.unwrap().remove("cmdstat_sadd").ok_or("no SADD");
+        wait::until("a key of the import reaches the replica", LIMIT, has_key).await.unwrap();
+        replicas_have(&cluster, [4, 0]).await;
+        run(replica, "CLUSTER FAILOVER TAKEOVER").await;
+        let reopen = async || replica.ask::<()>(&["CLUSTER", "SETSLOT", "5", "IMPORTING", &source]).await;
+        wait::until("the import is settled", LIMIT, reopen).await.unwrap();
+        assert_eq!(replica.ask::<u64>(&["CLUSTER", "COUNTKEYSINSLOT", "5"]).await.unwrap(), 0);
+        assert_eq!(cluster.nodes[0].ask::<u64>(&["DBSIZE"]).await.unwrap(), 4);
     }
 
     #[tokio::test]
