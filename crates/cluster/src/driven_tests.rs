@@ -154,6 +154,18 @@ fn replicas_are_in_the_shard_of_their_master() {
 }
 
 #[test]
+fn a_new_replica_announces_its_shard_no_sooner_than_its_role() {
+    let mut cluster = started(0);
+    cluster.command(at(1), Command::FlushSlots { holds_keys: false }).unwrap();
+    save(&mut cluster);
+    cluster.command(at(1), Command::Replicate { master: id(1), holds_keys: false }).unwrap();
+    let shard = Extension::Shard(cluster.members[cluster.me].shard);
+    assert!(!cluster.extensions(None).contains(&shard));
+    save(&mut cluster);
+    assert!(cluster.extensions(None).contains(&shard));
+}
+
+#[test]
 fn a_replica_that_is_reset_leaves_its_shard() {
     let mut replica = started(3);
     let shard = replica.shard();

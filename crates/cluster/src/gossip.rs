@@ -92,7 +92,7 @@ impl Cluster {
         (self.clocks.unix_ms + at).saturating_sub(self.clocks.ms)
     }
 
-    fn extensions(&self, to: Option<Key>) -> Vec<Extension> {
+    pub(super) fn extensions(&self, to: Option<Key>) -> Vec<Extension> {
         let me = &self.members[self.me];
         let mut all = Vec::new();
         if !me.hostname.is_empty() {
@@ -105,7 +105,11 @@ impl Cluster {
         all.extend(
             self.forgotten.iter().map(|(&node, until)| Extension::Forgotten { node, ttl_s: left(until) }),
         );
-        all.push(Extension::Shard(me.shard));
+        // A new replica keeps its shard to itself until it announces its role. Valkey would take it for a master of that
+        // shard, and ignore its later heartbeats as stale if their epoch is lower.
+        if !me.is_replica() || self.disk.told().master.is_some() {
+            all.push(Extension::Shard(me.shard));
+        }
         // Redis logs a warning for each unknown extension. It does not understand vote refusals either, so that flag
         // tells it apart.
         let is_rival = |node: &Node| node.refusals && me.is_replica() && node.master() == me.master();
