@@ -1,16 +1,22 @@
-//! Connections to servers, none of which waits for ever.
+//! Connections to servers, none of which waits for ever. They are encrypted if the process requires [`tls`].
+//!
+//! The `redis` crate gets its encrypted streams from here. It would read all the system's authorities for each of its own.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
+use std::io::{self, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use redis::aio::MultiplexedConnection;
+use redis::aio::{MultiplexedConnection, PubSub};
 use redis::io::tcp::TcpSettings;
 use redis::{
-    AsyncConnectionConfig, Client, Cmd, Connection, FromRedisValue, IntoConnectionInfo, RedisResult,
+    AsyncConnectionConfig, Client, Cmd, FromRedisValue, IntoConnectionInfo, Parser, RedisConnectionInfo,
+    RedisResult,
 };
+use redoubt_net::{blocking, dial};
 
 use crate::error::{LabError, Result};
+use crate::tls;
 
 /// The timeout for a test's own commands; generous, since machines that run tests are busy.
 pub const LONG_TIMEOUT: Duration = Duration::from_secs(10);
@@ -19,14 +25,49 @@ pub const LONG_TIMEOUT: Duration = Duration::from_secs(10);
 pub async fn connect(addr: SocketAddr, limit: Duration) -> RedisResult<MultiplexedConnection> {
     let config =
         AsyncConnectionConfig::new().set_connection_timeout(Some(limit)).set_response_timeout(Some(limit));
-    client_of(addr)?.get_multiplexed_async_connection_with_config(&config).await
+    if tls::required().is_none() {
+        return client_of(addr)?.get_multiplexed_async_connection_with_config(&config).await;
+    }
+    let login = RedisConnectionInfo::default();
+    let connected = tokio::time::timeout(limit, async {
+        let stream = dial::to_any([addr], None, tls::certificates()).await?;
+        MultiplexedConnection::new_with_config(&login, stream, config).await
+    });
+    let (connection, driver) = connected.await.map_err(io::Error::from)??;
+    tokio::spawn(driver);
+    Ok(connection)
 }
 
-/// The same for a thread without a runtime.
-pub fn connect_blocking(addr: SocketAddr, limit: Duration) -> RedisResult<Connection> {
-    let connection = client_of(addr)?.get_connection_with_timeout(limit)?;
-    connection.set_read_timeout(Some(limit))?;
-    Ok(connection)
+/// Connects to `addr` for subscriptions. The caller limits the wait.
+pub async fn subscriber(addr: SocketAddr) -> RedisResult<PubSub> {
+    PubSub::new(&RedisConnectionInfo::default(), dial::to_any([addr], None, tls::certificates()).await?).await
+}
+
+/// Opens a stream for a thread without a runtime; connecting and every later read may take `limit` at most.
+pub fn open(addr: SocketAddr, limit: Duration) -> io::Result<blocking::Stream> {
+    let socket = TcpStream::connect_timeout(&addr, limit)?;
+    socket.set_nodelay(true)?;
+    socket.set_read_timeout(Some(limit))?;
+    blocking::Stream::new(socket, tls::certificates())
+}
+
+/// A connection for a thread without a runtime. After a timeout it is out of step, and has to be dropped.
+pub struct Blocking {
+    stream: blocking::Stream,
+    parser: Parser,
+}
+
+impl Blocking {
+    /// Connects as [`open`] does.
+    pub fn connect(addr: SocketAddr, limit: Duration) -> RedisResult<Blocking> {
+        Ok(Blocking { stream: open(addr, limit)?, parser: Parser::new() })
+    }
+
+    /// Sends one command and waits for its reply.
+    pub fn ask<T: FromRedisValue>(&mut self, words: &[&str]) -> RedisResult<T> {
+        self.stream.write_all(&cmd(words).get_packed_command())?;
+        Ok(T::from_redis_value(self.parser.parse_value(&mut self.stream)?.extract_error()?)?)
+    }
 }
 
 fn client_of(addr: SocketAddr) -> RedisResult<Client> {

@@ -6,6 +6,7 @@
 //! a [`history`] to check; [`failover`] puts these together into one round of a fault and its healing,
 //! which [`demo`] shows, [`mod@bench`] repeats, and the end-to-end tests assert upon.
 //! [`cluster`] is a whole cluster with the same round.
+//! [`tls`] makes all servers and connections of the process use TLS.
 //! [`netns`] makes a network of hosts; [`vip`] is a deployment there whose clients know a virtual address.
 //! [`standing`] finds the deployments of `up` again. [`report`] shows what a comparison measured.
 //! [`pages`] writes the manual pages of all programs.
@@ -49,6 +50,7 @@ pub mod server;
 pub mod sim;
 pub mod standing;
 pub mod subscription;
+pub mod tls;
 pub mod tool;
 pub mod traffic;
 pub mod view;

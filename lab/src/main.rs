@@ -9,10 +9,13 @@ mod cli;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use redoubt_lab::bench::bare_loop;
 use redoubt_lab::bench::clients::redis_rs;
 use redoubt_lab::launcher::Launch;
+use redoubt_lab::scratch::Scratch;
+use redoubt_lab::tls::Tls;
 use redoubt_lab::{LabError, Result, pages, report, standing};
 use redoubt_vip_hook::cli::help;
 use redoubt_vip_hook::output;
@@ -26,6 +29,9 @@ use tokio::signal::unix::{SignalKind, signal};
 struct Cli {
     #[command(subcommand)]
     verb: Verb,
+    /// For demo, compare and bench: use TLS on every link, with plain ports off and client certificates required
+    #[arg(long, global = true, display_order = 900)]
+    tls: bool,
 }
 
 #[derive(Subcommand, Debug)]
@@ -128,6 +134,23 @@ enum BenchVerb {
     Saves(cli::bench_saves::SavesArgs),
     /// How long an empty replica takes to copy two million small keys.
     Sync(cli::bench_sync::SyncArgs),
+    /// What an idle TLS connection costs, and whether a storm of handshakes makes a master look down.
+    ///
+    /// The memory is measured for every server, the storms for the first. Exit status 3: a storm caused a failover.
+    Tls(cli::bench_tls::TlsArgs),
+}
+
+impl Verb {
+    /// Why this verb cannot use TLS, if it cannot.
+    fn obstacle_to_tls(&self) -> Option<&'static str> {
+        match self {
+            Verb::Bench(BenchVerb::Clients(_)) => Some("the libraries in `bench clients` connect without it"),
+            Verb::Bench(BenchVerb::Watch(_)) => Some("the masters that `bench watch` plays do not encrypt"),
+            Verb::Bench(BenchVerb::Speed(args)) if args.floor => Some("the loop of --floor does not encrypt"),
+            Verb::Demo(_) | Verb::Compare(_) | Verb::Bench(_) => None,
+            _ => Some("only demo, compare and bench take it"),
+        }
+    }
 }
 
 fn command() -> clap::Command {
@@ -140,6 +163,9 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => error.format(&mut command).exit(),
     };
+    if let Some(obstacle) = cli.verb.obstacle_to_tls().filter(|_| cli.tls) {
+        command.error(ErrorKind::ArgumentConflict, format!("leave out --tls: {obstacle}")).exit();
+    }
     if let Verb::Sim(args) = cli.verb {
         return args.run();
     }
@@ -163,7 +189,7 @@ fn main() -> ExitCode {
     // When the first branch ends, the others are dropped, and with them every server and directory.
     let outcome = runtime.block_on(async {
         tokio::select! {
-            outcome = dispatch(cli.verb) => outcome,
+            outcome = run(cli) => outcome,
             interrupted = interruption() => interrupted,
             () = output::ended() => Ok(()),
         }
@@ -193,6 +219,20 @@ async fn interruption() -> Result<()> {
     Err(LabError::Interrupted)
 }
 
+async fn run(cli: Cli) -> Result<()> {
+    let uses_tls = match cli.verb {
+        Verb::Bench(BenchVerb::Tls(_)) => true,
+        // Their rounds are other processes, which keep their certificates in the run's folder.
+        Verb::Compare(_) | Verb::Bench(BenchVerb::Loss(_) | BenchVerb::Restarts(_)) => false,
+        _ => cli.tls,
+    };
+    let certificates = uses_tls.then(|| Scratch::new(false)).transpose()?;
+    if let Some(folder) = &certificates {
+        Tls::issue(folder.path())?.require();
+    }
+    dispatch(cli.verb).await
+}
+
 async fn dispatch(verb: Verb) -> Result<()> {
     match verb {
         Verb::Demo(args) => cli::demo::run(args).await,
@@ -209,6 +249,7 @@ async fn dispatch(verb: Verb) -> Result<()> {
         Verb::Bench(BenchVerb::Pauses(args)) => cli::bench_pauses::run(args).await,
         Verb::Bench(BenchVerb::Saves(args)) => cli::bench_saves::run(args).await,
         Verb::Bench(BenchVerb::Sync(args)) => cli::bench_sync::run(args).await,
+        Verb::Bench(BenchVerb::Tls(args)) => cli::bench_tls::run(args).await,
         Verb::Bench(BenchVerb::Reshard(args)) => cli::bench_reshard::run(args).await,
         Verb::Report { folder } => report::write_again(&folder).map(|summary| print!("{summary}")),
         Verb::Bench(BenchVerb::Loss(args)) => cli::bench_loss::run(args).await,

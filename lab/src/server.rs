@@ -15,7 +15,7 @@ use crate::error::{LabError, Result};
 use crate::ports::PortLease;
 use crate::process::{Process, describe};
 use crate::scratch::Scratch;
-use crate::wait;
+use crate::{tls, wait};
 
 /// How long a server may take to answer PING, including the time to load a snapshot.
 const START_LIMIT: Duration = Duration::from_secs(20);
@@ -95,6 +95,11 @@ impl ServerSpec {
         }
     }
 
+    /// Replaces the program, for a deployment of several kinds.
+    pub fn program(self, program: &Path) -> ServerSpec {
+        ServerSpec { program: program.into(), ..self }
+    }
+
     /// Sets where the server runs.
     pub fn at(self, place: Location) -> ServerSpec {
         ServerSpec { place, ..self }
@@ -166,15 +171,13 @@ impl ServerSpec {
 
     /// Writes the configuration file if there is one. Returns the command-line arguments.
     fn arguments(&self, dir: &Path, port: u16) -> Result<Vec<String>> {
-        let dir_text = dir.display().to_string();
         let bind = if self.place.addr.is_some() { "0.0.0.0" } else { "127.0.0.1" };
+        let mut own = listening(port, self.has_bus());
+        own.extend([("bind", bind.into()), ("dir", dir.display().to_string())]);
         match &self.settings {
             Settings::Options(options) => {
-                let mut args: Vec<String> = ["--port", &port.to_string(), "--bind", bind, "--dir", &dir_text]
-                    .map(String::from)
-                    .into();
-                args.extend_from_slice(options);
-                Ok(args)
+                let own = own.into_iter().flat_map(|(directive, value)| [format!("--{directive}"), value]);
+                Ok(own.chain(options.iter().cloned()).collect())
             }
             Settings::File(lines) => {
                 if let Some(line) = lines.iter().find(|line| leaves_the_lab(line)) {
@@ -184,12 +187,27 @@ impl ServerSpec {
                     )));
                 }
                 let file = dir.join("server.conf");
-                let text = format!("port {port}\nbind {bind}\ndir {}\n{}\n", word(dir), lines.join("\n"));
+                let text = format!("{}{}\n", as_lines(&own), lines.join("\n"));
                 std::fs::write(&file, text).map_err(LabError::file("write", &file))?;
                 Ok(vec![file.display().to_string()])
             }
         }
     }
+}
+
+/// The directives that make a server listen on `port`: with TLS only, if the process requires that.
+pub(crate) fn listening(port: u16, has_bus: bool) -> Vec<(&'static str, String)> {
+    let Some(tls) = tls::required() else { return vec![("port", port.to_string())] };
+    let mut directives = vec![("port", "0".into()), ("tls-port", port.to_string())];
+    directives.extend(tls.directives());
+    directives.push(("tls-replication", "yes".into()));
+    directives.extend(has_bus.then(|| ("tls-cluster", "yes".into())));
+    directives
+}
+
+/// Formats directives for a configuration file.
+pub(crate) fn as_lines(directives: &[(&str, String)]) -> String {
+    directives.iter().map(|(directive, value)| format!("{directive} {}\n", word(Path::new(value)))).collect()
 }
 
 fn leaves_the_lab(line: &str) -> bool {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
 use parking_lot::Mutex;
-use redis::{Client, RedisResult};
+use redis::RedisResult;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -88,7 +88,7 @@ async fn listen(shared: Arc<Shared>, sentinel: usize, addr: SocketAddr) {
 }
 
 async fn listen_once(shared: &Shared, sentinel: usize, addr: SocketAddr) -> RedisResult<()> {
-    let mut pubsub = Client::open(format!("redis://{addr}/"))?.get_async_pubsub().await?;
+    let mut pubsub = client::subscriber(addr).await?;
     pubsub.psubscribe("*").await?;
     shared.subscribed.fetch_add(1, Ordering::Relaxed);
     let mut messages = pubsub.on_message();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::loadgen::{self, Request, Workload};
+use super::loadgen::{Generator, Request, Workload};
 use super::median;
 use super::speed::aside;
 use super::table::{Table, figure};
@@ -75,7 +75,7 @@ async fn sample(options: &Options, deployment: &Deployment, target: usize) -> Re
     let workload =
         Workload { request, keyspace: 100_000, connections: options.clients, pipeline: 1, most: u64::MAX };
     let (addr, duration) = (master.addr(), options.duration);
-    let seen = aside(move || loadgen::run(addr, workload, duration, rand::random())).await?;
+    let seen = aside(move || Generator::connect(addr, workload, rand::random())?.run(duration)).await?;
     if target > 0 && master.info("replication").await?.get("insync_replicas") != Some(&target.to_string()) {
         return Err(LabError::Other("a replica left the in-sync set under the load, so the figures would flatter it: raise --down-after-ms".into()));
     }

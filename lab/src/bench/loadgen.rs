@@ -7,14 +7,15 @@
 //! a scanner that takes any split of the stream.
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream};
-use std::os::fd::AsFd;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+use redoubt_net::blocking::Stream;
 
+use crate::client;
 use crate::error::{LabError, Result};
 
 /// Digits of a key's number, as in redis-benchmark.
@@ -73,27 +74,10 @@ impl Observed {
     }
 }
 
-/// Keeps the server busy for `duration`.
-pub fn run(addr: SocketAddr, workload: Workload, duration: Duration, seed: u64) -> Result<Observed> {
-    let mut generator = Generator::connect(addr, workload, seed)?;
-    let start = Instant::now();
-    let end = start + duration;
-    for index in 0..generator.connections.len() {
-        generator.send(index)?;
-    }
-    let mut batches = workload.connections as u64..workload.most / workload.pipeline as u64;
-    while generator.serve_ready(|| Instant::now() < end && batches.next().is_some())? {}
-    let elapsed = start.elapsed();
-    generator.batch_ns.sort_unstable();
-    let requests = (generator.batch_ns.len() * workload.pipeline) as u64;
-    Ok(Observed { requests, elapsed, batch_ns: generator.batch_ns })
-}
-
 /// Sends the request once for each number of the keyspace, in order.
 pub fn fill(addr: SocketAddr, request: Request<'_>, keyspace: u64) -> Result<()> {
     const BATCH: u64 = 200;
-    let mut stream = TcpStream::connect(addr).map_err(LabError::io(format!("cannot connect to {addr}")))?;
-    stream.set_read_timeout(Some(Duration::from_millis(SILENCE_LIMIT_MS.into()))).map_err(at(addr))?;
+    let mut stream = open(addr)?;
     let mut scanner = ReplyScanner::default();
     let mut chunk = vec![0; READ_SIZE];
     let mut next = 0;
@@ -117,6 +101,11 @@ pub fn fill(addr: SocketAddr, request: Request<'_>, keyspace: u64) -> Result<()>
     Ok(())
 }
 
+fn open(addr: SocketAddr) -> Result<Stream> {
+    client::open(addr, Duration::from_millis(SILENCE_LIMIT_MS.into()))
+        .map_err(LabError::io(format!("cannot connect to {addr}")))
+}
+
 fn at(addr: SocketAddr) -> impl FnOnce(std::io::Error) -> LabError {
     LabError::io(format!("lost the connection to {addr}"))
 }
@@ -129,11 +118,12 @@ pub(super) fn count_replies(scanner: &mut ReplyScanner, bytes: &[u8], addr: Sock
     scanner.scan(bytes).map_err(|what| LabError::Other(format!("{addr} answered {what}")))
 }
 
-struct Generator {
+/// The open connections of a workload.
+pub struct Generator {
+    workload: Workload,
     addr: SocketAddr,
     epoll: Epoll,
     connections: Vec<Connection>,
-    keyspace: u64,
     random: SmallRng,
     chunk: Vec<u8>,
     events: Vec<EpollEvent>,
@@ -142,7 +132,7 @@ struct Generator {
 }
 
 struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     batch: Batch,
     scanner: ReplyScanner,
     sent_at: Instant,
@@ -150,16 +140,16 @@ struct Connection {
 }
 
 impl Generator {
-    fn connect(addr: SocketAddr, workload: Workload, seed: u64) -> Result<Generator> {
+    /// Opens the connections. With TLS that takes a server's time, so measure only [`Generator::run`].
+    pub fn connect(addr: SocketAddr, workload: Workload, seed: u64) -> Result<Generator> {
         let epoll =
             Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(LabError::errno("cannot use epoll"))?;
         let mut connections = Vec::new();
         for index in 0..workload.connections {
-            let stream =
-                TcpStream::connect(addr).map_err(LabError::io(format!("cannot connect to {addr}")))?;
-            stream.set_nodelay(true).and_then(|()| stream.set_nonblocking(true)).map_err(at(addr))?;
+            let stream = open(addr)?;
+            stream.tcp().set_nonblocking(true).map_err(at(addr))?;
             epoll
-                .add(stream.as_fd(), EpollEvent::new(EpollFlags::EPOLLIN, index as u64))
+                .add(stream.tcp(), EpollEvent::new(EpollFlags::EPOLLIN, index as u64))
                 .map_err(LabError::errno("cannot watch a socket"))?;
             let batch = Batch::new(workload.request, workload.pipeline);
             let scanner = ReplyScanner::default();
@@ -168,7 +158,7 @@ impl Generator {
         Ok(Generator {
             addr,
             epoll,
-            keyspace: workload.keyspace,
+            workload,
             random: SmallRng::seed_from_u64(seed),
             chunk: vec![0; READ_SIZE],
             events: vec![EpollEvent::empty(); workload.connections],
@@ -178,17 +168,31 @@ impl Generator {
         })
     }
 
+    /// Keeps the server busy for `duration`.
+    pub fn run(&mut self, duration: Duration) -> Result<Observed> {
+        let (Workload { connections, pipeline, most, .. }, start) = (self.workload, Instant::now());
+        let end = start + duration;
+        for index in 0..connections {
+            self.send(index)?;
+        }
+        let mut batches = connections as u64..most / pipeline as u64;
+        while self.serve_ready(|| Instant::now() < end && batches.next().is_some())? {}
+        let (elapsed, mut batch_ns) = (start.elapsed(), std::mem::take(&mut self.batch_ns));
+        batch_ns.sort_unstable();
+        Ok(Observed { requests: (batch_ns.len() * pipeline) as u64, elapsed, batch_ns })
+    }
+
     fn send(&mut self, index: usize) -> Result<()> {
         let connection = &mut self.connections[index];
-        connection.batch.set_keys(|| self.random.random_range(0..self.keyspace));
+        connection.batch.set_keys(|| self.random.random_range(0..self.workload.keyspace));
         connection.awaited = connection.batch.requests() as u64;
         connection.sent_at = Instant::now();
         self.busy += 1;
         // A batch is far smaller than a socket's buffer, which is empty when a batch goes out; a short
         // write would mean that this is no longer so.
-        match connection.stream.write(&connection.batch.bytes) {
-            Ok(length) if length == connection.batch.bytes.len() => Ok(()),
-            Ok(_) => {
+        match connection.stream.write_all(&connection.batch.bytes) {
+            Ok(()) => Ok(()),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 Err(LabError::Other("a batch exceeds the socket's buffer: use a shorter pipeline".into()))
             }
             Err(error) => Err(at(self.addr)(error)),
@@ -207,14 +211,19 @@ impl Generator {
         for event in 0..ready {
             let index = self.events[event].data() as usize;
             let connection = &mut self.connections[index];
-            let length = match connection.stream.read(&mut self.chunk) {
-                Ok(length) => length,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => continue,
-                Err(error) => return Err(at(self.addr)(error)),
-            };
-            let replies = count_replies(&mut connection.scanner, &self.chunk[..length], self.addr)?;
+            let mut replies = 0;
+            // With TLS, a read that fills the buffer may leave input behind that epoll does not report.
+            let mut length = READ_SIZE;
+            while length == READ_SIZE {
+                length = match connection.stream.read(&mut self.chunk) {
+                    Ok(length) => length,
+                    Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                    Err(error) => return Err(at(self.addr)(error)),
+                };
+                replies += count_replies(&mut connection.scanner, &self.chunk[..length], self.addr)?;
+            }
             connection.awaited = connection.awaited.saturating_sub(replies);
-            if connection.awaited == 0 {
+            if replies > 0 && connection.awaited == 0 {
                 self.batch_ns.push(connection.sent_at.elapsed().as_nanos() as u64);
                 self.busy -= 1;
                 if go_on() {

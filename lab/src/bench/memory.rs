@@ -107,7 +107,7 @@ async fn settle(server: &Server, counted_by: &[&str], keys: u64) -> Result<()> {
 }
 
 /// `used_memory` and the resident memory, in bytes.
-async fn memory(server: &Server) -> Result<(u64, u64)> {
+pub(super) async fn memory(server: &Server) -> Result<(u64, u64)> {
     let fields = server.info("memory").await?;
     let used = fields.get("used_memory").and_then(|bytes| bytes.parse().ok()).ok_or_else(|| {
         LabError::Other(format!("INFO memory of {} has no number under used_memory", server.name()))

@@ -1,5 +1,5 @@
-//! Measurements that repeat: failover, resharding, a virtual address, watching many masters, speed, memory, pauses, saves;
-//! each against peers in the same run.
+//! Measurements that repeat: failover, resharding, a virtual address, watching many masters, speed, memory, pauses, saves,
+//! TLS; each against peers in the same run.
 
 pub mod bare_loop;
 pub mod clients;
@@ -19,6 +19,7 @@ pub mod saves;
 pub mod speed;
 pub mod sync;
 pub mod table;
+pub mod tls;
 pub mod vip;
 pub mod watch;
 

@@ -7,16 +7,18 @@
 
 use std::fs::File;
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
+use redoubt_net::blocking::Stream;
 use serde::Serialize;
 
 use super::Contestant;
 use super::loadgen::{Batch, ReplyScanner, Request};
 use super::speed::{PLAIN_OPTIONS, aside};
 use super::table::{Table, figure};
+use crate::client;
 use crate::error::{LabError, Result};
 use crate::scratch::Scratch;
 use crate::server::ServerSpec;
@@ -129,17 +131,15 @@ fn summary(server: &str, phase: &'static str, mut turns: Vec<(u64, u64)>, keys: 
 /// A connection with one batch under way at most.
 pub(super) struct Client {
     addr: SocketAddr,
-    stream: TcpStream,
+    stream: Stream,
     chunk: Vec<u8>,
 }
 
 impl Client {
     pub(super) fn connect(addr: SocketAddr) -> Result<Client> {
-        let stream = TcpStream::connect(addr).map_err(LabError::io(format!("cannot connect to {addr}")))?;
-        let client = Client { addr, stream, chunk: vec![0; 64 * 1024] };
-        client.stream.set_nodelay(true).map_err(client.lost())?;
-        client.stream.set_read_timeout(Some(SILENCE_LIMIT)).map_err(client.lost())?;
-        Ok(client)
+        let stream =
+            client::open(addr, SILENCE_LIMIT).map_err(LabError::io(format!("cannot connect to {addr}")))?;
+        Ok(Client { addr, stream, chunk: vec![0; 64 * 1024] })
     }
 
     fn lost(&self) -> impl FnOnce(std::io::Error) -> LabError {

@@ -6,12 +6,13 @@
 //! Memory is sampled in separate rounds, since sampling slows the server down.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use redoubt_net::blocking::Stream;
 use serde::Serialize;
 
 use super::Contestant;
@@ -19,6 +20,7 @@ use super::loadgen::{self, Batch, Request};
 use super::pauses::Client;
 use super::speed::aside;
 use super::table::{Table, figure};
+use crate::client::{self, Blocking};
 use crate::error::{LabError, Result};
 use crate::scratch::Scratch;
 use crate::server::{Server, ServerSpec};
@@ -247,11 +249,11 @@ fn save(addr: SocketAddr, kind: Kind) -> Result<()> {
         Kind::Rewrite => ("BGREWRITEAOF", "aof_rewrite_in_progress:1"),
     };
     let failed = || LabError::redis(format!("{command} on {addr}"));
-    let mut connection = crate::client::connect_blocking(addr, SAVE_LIMIT).map_err(failed())?;
+    let mut connection = Blocking::connect(addr, SAVE_LIMIT).map_err(failed())?;
     let started = Instant::now();
-    redis::cmd(command).exec(&mut connection).map_err(failed())?;
+    connection.ask::<()>(&[command]).map_err(failed())?;
     while started.elapsed() < SAVE_LIMIT {
-        let info: String = redis::cmd("INFO").arg("persistence").query(&mut connection).map_err(failed())?;
+        let info: String = connection.ask(&["INFO", "persistence"]).map_err(failed())?;
         if !info.contains(field) {
             return Ok(());
         }
@@ -263,13 +265,13 @@ fn save(addr: SocketAddr, kind: Kind) -> Result<()> {
 /// A replica's side of a full synchronisation, which no client library speaks.
 struct PlayedReplica {
     addr: SocketAddr,
-    stream: std::io::BufReader<TcpStream>,
+    stream: std::io::BufReader<Stream>,
 }
 
 impl PlayedReplica {
     fn connect(addr: SocketAddr) -> Result<PlayedReplica> {
-        let stream = TcpStream::connect(addr).map_err(LabError::io(format!("cannot connect to {addr}")))?;
-        stream.set_read_timeout(Some(SAVE_LIMIT)).map_err(LabError::io("cannot set a time limit"))?;
+        let stream =
+            client::open(addr, SAVE_LIMIT).map_err(LabError::io(format!("cannot connect to {addr}")))?;
         Ok(PlayedReplica { addr, stream: std::io::BufReader::with_capacity(1 << 20, stream) })
     }
 

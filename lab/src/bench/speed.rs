@@ -13,7 +13,7 @@ use nix::sched::sched_getaffinity;
 use nix::unistd::Pid;
 use serde::Serialize;
 
-use super::loadgen::{self, Request, Workload};
+use super::loadgen::{self, Generator, Request, Workload};
 use super::requests::Kind;
 use super::table::{Table, figure};
 use super::{Contestant, median, procfs};
@@ -165,8 +165,9 @@ async fn measure(
     let pid = server.pid()?;
     let (observed, cpu_ns) = aside(move || {
         pin_to(client_core)?;
+        let mut generator = Generator::connect(addr, workload, rand::random())?;
         let before = procfs::cpu_time_ns(pid)?;
-        let observed = loadgen::run(addr, workload, duration, rand::random())?;
+        let observed = generator.run(duration)?;
         Ok((observed, procfs::cpu_time_ns(pid)? - before))
     })
     .await?;

@@ -6,7 +6,7 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 use redoubt_lab::bench::requests::KINDS;
 use redoubt_lab::bench::{self, Contestant};
-use redoubt_lab::{LabError, Result};
+use redoubt_lab::{LabError, Result, tls};
 
 use super::common::{ServersArgs, save};
 
@@ -43,7 +43,7 @@ pub struct SpeedArgs {
     pipeline: Vec<usize>,
     /// Measure a loop as well that answers with constants: what the kernel takes, below which no server can go
     #[arg(long)]
-    floor: bool,
+    pub floor: bool,
 }
 
 pub async fn run(args: SpeedArgs) -> Result<()> {
@@ -69,8 +69,12 @@ pub async fn run(args: SpeedArgs) -> Result<()> {
     };
     let samples = bench::speed::run(&options).await?;
     println!(
-        "{} connections, {} keys, values of {} bytes; medians of {} rounds",
-        options.connections, options.keyspace, options.value_size, options.rounds
+        "{} connections, {} keys, values of {} bytes{}; medians of {} rounds",
+        options.connections,
+        options.keyspace,
+        options.value_size,
+        tls::required().map_or("", |_| ", over TLS"),
+        options.rounds
     );
     print!("{}", bench::speed::table(&options, &samples));
     save(args.servers.json, &samples)

@@ -37,6 +37,8 @@ pub struct RunArgs {
     /// Give each host a network namespace and an address of its own, even if no fault needs that
     #[arg(long)]
     netns: bool,
+    #[arg(from_global)]
+    tls: bool,
     /// Decides the requests and the random faults; each further round takes the next number
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
@@ -50,7 +52,7 @@ pub struct RunArgs {
 
 impl RunArgs {
     pub fn runner(self) -> Result<Runner> {
-        let RunArgs { also, netns, seed, jobs, out } = self;
+        let RunArgs { also, netns, tls, seed, jobs, out } = self;
         let mut systems = vec![System::redoubt(Binaries::locate_and_build(None, None)?)?];
         for system in also {
             if systems.iter().any(|other| other.name == system.name) {
@@ -61,7 +63,7 @@ impl RunArgs {
             }
             systems.push(system);
         }
-        Ok(Runner { systems, seed, jobs, netns, out })
+        Ok(Runner { systems, seed, jobs, netns, tls, out })
     }
 }
 

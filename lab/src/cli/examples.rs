@@ -30,6 +30,8 @@ const EXAMPLES: &[(&str, &str, &str)] = &[
     ("bench vip", "Measure the agent beside the usual script", "--peers --rounds 3"),
     ("bench watch", "Watch 500 masters, beside redis-sentinel", "--masters 500 --peers"),
     ("bench speed", "Measure with and without pipelining, beside the peers", "--pipeline 1,16 --peers"),
+    ("bench speed", "Measure over TLS, beside the peers", "--tls --peers"),
+    ("bench tls", "Compare with the installed Redis and Valkey", "--peers"),
     ("bench memory", "Compare with the installed Redis and Valkey", "--peers"),
     ("bench pauses", "Grow a table to a million keys", "--keys 1000000"),
     ("bench saves", "Compare with the installed Redis and Valkey", "--peers --rounds 3"),

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::{Cluster, Topology};
 use crate::error::{LabError, Result};
-use crate::wait;
+use crate::{tls, wait};
 
 /// Millions of keys take minutes when they move one by one.
 const LIMIT: Duration = Duration::from_secs(900);
@@ -70,6 +70,7 @@ impl Cluster {
         let path = self.scratch.path().join("redis-cli.log");
         let log = std::fs::File::create(&path).map_err(LabError::file("create", &path))?;
         let mut child = tokio::process::Command::new("redis-cli")
+            .args(tls::flags())
             .args(["--cluster", "reshard", &self.nodes[from].addr().to_string(), "--cluster-yes"])
             .args(["--cluster-from", &self.id(from).await?, "--cluster-to", &self.id(to).await?])
             .args(["--cluster-slots", &count.to_string()])

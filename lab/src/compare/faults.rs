@@ -12,8 +12,8 @@ use nix::sys::signal::Signal;
 use nix::sys::socket::{setsockopt, sockopt};
 use rand::Rng;
 use rand::seq::SliceRandom;
+use redoubt_net::dial;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use super::events::Logs;
@@ -27,7 +27,7 @@ use crate::history::ms;
 use crate::process::describe;
 use crate::server::Server;
 use crate::traffic::Traffic;
-use crate::wait;
+use crate::{tls, wait};
 
 /// How often each client of a storm connects.
 const STORM_PERIOD: Duration = Duration::from_millis(100);
@@ -462,7 +462,7 @@ async fn reconnect(node: SocketAddr) {
     loop {
         ticks.tick().await;
         let visit = async {
-            let mut link = TcpStream::connect(node).await?;
+            let mut link = dial::to_any([node], None, tls::certificates()).await?;
             // Closing with a reset leaves no port waiting, so the machine does not run out of them.
             setsockopt(&link, sockopt::Linger, &libc::linger { l_onoff: 1, l_linger: 0 })?;
             link.write_all(b"PING\r\n").await?;

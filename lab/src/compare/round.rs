@@ -22,6 +22,7 @@ use crate::history::{
     Anomaly, Findings, Gap, History, Outcome, Period, Request, check, covered_ms, gaps, ms,
 };
 use crate::scratch::Scratch;
+use crate::tls::Tls;
 
 /// The hidden subcommand that runs a round.
 pub const VERB: &str = "run-round";
@@ -36,6 +37,7 @@ pub(crate) struct Order {
     pub mode: Mode,
     pub seed: u64,
     pub netns: bool,
+    pub tls: bool,
     /// The round's folder, within the run's folder.
     pub folder: String,
 }
@@ -63,7 +65,11 @@ impl Order {
 /// Runs the round whose folder is the working directory.
 pub async fn run() -> Result<()> {
     let folder = std::env::current_dir().map_err(LabError::io("cannot find the round's folder"))?;
-    let measured = measure(&read_json(&folder.join(ORDER_FILE))?, &folder).await?;
+    let order: Order = read_json(&folder.join(ORDER_FILE))?;
+    if order.tls {
+        Tls::issue(&folder)?.require();
+    }
+    let measured = measure(&order, &folder).await?;
     write_compact(&folder.join(MEASURED_FILE), &measured)
 }
 

@@ -39,6 +39,8 @@ pub struct Runner {
     pub jobs: usize,
     /// Whether hosts get network namespaces even if the scenario does not need them.
     pub netns: bool,
+    /// Whether the rounds use only TLS, each with certificates of its own.
+    pub tls: bool,
     /// The run's folder; by default a new one under `lab-runs`.
     pub out: Option<PathBuf>,
 }
@@ -83,6 +85,7 @@ impl Runner {
             mode,
             seed: self.seed.wrapping_add(index as u64),
             netns: self.netns,
+            tls: self.tls,
             folder: format!("{folder}/{}", index + 1),
         }))
     }

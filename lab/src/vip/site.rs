@@ -15,13 +15,14 @@ use super::holders::{Answer, Holders};
 use super::writer::Writer;
 use super::{Cost, Fault, ms};
 use crate::binaries::{self, Binaries, is_ours};
-use crate::client::{self, info_fields};
+use crate::client::{Blocking, info_fields};
 use crate::deployment::MASTER_NAME;
 use crate::error::{LabError, Result};
 use crate::netns::{Host, INTERFACE, Net, Prober};
 use crate::process::Process;
 use crate::scratch::Scratch;
-use crate::wait;
+use crate::server::{as_lines, listening};
+use crate::{tls, wait};
 
 /// The virtual IPv4 address: one in the hosts' network that no host has.
 pub const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 100));
@@ -102,8 +103,14 @@ pub(crate) fn agent_config(sentinels: &[Host], own: Ipv4Addr, addresses: &[IpAdd
         sentinels.iter().map(|host| format!("  - {}:{SENTINEL_PORT}\n", host.address)).collect();
     let address = |address| format!("      - address: \"{address}\"\n        interface: {INTERFACE}\n");
     let (addresses, dir) = (addresses.iter().map(address).collect::<String>(), dir.display());
+    let tls = tls::required().map_or_else(String::new, |tls| {
+        let key = |(directive, path): (&str, String)| {
+            format!("  {}: {path:?}\n", directive.trim_start_matches("tls-"))
+        };
+        format!("tls:\n{}", tls.directives().map(key).concat())
+    });
     format!(
-        "socket: {dir}/agent.sock\nstate-dir: {dir}\nsentinels:\n{list}masters:\n  \
+        "socket: {dir}/agent.sock\nstate-dir: {dir}\n{tls}sentinels:\n{list}masters:\n  \
          - name: {MASTER_NAME}\n    node: {own}:{NODE_PORT}\n    addresses:\n{addresses}"
     )
 }
@@ -178,9 +185,10 @@ impl Site {
     fn write_files(&self, host: usize) -> Result<()> {
         let dir = &self.dirs[host];
         let (shown, own, first) = (dir.display(), self.net.host(host).address, self.net.host(0).address);
-        let mut node = format!(
-            "port {NODE_PORT}\nprotected-mode no\nsave \"\"\ndir {shown}\nrepl-diskless-sync-delay 0\n"
-        );
+        let [node_port, sentinel_port] =
+            [NODE_PORT, SENTINEL_PORT].map(|port| as_lines(&listening(port, false)));
+        let mut node =
+            format!("{node_port}protected-mode no\nsave \"\"\ndir {shown}\nrepl-diskless-sync-delay 0\n");
         if host != 0 {
             node += &format!("replicaof {first} {NODE_PORT}\n");
         }
@@ -205,7 +213,7 @@ impl Site {
             }
         };
         let sentinel = format!(
-            "port {SENTINEL_PORT}\nprotected-mode no\ndir {shown}\n\
+            "{sentinel_port}protected-mode no\ndir {shown}\n\
              sentinel monitor {MASTER_NAME} {first} {NODE_PORT} 2\n\
              sentinel down-after-milliseconds {MASTER_NAME} {}\nsentinel failover-timeout {MASTER_NAME} 6000\n\
              sentinel client-reconfig-script {MASTER_NAME} {}\n",
@@ -324,8 +332,11 @@ impl Site {
     fn ask<T: FromRedisValue + Send>(&self, host: usize, port: u16, words: &[&str]) -> Result<T> {
         let host = self.net.host(host);
         let addr = SocketAddr::from((host.address, port));
-        host.run(|| client::cmd(words).query(&mut client::connect_blocking(addr, ASK_LIMIT)?))
-            .map_err(LabError::redis(format!("{} to {}:{port}", words.join(" "), host.address)))
+        host.run(|| Blocking::connect(addr, ASK_LIMIT)?.ask(words)).map_err(LabError::redis(format!(
+            "{} to {}:{port}",
+            words.join(" "),
+            host.address
+        )))
     }
 
     /// Asks a host's Sentinel for a failover that nothing made necessary.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::client;
+use crate::client::Blocking;
 use crate::netns::Host;
 
 /// The reply timeout, after which the connection is given up, as a client with a deadline would.
@@ -67,10 +67,10 @@ fn write(
     acks: &Mutex<Vec<Instant>>,
     stop: &AtomicBool,
 ) -> redis::RedisResult<()> {
-    let mut connection = client::connect_blocking(address, TIMEOUT)?;
+    let mut connection = Blocking::connect(address, TIMEOUT)?;
     while !stop.load(Ordering::Relaxed) {
         *number += 1;
-        redis::cmd("SET").arg("written").arg(*number).exec(&mut connection)?;
+        connection.ask::<()>(&["SET", "written", &number.to_string()])?;
         acks.lock().unwrap().push(Instant::now());
         std::thread::sleep(pause);
     }
