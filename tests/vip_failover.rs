@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use redoubt_lab::binaries::find_in_path;
 use redoubt_lab::netns::isolated;
 use redoubt_lab::scratch::Scratch;
+use redoubt_lab::tls::Tls;
 use redoubt_lab::vip::site::{VIP, VIP6};
 use redoubt_lab::vip::{Fault, Mover, Shape, Site};
 
@@ -75,6 +76,18 @@ mod with_netns {
     fn a_master_that_is_killed() {
         on_site("::a_master_that_is_killed", usual, async |site| {
             rounds(site, Fault::Sigkill, rounds_wanted()).await;
+        });
+    }
+
+    #[test]
+    fn a_master_that_is_killed_with_tls_only() {
+        let certificates = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let shape = || {
+            Tls::issue(certificates.path()).unwrap().require();
+            usual()
+        };
+        on_site("::a_master_that_is_killed_with_tls_only", shape, async |site| {
+            rounds(site, Fault::Sigkill, 1).await;
         });
     }
 

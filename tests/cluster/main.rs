@@ -4,6 +4,8 @@
 mod interpreters;
 #[path = "../repeats/mod.rs"]
 mod repeats;
+#[path = "../secured/mod.rs"]
+mod secured;
 #[path = "../writers/mod.rs"]
 mod writers;
 
@@ -26,6 +28,7 @@ mod planted;
 mod readme;
 mod repairs;
 mod restore;
+mod tls;
 mod typing;
 mod verbs;
 

@@ -2,6 +2,8 @@
 
 #[path = "../interpreters/mod.rs"]
 mod interpreters;
+#[path = "../secured/mod.rs"]
+mod secured;
 #[path = "../writers/mod.rs"]
 mod writers;
 
@@ -12,3 +14,4 @@ mod last_copy;
 mod mixed_quorum;
 mod rejoin;
 mod rejoin_guard;
+mod tls;
