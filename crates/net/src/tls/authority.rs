@@ -35,7 +35,7 @@ impl Authority {
         let mut params = params(name, &[], SystemTime::now() + 10 * YEAR)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let issuer = KeyPair::generate().and_then(|key| CertifiedIssuer::self_signed(params, key));
+        let issuer = new_key().and_then(|key| CertifiedIssuer::self_signed(params, key));
         issuer.map(Authority).map_err(io::Error::other)
     }
 
@@ -57,7 +57,7 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let key = KeyPair::generate().map_err(io::Error::other)?;
+        let key = new_key().map_err(io::Error::other)?;
         let certificate = params.signed_by(&key, &self.0).map_err(io::Error::other)?;
         Ok(Issued { certificate: certificate.pem(), key: key.serialize_pem() })
     }
@@ -83,6 +83,11 @@ impl Issued {
     }
 }
 
+/// rcgen's default is P-384, with which a handshake takes many times as long.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 fn params(name: &str, hosts: &[&str], end: SystemTime) -> io::Result<CertificateParams> {
     let hosts: Vec<String> = hosts.iter().map(|&host| host.into()).collect();
     let mut params = CertificateParams::new(hosts).map_err(io::Error::other)?;
@@ -91,4 +96,18 @@ fn params(name: &str, hosts: &[&str], end: SystemTime) -> io::Result<Certificate
     params.not_before = (SystemTime::now().min(end) - BACKDATED).into();
     params.not_after = end.into();
     Ok(params)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_keys_are_p256() {
+        let authority = Authority::new("ca").unwrap();
+        let issued = KeyPair::from_pem(&authority.issue("node", &[]).unwrap().key).unwrap();
+        for key in [authority.0.key(), &issued] {
+            assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+        }
+    }
 }
