@@ -255,7 +255,7 @@ impl FindKeys {
                 let count: usize = std::str::from_utf8(count).ok()?.parse().ok()?;
                 let (first, step) = (begin + usize::from(first), usize::from(step));
                 // The caller checks that the call has this many arguments before it takes any.
-                let last = first.checked_add(count.checked_sub(1)?)?;
+                let last = first.checked_add(count.checked_sub(1)?.checked_mul(step)?)?;
                 Some((first, last, step))
             }
         }
