@@ -167,7 +167,7 @@ impl Engine {
     pub fn adopt(&mut self, config: Config, running: Option<&mut Session>) -> Config {
         self.note_difference();
         let previous = std::mem::replace(&mut self.settings.config, config);
-        self.figures.slowlog.trim(self.settings.config.slowlog_max_len as usize);
+        self.figures.command_logs.trim(&self.settings.config);
         self.follow_acl_config(&previous, running);
         if self.settings.config.insync() != previous.insync() {
             self.replication.feed.insync.configure(self.settings.config.insync());

@@ -25,7 +25,7 @@ use crate::pause::Pauses;
 use crate::pubsub::PubSub;
 use crate::request::Hole;
 use crate::session::{ClientId, Session};
-use crate::slowlog::SlowLog;
+use crate::slowlog::CommandLogs;
 use crate::stats::Stats;
 
 /// The keys, and the state of loading, expiry and eviction.
@@ -161,15 +161,15 @@ impl Default for DebugSwitches {
     }
 }
 
-/// The figures that INFO, SLOWLOG and LATENCY report.
+/// The figures that INFO, SLOWLOG, COMMANDLOG and LATENCY report.
 #[derive(Debug)]
 pub struct Figures {
     /// Counters for INFO.
     pub stats: Stats,
     /// The data that the driver supplies for INFO.
     pub facts: Facts,
-    /// Commands that took long.
-    pub(crate) slowlog: SlowLog,
+    /// Commands that were slow or large.
+    pub(crate) command_logs: CommandLogs,
 }
 
 impl Default for Figures {
@@ -177,7 +177,7 @@ impl Default for Figures {
         Figures {
             stats: Stats::new(COMMANDS.rows().len()),
             facts: Facts::default(),
-            slowlog: SlowLog::default(),
+            command_logs: CommandLogs::default(),
         }
     }
 }

@@ -1,10 +1,13 @@
-//! The slow log: the last commands that took longer than `slowlog-log-slower-than`.
+//! The command logs: the last commands that were slow, had a large request, or got a large reply.
+//!
+//! SLOWLOG shows the first of them, and COMMANDLOG all three.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::commands::Command;
 use super::commands::spec::Flags;
+use super::config::Config;
 use super::session::Session;
 use super::{Engine, redact};
 
@@ -13,15 +16,44 @@ const ARGS: usize = 32;
 /// The maximum number of bytes logged for one argument.
 const ARG_BYTES: usize = 128;
 
-/// A slow command.
+/// The most bytes that RESP puts around one argument, or in front of all.
+const MOST_FRAMING: usize = 16;
+
+/// What a log measures.
+#[derive(Clone, Copy, Debug)]
+pub enum Measure {
+    /// The time of the execution, in µs.
+    Duration,
+    /// The size of the request in RESP, in bytes.
+    Request,
+    /// The size of the reply, in bytes.
+    Reply,
+}
+
+impl Measure {
+    const ALL: [Measure; 3] = [Measure::Duration, Measure::Request, Measure::Reply];
+
+    /// The least value that is logged, and the most entries. A negative threshold becomes one that nothing reaches.
+    #[inline(always)]
+    fn limits(self, config: &Config) -> (u64, usize) {
+        let (threshold, len) = match self {
+            Measure::Duration => (config.slowlog_log_slower_than_us, config.slowlog_max_len),
+            Measure::Request => (config.large_request_bytes, config.large_request_max_len),
+            Measure::Reply => (config.large_reply_bytes, config.large_reply_max_len),
+        };
+        (threshold as u64, len as usize)
+    }
+}
+
+/// A logged command.
 #[derive(Clone, Debug)]
 pub struct Entry {
     /// The entry's id, which keeps growing as long as the process lives.
     pub id: u64,
     /// Unix time of the command, in seconds.
     pub time_secs: i64,
-    /// The command's duration, in µs.
-    pub us: u64,
+    /// What the log measures: µs or bytes.
+    pub value: u64,
     /// The command, shortened and without secrets.
     pub args: Vec<Vec<u8>>,
     /// The client's address.
@@ -30,31 +62,43 @@ pub struct Entry {
     pub name: Arc<[u8]>,
 }
 
-/// The entries, the latest first.
+/// One log for each [`Measure`].
 #[derive(Debug, Default)]
-pub struct SlowLog {
+pub struct CommandLogs([Log; 3]);
+
+#[derive(Debug, Default)]
+struct Log {
+    /// The entries, the latest first.
     entries: VecDeque<Entry>,
     next_id: u64,
 }
 
-impl SlowLog {
-    /// The entries, the latest first.
-    pub fn entries(&self) -> impl ExactSizeIterator<Item = &Entry> {
-        self.entries.iter()
+impl CommandLogs {
+    /// The entries of a log, the latest first.
+    pub fn entries(&self, measure: Measure) -> impl ExactSizeIterator<Item = &Entry> {
+        self.0[measure as usize].entries.iter()
     }
 
-    /// Removes all entries; ids keep counting.
-    pub fn reset(&mut self) {
-        self.entries.clear();
+    /// Removes all entries of a log; ids keep counting.
+    pub fn reset(&mut self, measure: Measure) {
+        self.0[measure as usize].entries.clear();
     }
 
-    /// Keeps no more than `limit` entries.
-    pub fn trim(&mut self, limit: usize) {
-        self.entries.truncate(limit);
+    /// Keeps no more entries than the directives allow.
+    pub fn trim(&mut self, config: &Config) {
+        for measure in Measure::ALL {
+            self.0[measure as usize].entries.truncate(measure.limits(config).1);
+        }
     }
 }
 
-/// A command's arguments, shortened for the slow log.
+/// The bytes of a command in RESP.
+fn request_bytes(args: &[&[u8]]) -> usize {
+    let header = |number: usize| itoa::Buffer::new().format(number).len() + 3;
+    header(args.len()) + args.iter().map(|arg| header(arg.len()) + arg.len() + 2).sum::<usize>()
+}
+
+/// A command's arguments, shortened for a log.
 fn shortened(args: &[&[u8]]) -> Vec<Vec<u8>> {
     let whole = if args.len() > ARGS { ARGS - 1 } else { args.len() };
     let mut kept: Vec<Vec<u8>> = args[..whole]
@@ -73,29 +117,58 @@ fn shortened(args: &[&[u8]]) -> Vec<Vec<u8>> {
 }
 
 impl Engine {
-    /// Notes that a command took `us` µs, if that is slow.
+    /// Enters a command that took `us` µs into the logs whose thresholds it reaches.
     #[inline(always)]
-    pub(super) fn log_if_slow(&mut self, session: &Session, command: &Command, args: &[&[u8]], us: u64) {
-        let threshold = self.settings.config.slowlog_log_slower_than_us;
-        // A negative threshold becomes one that nothing reaches.
-        if us >= threshold as u64 && !command.has(Flags::SKIP_SLOWLOG) {
-            self.log_slow(session, command, args, us);
+    pub(super) fn log_command(
+        &mut self,
+        session: &Session,
+        command: &Command,
+        args: &[&[u8]],
+        us: u64,
+        reply_bytes: usize,
+    ) {
+        // An upper bound of the request's size is cheaper than the size, and rules out nearly all commands.
+        let most_request_bytes = args.iter().fold(MOST_FRAMING, |sum, arg| sum + arg.len() + MOST_FRAMING);
+        let reaches = |measure: Measure, value: u64| value >= measure.limits(&self.settings.config).0;
+        if reaches(Measure::Duration, us)
+            || reaches(Measure::Request, most_request_bytes as u64)
+            || reaches(Measure::Reply, reply_bytes as u64)
+        {
+            self.add_to_logs(session, command, args, us, reply_bytes);
         }
     }
 
     #[cold]
-    fn log_slow(&mut self, session: &Session, command: &Command, args: &[&[u8]], us: u64) {
-        let log = &mut self.figures.slowlog;
-        log.entries.push_front(Entry {
-            id: log.next_id,
-            time_secs: self.running.now_ms / 1000,
-            us,
-            args: shortened(&redact::shown(command, args)),
-            addr: session.addr.clone(),
-            name: session.name.clone(),
-        });
-        log.next_id += 1;
-        log.trim(self.settings.config.slowlog_max_len as usize);
+    fn add_to_logs(
+        &mut self,
+        session: &Session,
+        command: &Command,
+        args: &[&[u8]],
+        us: u64,
+        reply_bytes: usize,
+    ) {
+        if command.has(Flags::SKIP_SLOWLOG) {
+            return;
+        }
+        for (measure, value) in
+            Measure::ALL.into_iter().zip([us, request_bytes(args) as u64, reply_bytes as u64])
+        {
+            let (threshold, len) = measure.limits(&self.settings.config);
+            if value < threshold {
+                continue;
+            }
+            let log = &mut self.figures.command_logs.0[measure as usize];
+            log.entries.push_front(Entry {
+                id: log.next_id,
+                time_secs: self.running.now_ms / 1000,
+                value,
+                args: shortened(&redact::shown(command, args)),
+                addr: session.addr.clone(),
+                name: session.name.clone(),
+            });
+            log.next_id += 1;
+            log.entries.truncate(len);
+        }
     }
 }
 

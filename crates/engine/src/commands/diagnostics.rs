@@ -1,13 +1,19 @@
-//! SLOWLOG and LATENCY: reports on slow commands.
+//! SLOWLOG, COMMANDLOG and LATENCY: reports on slow and large commands.
 
 use redoubt_wire::resp::reply::Reply;
 
 use super::help::{container, help};
 use super::{COMMANDS, Command, Cx, Row, args, table};
 use crate::error::{CommandError, Handled};
+use crate::slowlog::Measure;
 
 /// The rows of this family.
 pub const ROWS: &[Row] = &[
+    (&table::COMMANDLOG, container),
+    (&table::COMMANDLOG_GET, |cx, args, reply| log_get(cx, count(args[2])?, measure(args[3])?, reply)),
+    (&table::COMMANDLOG_HELP, |_, args, reply| help(args, COMMANDLOG_HELP, reply)),
+    (&table::COMMANDLOG_LEN, |cx, args, reply| log_len(cx, measure(args[2])?, reply)),
+    (&table::COMMANDLOG_RESET, |cx, args, reply| log_reset(cx, measure(args[2])?, reply)),
     (&table::LATENCY, container),
     (&table::LATENCY_DOCTOR, latency_doctor),
     (&table::LATENCY_GRAPH, latency_graph),
@@ -19,8 +25,18 @@ pub const ROWS: &[Row] = &[
     (&table::SLOWLOG, container),
     (&table::SLOWLOG_GET, slowlog_get),
     (&table::SLOWLOG_HELP, |_, args, reply| help(args, SLOWLOG_HELP, reply)),
-    (&table::SLOWLOG_LEN, slowlog_len),
-    (&table::SLOWLOG_RESET, slowlog_reset),
+    (&table::SLOWLOG_LEN, |cx, _, reply| log_len(cx, Measure::Duration, reply)),
+    (&table::SLOWLOG_RESET, |cx, _, reply| log_reset(cx, Measure::Duration, reply)),
+];
+
+const COMMANDLOG_HELP: &[&str] = &[
+    "GET <count> (SLOW|LARGE-REQUEST|LARGE-REPLY)",
+    "    List the last commands of a log (-1 for all): number, time, microseconds or bytes,",
+    "    arguments, and the client's address and name.",
+    "LEN (SLOW|LARGE-REQUEST|LARGE-REPLY)",
+    "    Count the entries of a log.",
+    "RESET (SLOW|LARGE-REQUEST|LARGE-REPLY)",
+    "    Forget all entries of a log.",
 ];
 
 const LATENCY_HELP: &[&str] = &[
@@ -48,24 +64,38 @@ const SLOWLOG_HELP: &[&str] = &[
     "    Forget all entries.",
 ];
 
+/// The log that an argument of COMMANDLOG names.
+fn measure(word: &[u8]) -> Result<Measure, CommandError> {
+    match word.to_ascii_lowercase().as_slice() {
+        b"slow" => Ok(Measure::Duration),
+        b"large-request" => Ok(Measure::Request),
+        b"large-reply" => Ok(Measure::Reply),
+        _ => Err(CommandError::new(
+            "ERR type should be one of the following: slow, large-request, large-reply",
+        )),
+    }
+}
+
+/// The number of entries to show; -1 stands for all.
+fn count(word: &[u8]) -> Result<usize, CommandError> {
+    let count = args::int_within(word, -1..=i64::MAX)
+        .map_err(|_| CommandError::new("ERR count should be greater than or equal to -1"))?;
+    Ok(usize::try_from(count).unwrap_or(usize::MAX))
+}
+
 /// SLOWLOG GET [count].
 fn slowlog_get(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let log = cx.slowlog();
-    let count = match args.get(2) {
-        None => 10,
-        Some(count) => {
-            let count = args::int(count).ok().filter(|count| *count >= -1);
-            count.ok_or_else(|| CommandError::new("ERR count should be greater than or equal to -1"))?
-        }
-    };
-    let len = log.entries().len();
-    let count = usize::try_from(count).map_or(len, |count| count.min(len));
-    reply.array(count);
-    for entry in log.entries().take(count) {
+    log_get(cx, args.get(2).map_or(Ok(10), |word| count(word))?, Measure::Duration, reply)
+}
+
+fn log_get(cx: &Cx<'_>, count: usize, measure: Measure, reply: &mut Reply) -> Handled {
+    let entries = cx.command_logs().entries(measure).take(count);
+    reply.array(entries.len());
+    for entry in entries {
         reply.array(6);
         reply.integer(entry.id as i64);
         reply.integer(entry.time_secs);
-        reply.integer(entry.us as i64);
+        reply.integer(entry.value as i64);
         reply.array(entry.args.len());
         entry.args.iter().for_each(|arg| reply.bulk(arg));
         reply.bulk(entry.addr.as_bytes());
@@ -74,15 +104,13 @@ fn slowlog_get(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// SLOWLOG LEN.
-fn slowlog_len(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    reply.integer(cx.slowlog().entries().len() as i64);
+fn log_len(cx: &Cx<'_>, measure: Measure, reply: &mut Reply) -> Handled {
+    reply.integer(cx.command_logs().entries(measure).len() as i64);
     Ok(())
 }
 
-/// SLOWLOG RESET.
-fn slowlog_reset(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    cx.reset_slowlog();
+fn log_reset(cx: &mut Cx<'_>, measure: Measure, reply: &mut Reply) -> Handled {
+    cx.reset_command_log(measure);
     reply.ok();
     Ok(())
 }
@@ -143,6 +171,28 @@ fn latency_doctor(_cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handl
 #[cfg(test)]
 mod tests {
     use crate::testing::Harness;
+
+    #[test]
+    fn large_requests_and_replies_have_logs_of_their_own() {
+        let mut h = Harness::new();
+        h.run("CONFIG SET commandlog-request-larger-than 100 commandlog-reply-larger-than 79");
+        h.run("COMMANDLOG RESET large-request");
+        for line in [format!("SET k {}", "x".repeat(72)), "GET k".into(), format!("SET k {}", "x".repeat(73))]
+        {
+            h.run(&line);
+        }
+        assert_eq!(h.run("COMMANDLOG LEN large-reply"), ":1\r\n");
+        assert!(h.run("COMMANDLOG GET 1 large-reply").contains(":79\r\n*2\r\n$3\r\nGET\r\n"));
+        assert_eq!(h.run("COMMANDLOG LEN large-request"), ":1\r\n");
+        assert!(h.run("COMMANDLOG GET -1 LARGE-REQUEST").contains(":100\r\n*3\r\n$3\r\nSET\r\n"));
+        assert_eq!(h.run("COMMANDLOG LEN slow"), ":0\r\n");
+        h.run("CONFIG SET commandlog-large-reply-max-len 0 commandlog-execution-slower-than 0");
+        assert_eq!(h.run("COMMANDLOG LEN large-reply"), ":0\r\n");
+        assert_eq!(h.run("SLOWLOG LEN"), ":2\r\n");
+        h.run(&format!("AUTH {}", "secret".repeat(20)));
+        assert!(!h.run("COMMANDLOG GET -1 large-request").contains("secret"));
+        assert!(h.run("COMMANDLOG RESET x").starts_with("-ERR type should be one of"));
+    }
 
     #[test]
     fn slow_commands_are_listed_latest_first_and_without_secrets() {

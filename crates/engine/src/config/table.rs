@@ -444,11 +444,19 @@ directives! {
     /// Bytes that Lua may use for scripts, and separately for functions; 0 for no limit. Redoubt's own.
     "lua-memory-limit" lua_memory_limit: u64 = 1024 * MIB, mem(0, LONG_MAX);
     /// Microseconds from which a command enters the slow log; 0 logs all, -1 none.
-    "slowlog-log-slower-than" slowlog_log_slower_than_us: i64 = 10000, int(-1, LONG_MAX);
+    "slowlog-log-slower-than" | "commandlog-execution-slower-than" slowlog_log_slower_than_us: i64 = 10000, int(-1, LONG_MAX);
     /// Records how long commands take, for LATENCY HISTOGRAM and INFO latencystats.
     "latency-tracking" latency_tracking: bool = true, YesNo;
     /// The percentiles that INFO latencystats shows.
     "latency-tracking-info-percentiles" [MULTI_ARG] latency_percentiles: Vec<f64> = vec![50.0, 99.0, 99.9], Percentiles;
     /// Entries that the slow log keeps.
-    "slowlog-max-len" slowlog_max_len: u64 = 128, int(0, LONG_MAX);
+    "slowlog-max-len" | "commandlog-slow-execution-max-len" slowlog_max_len: u64 = 128, int(0, LONG_MAX);
+    /// Bytes from which a request enters the log `large-request`; 0 logs all, -1 none.
+    "commandlog-request-larger-than" large_request_bytes: i64 = 1 << 20, int(-1, LONG_MAX);
+    /// Entries that the log `large-request` keeps.
+    "commandlog-large-request-max-len" large_request_max_len: u64 = 128, int(0, LONG_MAX);
+    /// Bytes from which a reply enters the log `large-reply`; 0 logs all, -1 none.
+    "commandlog-reply-larger-than" large_reply_bytes: i64 = 1 << 20, int(-1, LONG_MAX);
+    /// Entries that the log `large-reply` keeps.
+    "commandlog-large-reply-max-len" large_reply_max_len: u64 = 128, int(0, LONG_MAX);
 }

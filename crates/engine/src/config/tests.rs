@@ -277,6 +277,10 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("latency-tracking", "no"),
     ("latency-tracking-info-percentiles", "0 99.99"),
     ("slowlog-max-len", "1"),
+    ("commandlog-request-larger-than", "-1"),
+    ("commandlog-large-request-max-len", "1"),
+    ("commandlog-reply-larger-than", "0"),
+    ("commandlog-large-reply-max-len", "1"),
 ];
 
 #[test]

@@ -1,4 +1,4 @@
-//! Calls a handler, and does what is due for every call: statistics, the slow log, monitors, and the keys that clients cache.
+//! Calls a handler, and does what is due for every call: statistics, the command logs, monitors, and the keys that clients cache.
 //!
 //! The commands of clients come through here, and so do those of EXEC, of scripts, and of clients that have waited for a key.
 
@@ -57,7 +57,8 @@ impl Engine {
             // DEBUG SLEEP sleeps only after its handler has returned, so add its time here.
             spent += us * 1000;
         }
-        self.count_call(session, command, args, spent);
+        self.count_call(command, spent);
+        self.log_command(session, command, args, spent / 1000, reply.buf.len().saturating_sub(start));
         if !self.clients.monitors.is_empty() && !self.running.is_serving {
             self.feed_monitors(session, command, args);
         }
@@ -67,9 +68,9 @@ impl Engine {
         Executed::Done
     }
 
-    /// Counts a call that took `ns`, and gives it to the slow log.
+    /// Counts a call that took `ns`.
     #[inline(always)]
-    fn count_call(&mut self, session: &Session, command: &Command, args: &[&[u8]], ns: u64) {
+    fn count_call(&mut self, command: &Command, ns: u64) {
         self.figures.stats.commands += 1;
         let stats = &mut self.figures.stats.by_command[command.index];
         stats.calls += 1;
@@ -77,7 +78,6 @@ impl Engine {
         if self.settings.config.latency_tracking {
             stats.latency.record(ns / 1000 * 1000);
         }
-        self.log_if_slow(session, command, args, ns / 1000);
     }
 
     /// Counts the error that a handler has written at `start`, or replaces all that it wrote by the error that it has

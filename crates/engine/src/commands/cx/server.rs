@@ -14,7 +14,7 @@ use crate::scripts::Scripts;
 use crate::scripts::cache::Sha;
 use crate::scripts::functions::{LoadError, Policy};
 use crate::scripts::run::Code;
-use crate::slowlog::SlowLog;
+use crate::slowlog::{CommandLogs, Measure};
 use crate::stats::Stats;
 use redoubt_replication::info::ReplicationInfo;
 use redoubt_wire::acl::Denials;
@@ -31,9 +31,9 @@ impl Cx<'_> {
         &self.engine.figures.facts
     }
 
-    /// The commands that took long.
-    pub(crate) fn slowlog(&self) -> &SlowLog {
-        &self.engine.figures.slowlog
+    /// The commands that were slow or large.
+    pub(crate) fn command_logs(&self) -> &CommandLogs {
+        &self.engine.figures.command_logs
     }
 
     /// The sums over all clients, this one included.
@@ -111,9 +111,9 @@ impl Cx<'_> {
         self.engine.dataset.keyspace.freeing().reset();
     }
 
-    /// Empties the slow log.
-    pub(crate) fn reset_slowlog(&mut self) {
-        self.engine.figures.slowlog.reset();
+    /// Empties one of the command logs.
+    pub(crate) fn reset_command_log(&mut self, measure: Measure) {
+        self.engine.figures.command_logs.reset(measure);
     }
 
     /// The switches of DEBUG, to be changed.

@@ -1,7 +1,67 @@
 //! Commands that report how time and memory are used.
 
 use crate::commands::keys::{access, key_at};
-use crate::commands::spec::{CommandSpec, Group, command, flags, integer, key, string};
+use crate::commands::spec::{
+    Argument, CommandSpec, Group, command, flag, flags, integer, key, one_of, string,
+};
+
+/// The spec of `COMMANDLOG`.
+pub static COMMANDLOG: CommandSpec = command(
+    "commandlog",
+    -2,
+    Group::Server,
+    "8.1.0",
+    "Depends on the subcommand",
+    "Groups the commands about the logs of slow and large commands.",
+)
+.subcommands(&[&COMMANDLOG_GET, &COMMANDLOG_HELP, &COMMANDLOG_LEN, &COMMANDLOG_RESET]);
+
+const LOG_TYPE: Argument = one_of(
+    "type",
+    &[flag("slow", "SLOW"), flag("large-request", "LARGE-REQUEST"), flag("large-reply", "LARGE-REPLY")],
+);
+
+/// The spec of `COMMANDLOG GET`.
+pub static COMMANDLOG_GET: CommandSpec = command(
+    "get",
+    4,
+    Group::Server,
+    "8.1.0",
+    "O(N) in the entries returned",
+    "Shows the latest entries of a command log.",
+)
+.of("commandlog")
+.flags(flags![ADMIN LOADING STALE])
+.tips(&["request_policy:all_nodes", "nondeterministic_output"])
+.args(&[integer("count"), LOG_TYPE]);
+
+/// The spec of `COMMANDLOG HELP`.
+pub static COMMANDLOG_HELP: CommandSpec =
+    command("help", 2, Group::Server, "8.1.0", "O(1)", "Explains the subcommands of COMMANDLOG.")
+        .of("commandlog")
+        .flags(flags![LOADING STALE]);
+
+/// The spec of `COMMANDLOG LEN`.
+pub static COMMANDLOG_LEN: CommandSpec =
+    command("len", 3, Group::Server, "8.1.0", "O(1)", "Counts the entries of a command log.")
+        .of("commandlog")
+        .flags(flags![ADMIN LOADING STALE])
+        .tips(&["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"])
+        .args(&[LOG_TYPE]);
+
+/// The spec of `COMMANDLOG RESET`.
+pub static COMMANDLOG_RESET: CommandSpec = command(
+    "reset",
+    3,
+    Group::Server,
+    "8.1.0",
+    "O(N) in the entries",
+    "Forgets all entries of a command log.",
+)
+.of("commandlog")
+.flags(flags![ADMIN LOADING STALE])
+.tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+.args(&[LOG_TYPE]);
 
 /// The spec of `LATENCY`.
 pub static LATENCY: CommandSpec = command(
