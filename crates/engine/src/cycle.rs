@@ -37,6 +37,12 @@ impl Engine {
         (sample.sampled + fields, sample.expired.len() + fields)
     }
 
+    /// Has those waiting clients retry whose time has come, as that of XREADGROUP with CLAIM
+    /// does. They are served when the driver takes the outputs.
+    pub fn retry_due_waits(&mut self) {
+        self.clients.watch.make_due_ready(self.running.now_ms);
+    }
+
     /// Asks the driver to close a client at once.
     pub fn close_client(&mut self, client: ClientId) {
         self.output(Output::Close { client, after_reply: false });

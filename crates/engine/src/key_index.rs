@@ -43,6 +43,8 @@ pub struct KeyIndex {
     pub(super) trackers: usize,
     /// Keys that have changed while a client waited for them, in that order, each once.
     ready: VecDeque<(usize, Arc<[u8]>)>,
+    /// Keys that become ready at a Unix time in ms, without any change.
+    ready_at: BTreeMap<(usize, Arc<[u8]>), i64>,
     /// Keys that clients have cached, oldest first. An item is stale if its key has a different number by now.
     cached: VecDeque<(u64, Arc<[u8]>)>,
     cached_keys: usize,
@@ -224,6 +226,24 @@ impl KeyIndex {
         {
             self.ready.push_back((db, Arc::from(key)));
         }
+    }
+
+    /// Makes `key` ready at the Unix time `at_ms`, unless it has an earlier time.
+    pub fn make_ready_at(&mut self, db: usize, key: &[u8], at_ms: i64) {
+        let time = self.ready_at.entry((db, Arc::from(key))).or_insert(at_ms);
+        *time = at_ms.min(*time);
+    }
+
+    /// Makes the keys ready whose time has come.
+    pub fn make_due_ready(&mut self, now_ms: i64) {
+        let mut ready_at = std::mem::take(&mut self.ready_at);
+        ready_at.retain(|(db, key), at_ms| {
+            if *at_ms <= now_ms {
+                self.make_ready(*db, key);
+            }
+            *at_ms > now_ms
+        });
+        self.ready_at = ready_at;
     }
 
     /// Makes all waiting clients retry, in the order in which they came, after whole databases were replaced.

@@ -2,6 +2,7 @@
 
 use redoubt_wire::quoting::split;
 use redoubt_wire::resp::reply::{Protocol, Reply};
+use redoubt_wire::resp::value::{Value, decode};
 
 use super::Engine;
 use super::execute::Executed;
@@ -57,6 +58,22 @@ impl Harness {
         let words = split(line.as_bytes()).expect("balanced quotes");
         let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         String::from_utf8_lossy(&self.run_args(client, &args)).into_owned()
+    }
+
+    /// Runs a command line and returns its effects, without SELECT: `MULTI; DEL a; SET b 1; EXEC`.
+    pub fn effects_of(&mut self, line: &str) -> String {
+        self.engine.effects.set_wanted(true);
+        self.engine.effects.clear();
+        self.run(line);
+        let (mut bytes, mut effects) = (self.engine.effects.bytes(), Vec::new());
+        while let Some((effect, len)) = decode(bytes).expect("effects are RESP") {
+            let words = effect.as_slice().expect("a command").iter().filter_map(Value::as_bytes);
+            effects.push(words.map(String::from_utf8_lossy).collect::<Vec<_>>().join(" "));
+            bytes = &bytes[len..];
+        }
+        self.engine.effects.clear();
+        effects.retain(|effect| !effect.starts_with("SELECT "));
+        effects.join("; ")
     }
 
     /// The replies that have ended clients' waits since the last call, in order.

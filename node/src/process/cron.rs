@@ -42,6 +42,7 @@ pub async fn run(shared: Arc<Shared>) {
         let save = {
             let mut core = shared.lock();
             core.engine.running.now_ms = now_ms;
+            core.engine.retry_due_waits();
             close_idle(&mut core, now_ms);
             if std::mem::replace(&mut checked_second, now_ms / 1000) != now_ms / 1000 {
                 core.engine.close_unproven(now_ms);

@@ -11,6 +11,8 @@ mod info;
 mod pending;
 mod range;
 mod read;
+mod release;
+mod remove;
 #[cfg(test)]
 mod tests;
 
@@ -25,10 +27,12 @@ use crate::error::CommandError;
 /// The rows of this family.
 pub const ROWS: &[Row] = &[
     (&table::XACK, groups::xack),
+    (&table::XACKDEL, remove::xackdel),
     (&table::XADD, add::xadd),
     (&table::XAUTOCLAIM, claim::xautoclaim),
     (&table::XCLAIM, claim::xclaim),
     (&table::XDEL, add::xdel),
+    (&table::XDELEX, remove::xdelex),
     (&table::XGROUP, container),
     (&table::XGROUP_CREATE, groups::create),
     (&table::XGROUP_CREATECONSUMER, groups::create_consumer),
@@ -42,6 +46,7 @@ pub const ROWS: &[Row] = &[
     (&table::XINFO_HELP, |_, args, reply| help(args, info::HELP, reply)),
     (&table::XINFO_STREAM, info::stream),
     (&table::XLEN, range::xlen),
+    (&table::XNACK, release::xnack),
     (&table::XPENDING, pending::xpending),
     (&table::XRANGE, |cx, args, reply| range::xrange(cx, args, false, reply)),
     (&table::XREAD, read::xread),
@@ -93,6 +98,11 @@ fn parse_end_of_all(arg: &[u8]) -> Option<StreamId> {
 /// Writes an entry: its ID, then its fields and values alternating.
 fn reply_stream_entry(entry: &StreamEntry<'_>, reply: &mut Reply) {
     reply.array(2);
+    reply_id_and_fields(entry, reply);
+}
+
+/// Writes the first two elements of an entry's array.
+fn reply_id_and_fields(entry: &StreamEntry<'_>, reply: &mut Reply) {
     reply.bulk(&entry.id.text());
     reply.array(2 * entry.len());
     entry.elements().for_each(|element| reply_entry(element, reply));

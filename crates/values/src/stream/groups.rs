@@ -2,6 +2,9 @@
 //!
 //! A pending entry is stored twice: in the group, with all its details, and by its ID in the consumer that has it. Only
 //! this file changes the two, so that they always agree.
+//!
+//! An entry that its consumer has released (XNACK) is pending with a stand-in: the consumer with the empty name, since
+//! the time 0. The stand-in comes with its first entry, goes with its last, and is not shown.
 
 use triomphe::Arc;
 
@@ -23,6 +26,31 @@ pub struct Pending {
     pub deliveries: u64,
     /// The consumer that owns the entry.
     pub consumer: Name,
+}
+
+impl Pending {
+    /// The greatest delivery count, which a reply can still show as an integer.
+    pub const MOST_DELIVERIES: u64 = i64::MAX as u64;
+
+    /// Whether the entry's consumer has given it back.
+    pub fn is_released(&self) -> bool {
+        self.delivered_ms == 0 && self.consumer.is_empty()
+    }
+
+    fn delivery(&self) -> Delivery {
+        (self.delivered_ms, self.id)
+    }
+}
+
+/// The time of an entry's last delivery, and its ID.
+type Delivery = (i64, StreamId);
+
+impl Keyed for Delivery {
+    type Key = Delivery;
+
+    fn key(&self) -> &Delivery {
+        self
+    }
 }
 
 impl Keyed for Pending {
@@ -67,13 +95,15 @@ pub struct GroupState {
     pub entries_read: Option<u64>,
     pending: Sorted<Pending>,
     consumers: Sorted<Consumer>,
+    /// The pending entries in the order of their deliveries. Only a group that was asked for this order keeps it.
+    by_time: Option<Sorted<Delivery>>,
 }
 
 impl Group {
     /// A group that has read up to `last_id`.
     pub fn new(name: &[u8], last_id: StreamId, entries_read: Option<u64>) -> Group {
         let (pending, consumers) = (Sorted::default(), Sorted::default());
-        Named::with_name(name, GroupState { last_id, entries_read, pending, consumers })
+        Named::with_name(name, GroupState { last_id, entries_read, pending, consumers, by_time: None })
     }
 
     /// All entries that are not acknowledged.
@@ -84,6 +114,25 @@ impl Group {
     /// The consumers in the order of their names.
     pub fn consumers(&self) -> &Sorted<Consumer> {
         &self.consumers
+    }
+
+    /// The consumers that clients see, and their number: all but the stand-in that holds released entries.
+    pub fn shown_consumers(&self) -> (usize, impl Iterator<Item = &Consumer>) {
+        let first_held = self.consumer(b"").and_then(|consumer| self.pending.get(*consumer.pending.first()?));
+        let hidden = usize::from(first_held.is_some_and(Pending::is_released));
+        (self.consumers.len() - hidden, self.consumers.iter().skip(hidden))
+    }
+
+    /// The pending entries, from the earliest delivery to the latest. The first call sorts them.
+    pub fn pending_by_time(&mut self) -> impl Iterator<Item = &Pending> {
+        let GroupState { pending, by_time, .. } = &mut *self.value;
+        let pending = &*pending;
+        let by_time = by_time.get_or_insert_with(|| {
+            let mut sorted = Sorted::default();
+            pending.iter().for_each(|pending| _ = sorted.insert(pending.delivery()));
+            sorted
+        });
+        by_time.iter().filter_map(move |(_, id)| pending.get(*id))
     }
 
     /// The consumer of this name.
@@ -101,10 +150,11 @@ impl Group {
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let consumer = self.consumers.remove(name)?;
         if consumer.pending.len() == self.pending.len() {
-            self.pending = Sorted::default();
+            (self.value.pending, self.value.by_time) = (Sorted::default(), None);
         } else {
             for id in consumer.pending.iter() {
-                self.pending.remove(*id);
+                let before = self.pending.remove(*id);
+                self.retime(before.as_ref().map(Pending::delivery), None);
             }
         }
         Some(consumer.pending.len())
@@ -129,33 +179,57 @@ impl Group {
 
     /// Makes an entry pending with an existing consumer, whichever had it before. Returns whether the consumer exists.
     pub fn assign(&mut self, id: StreamId, consumer: &[u8], delivered_ms: i64, deliveries: u64) -> bool {
+        if consumer.is_empty() {
+            self.add_consumer(consumer, delivered_ms);
+        }
         let Some(holder) = self.value.consumers.get_mut(consumer) else { return false };
         holder.pending.insert(id);
         let shared = Arc::clone(holder.shared_name.get_or_insert_with(|| Arc::new(consumer.into())));
-        let pending = Pending { id, delivered_ms, deliveries, consumer: shared };
-        if let Some(before) = self.pending.insert(pending).filter(|before| **before.consumer != *consumer) {
-            self.with_consumer(&before.consumer, |consumer| {
-                consumer.pending.remove(id);
-            });
+        let deliveries = deliveries.min(Pending::MOST_DELIVERIES);
+        let before = self.pending.insert(Pending { id, delivered_ms, deliveries, consumer: shared });
+        self.retime(before.as_ref().map(Pending::delivery), Some((delivered_ms, id)));
+        if let Some(before) = before.filter(|before| **before.consumer != *consumer) {
+            self.take_from_consumer(&before);
         }
         true
     }
 
+    /// Makes an entry pending without a consumer, so that any claim gets it.
+    pub fn release(&mut self, id: StreamId, deliveries: u64) {
+        self.assign(id, b"", 0, deliveries);
+    }
+
     /// Records that an entry was delivered again to its consumer. Returns its updated pending record.
     pub fn delivered_again(&mut self, id: StreamId, now_ms: i64) -> Option<&Pending> {
+        let before = self.pending.get(id)?.delivery();
+        self.retime(Some(before), Some((now_ms, id)));
         let pending = self.pending.get_mut(id)?;
         pending.delivered_ms = now_ms;
-        pending.deliveries = pending.deliveries.saturating_add(1);
+        pending.deliveries = Pending::MOST_DELIVERIES.min(pending.deliveries + 1);
         Some(pending)
     }
 
     /// Removes an entry from the pending list, and returns its record.
     pub fn acknowledge(&mut self, id: StreamId) -> Option<Pending> {
         let pending = self.pending.remove(id)?;
-        self.with_consumer(&pending.consumer, |consumer| {
-            consumer.pending.remove(id);
-        });
+        self.retime(Some(pending.delivery()), None);
+        self.take_from_consumer(&pending);
         Some(pending)
+    }
+
+    fn take_from_consumer(&mut self, pending: &Pending) {
+        let Some(consumer) = self.consumers.get_mut(&pending.consumer[..]) else { return };
+        consumer.pending.remove(pending.id);
+        if consumer.pending.is_empty() && pending.is_released() {
+            self.consumers.remove(&pending.consumer[..]);
+        }
+    }
+
+    /// Moves an entry in the order of deliveries, if the group keeps that.
+    fn retime(&mut self, from: Option<Delivery>, to: Option<Delivery>) {
+        let Some(by_time) = &mut self.value.by_time else { return };
+        from.into_iter().for_each(|delivery| _ = by_time.remove(delivery));
+        to.into_iter().for_each(|delivery| _ = by_time.insert(delivery));
     }
 
     /// Bytes that the group takes.
@@ -171,6 +245,7 @@ impl Group {
             + size_of::<GroupState>()
             + self.name().len()
             + self.pending.memory_usage()
+            + self.by_time.as_ref().map_or(0, Sorted::memory_usage)
             + consumers.sum::<usize>()
     }
 }

@@ -1,6 +1,7 @@
-//! Trimming: removes the front of a stream, whole nodes at once.
+//! Trimming: removes the front of a stream, whole nodes at once; or entry by entry, where consumer groups count.
 
-use super::{Log, StreamId};
+use super::{Log, Stream, StreamId};
+use crate::rope::Leaf;
 
 /// The entries that a trim keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,5 +56,45 @@ impl Log {
             }
         }
         (count, removed)
+    }
+}
+
+impl Stream {
+    /// Whether some group has not read the entry yet, or has not acknowledged it.
+    pub fn is_referenced(&self, id: StreamId) -> bool {
+        self.groups().iter().any(|group| group.last_id < id || group.pending().get(id).is_some())
+    }
+
+    /// The entries that a trim removes when it goes entry by entry, in order. With `spares_referenced` it passes over
+    /// those that a group still needs.
+    ///
+    /// The rules are those of Redis 8.8, since its replicas have to repeat its trims: `~` counts only for the limit, and
+    /// the trim ends in the first node that it may not remove as a whole.
+    pub fn trimmable(&self, trim: &Trim, spares_referenced: bool) -> Vec<StreamId> {
+        let last_ids = self.groups().iter().map(|group| group.last_id);
+        let read_by_all = if spares_referenced { last_ids.min() } else { None };
+        let mut ids = Vec::new();
+        for node in self.log.nodes().take_while(|node| read_by_all.is_none_or(|last| node.id() <= last)) {
+            let (taken, entries) = (ids.len(), node.weight());
+            if trim.limit.is_some_and(|limit| (taken + entries) as u64 > limit) {
+                break;
+            }
+            for entry in node.walk().filter(|entry| !entry.deleted) {
+                let is_done = match trim.to {
+                    TrimTo::Len(kept) => (self.len() - ids.len()) as u64 <= kept,
+                    TrimTo::Id(least) => entry.id >= least,
+                };
+                if is_done {
+                    return ids;
+                }
+                if !(spares_referenced && self.is_referenced(entry.id)) {
+                    ids.push(entry.id);
+                }
+            }
+            if matches!(trim.to, TrimTo::Len(kept) if ((self.len() - taken - entries) as u64) < kept) {
+                break;
+            }
+        }
+        ids
     }
 }

@@ -216,6 +216,11 @@ impl Cx<'_> {
         self.engine.clients.watch.make_ready(self.session.db, key);
     }
 
+    /// As [`Cx::wake_waiting`], in the first tick from the Unix time `at_ms` on.
+    pub(crate) fn wake_waiting_at(&mut self, key: &[u8], at_ms: i64) {
+        self.engine.clients.watch.make_ready_at(self.session.db, key, at_ms);
+    }
+
     /// Whether the client may read any key, for a call whose keys follow from data.
     pub(crate) fn may_read_all_keys(&self, words: &[&[u8]]) -> bool {
         self.engine.may_read_all_keys(self.session, self.command, words)

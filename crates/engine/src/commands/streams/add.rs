@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use super::super::Cx;
 use super::super::args::{self, is};
+use super::remove::{References, Removal};
 use super::{INVALID_ID, parse_id};
 use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled, NO_SUCH_KEY, SYNTAX, wrong_arity};
@@ -70,6 +71,8 @@ struct TrimOption {
 struct Options {
     trim: Option<TrimOption>,
     must_exist: bool,
+    /// KEEPREF, DELREF or ACKED, which Redis 7.2 lacks.
+    references: Option<References>,
     /// The ID that XADD's options end with.
     id: Option<NewId>,
     /// The index at which the options end: that of XADD's ID.
@@ -79,7 +82,7 @@ struct Options {
 impl Options {
     #[inline(always)]
     fn parse(cx: &Cx<'_>, args: &[&[u8]], adds: bool) -> Result<Options, CommandError> {
-        let mut options = Options { trim: None, must_exist: false, id: None, end: 2 };
+        let mut options = Options { trim: None, must_exist: false, references: None, id: None, end: 2 };
         let mut limit = None;
         while let Some(word) = args.get(options.end) {
             let at = options.end;
@@ -113,6 +116,11 @@ impl Options {
                 options.end += 2;
             } else if adds && is(word, "nomkstream") {
                 options.must_exist = true;
+                options.end += 1;
+            } else if options.references.is_none()
+                && let Some(references) = References::from_word(word)
+            {
+                options.references = Some(references);
                 options.end += 1;
             } else if adds {
                 options.id = Some(NewId::parse(word)?);
@@ -211,7 +219,7 @@ fn effect(
     cx.effect(&words);
 }
 
-/// XADD key [NOMKSTREAM] [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value [field value …].
+/// XADD key [NOMKSTREAM] [KEEPREF|DELREF|ACKED] [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value ….
 pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let key = args[1];
     let options = Options::parse(cx, args, true)?;
@@ -224,8 +232,9 @@ pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         return Err(CommandError::new("ERR The ID specified in XADD must be greater than 0-0"));
     }
     let (limits, now_ms) = (cx.settings().stream_limits(), cx.now_ms());
-    let mut trimmed = None;
-    let mut add = |log: &mut Log| {
+    let (mut trimmed, mut removal, is_replayed) = (None, None, cx.is_replayed());
+    let mut add = |stream: &mut Stream| {
+        let log = &mut stream.log;
         if log.last_id == StreamId::MAX {
             return Err(CommandError::new(
                 "ERR The stream has exhausted the last possible ID, unable to add more items",
@@ -240,19 +249,23 @@ pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             return Err(CommandError::new("ERR Elements are too large to be stored"));
         }
         log.push(id, pairs, &limits);
-        if let Some(option) = options.trim {
-            trimmed = Some((option, trim(log, &option.trim)));
+        match (options.trim, options.references) {
+            (Some(option), None) => trimmed = Some((option, trim(log, &option.trim))),
+            (Some(option), Some(references)) => {
+                removal = Some(Removal::trim(stream, &option.trim, references, is_replayed))
+            }
+            (None, _) => {}
         }
         Ok(id)
     };
     let id = if let Some(mut object) = cx.open(key) {
-        add(&mut as_stream_mut(&mut object)?.log)?
+        add(as_stream_mut(&mut object)?)?
     } else if options.must_exist {
         reply.null();
         return Ok(());
     } else {
         let mut stream = Stream::new();
-        let added = add(&mut stream.log)?;
+        let added = add(&mut stream)?;
         cx.put(Object::new(key, Value::Stream(Box::new(stream)), None));
         added
     };
@@ -261,7 +274,16 @@ pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         cx.note(key, KeyspaceEvents::STREAM, "xtrim");
     }
     let id = id.text();
-    effect(cx, args, Some((options.end, &id)), trimmed.as_ref());
+    if options.references.is_none() {
+        effect(cx, args, Some((options.end, &id)), trimmed.as_ref());
+    } else {
+        cx.effect(&[&[&b"XADD"[..], key, &id], pairs].concat());
+    }
+    if let Some(removal) = removal.filter(|removal| removal.count > 0) {
+        cx.note(key, KeyspaceEvents::STREAM, "xtrim");
+        removal.write(cx, key);
+        discard(cx, removal.nodes);
+    }
     if let Some((_, trimmed)) = trimmed {
         discard(cx, trimmed.removed);
     }
@@ -269,10 +291,26 @@ pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count].
+/// XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count] [KEEPREF|DELREF|ACKED].
 pub fn xtrim(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let key = args[1];
     let options = Options::parse(cx, args, false)?;
+    if let Some((option, references)) = options.trim.zip(options.references) {
+        let is_replayed = cx.is_replayed();
+        let removal = match cx.open(key) {
+            Some(mut object) => {
+                Removal::trim(as_stream_mut(&mut object)?, &option.trim, references, is_replayed)
+            }
+            None => Removal::default(),
+        };
+        reply.integer(removal.count as i64);
+        if removal.count > 0 {
+            cx.commit_many(key, KeyspaceEvents::STREAM, "xtrim", removal.count);
+            removal.write(cx, key);
+            discard(cx, removal.nodes);
+        }
+        return Ok(());
+    }
     let trimmed = match (cx.open(key), options.trim) {
         (Some(mut object), Some(option)) => {
             Some((option, trim(&mut as_stream_mut(&mut object)?.log, &option.trim)))

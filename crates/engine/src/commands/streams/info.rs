@@ -52,8 +52,9 @@ pub fn consumers(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled 
     let now_ms = cx.now_ms();
     let stream = cx.read(key).ok_or(NO_SUCH_KEY).and_then(as_stream)?;
     let group = stream.group(name).ok_or_else(|| no_such_group(key, name))?;
-    reply.array(group.consumers().len());
-    for consumer in group.consumers() {
+    let (count_of_consumers, consumers) = group.shown_consumers();
+    reply.array(count_of_consumers);
+    for consumer in consumers {
         reply.map(4);
         field("name", reply);
         reply.bulk(consumer.name());
@@ -72,7 +73,7 @@ pub fn groups(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         reply.map(6);
         field("name", reply);
         reply.bulk(group.name());
-        integer_field("consumers", group.consumers().len() as i64, reply);
+        integer_field("consumers", group.shown_consumers().0 as i64, reply);
         integer_field("pending", group.pending().len() as i64, reply);
         reply_progress(stream, group, reply);
     }
@@ -149,8 +150,9 @@ fn reply_full_group(stream: &Stream, group: &Group, count: usize, reply: &mut Re
         reply.integer(pending.deliveries as i64);
     }
     field("consumers", reply);
-    reply.array(group.consumers().len());
-    for consumer in group.consumers() {
+    let (count_of_consumers, consumers) = group.shown_consumers();
+    reply.array(count_of_consumers);
+    for consumer in consumers {
         reply_full_consumer(group, consumer, count, reply);
     }
 }

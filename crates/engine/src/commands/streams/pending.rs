@@ -53,7 +53,7 @@ impl<'a> Filter<'a> {
             reply.array(4);
             reply.bulk(&pending.id.text());
             reply.bulk(&pending.consumer);
-            reply.integer(idle_ms(pending).max(0));
+            reply.integer(if pending.is_released() { -1 } else { idle_ms(pending).max(0) });
             reply.integer(pending.deliveries as i64);
             count += 1;
         }
@@ -90,7 +90,7 @@ fn reply_summary(group: &Group, reply: &mut Reply) {
     };
     reply.bulk(&first.id.text());
     reply.bulk(&last.id.text());
-    let busy = || group.consumers().iter().filter(|consumer| !consumer.pending().is_empty());
+    let busy = || group.shown_consumers().1.filter(|consumer| !consumer.pending().is_empty());
     reply.array(busy().count());
     for consumer in busy() {
         reply.array(2);

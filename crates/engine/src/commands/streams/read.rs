@@ -1,16 +1,19 @@
 //! XREAD and XREADGROUP.
 
 use redoubt_keyspace::object::Kind;
-use redoubt_values::stream::{Group, Log, Pending, StreamId};
+use redoubt_values::stream::{Group, Log, Pending, StreamEntry, StreamId};
 use redoubt_wire::resp::reply::{DeferredLen, Reply};
 
 use super::super::{Cx, args};
 use super::effects::{GroupChanges, progress};
-use super::{no_group, parse_id, reply_entries, reply_stream_entry};
+use super::{no_group, parse_id, reply_entries, reply_id_and_fields, reply_stream_entry};
 use crate::blocking::{WaitForKeys, deadline_in_ms};
 use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled, SYNTAX};
 use crate::typed::{as_stream, as_stream_mut};
+
+/// A wait with CLAIM looks for idle entries at least this often, in ms, since XCLAIM can make an entry idle at any time.
+const CLAIM_RETRY_MS: i64 = 1000;
 
 /// The position from which a stream is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +33,8 @@ struct Options<'a> {
     /// BLOCK: the deadline of the wait for an entry, in Unix ms; `Some(None)` is without a limit.
     deadline_ms: Option<Option<i64>>,
     no_ack: bool,
+    /// CLAIM: `>` first takes over the pending entries that have been idle for this long.
+    min_idle_ms: Option<i64>,
     keys: &'a [&'a [u8]],
     ids: &'a [&'a [u8]],
 }
@@ -41,8 +46,15 @@ impl<'a> Options<'a> {
                 "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
             ))
         };
-        let mut options =
-            Options { group: None, count: usize::MAX, deadline_ms: None, no_ack: false, keys: &[], ids: &[] };
+        let mut options = Options {
+            group: None,
+            count: usize::MAX,
+            deadline_ms: None,
+            no_ack: false,
+            min_idle_ms: None,
+            keys: &[],
+            ids: &[],
+        };
         let mut rest = &args[1..];
         while let [word, behind @ ..] = rest {
             rest = match word.to_ascii_lowercase().as_slice() {
@@ -73,6 +85,19 @@ impl<'a> Options<'a> {
                     }
                     options.group = Some((behind[0], behind[1]));
                     &behind[2..]
+                }
+                b"claim" if !behind.is_empty() => {
+                    if !for_group {
+                        return Err(only_group("CLAIM"));
+                    }
+                    let ms = args::int(behind[0]).map_err(|_| {
+                        CommandError::new("ERR min-idle-time is not an integer or out of range")
+                    })?;
+                    if ms < 0 {
+                        return Err(CommandError::new("ERR min-idle-time must be a positive integer"));
+                    }
+                    options.min_idle_ms = Some(ms);
+                    &behind[1..]
                 }
                 b"noack" if !for_group => return Err(only_group("NOACK")),
                 b"noack" => {
@@ -167,7 +192,7 @@ pub fn xread(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// XREADGROUP GROUP group consumer [COUNT count] [BLOCK ms] [NOACK] STREAMS key … id ….
+/// XREADGROUP GROUP group consumer [COUNT count] [BLOCK ms] [CLAIM min-idle-ms] [NOACK] STREAMS key … id ….
 pub fn xreadgroup(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let options = Options::parse(args, true, cx.now_ms())?;
     refuse_block_in_script(cx, &options)?;
@@ -193,25 +218,33 @@ pub fn xreadgroup(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled
         });
     }
     let (at, mut read) = (reply.deferred(), 0);
+    let mut retries = Vec::new();
     for (key, from) in options.keys.iter().zip(froms) {
         let now_ms = cx.now_ms();
         let Some(mut object) = cx.open(key) else { continue };
         let Some((log, state)) = as_stream_mut(&mut object)?.with_group(group) else { continue };
         let mut changes = GroupChanges::new(state.add_consumer(consumer, now_ms));
         state.seen(consumer, now_ms);
-        let reader = Reader { consumer, now_ms, no_ack: options.no_ack };
+        let reader = Reader { consumer, now_ms, no_ack: options.no_ack, min_idle_ms: options.min_idle_ms };
         match from {
             Start::Behind(id) => {
                 reply_stream_name(key, reply);
                 reader.reply_held(log, state, id, options.count, &mut changes, reply);
                 read += 1;
             }
-            Start::Unread if log.last_entry_id().is_some_and(|last| last > state.last_id) => {
-                reply_stream_name(key, reply);
-                reader.reply_unread(log, state, options.count, &mut changes, reply);
-                read += 1;
+            Start::Unread => {
+                let (idle, retry_ms) = reader.idle_entries(log, state, options.count);
+                retries.extend(retry_ms.map(|at_ms| (key, at_ms)));
+                if !idle.is_empty() || log.last_entry_id().is_some_and(|last| last > state.last_id) {
+                    reply_stream_name(key, reply);
+                    let at = reply.deferred();
+                    reader.reply_claimed(log, state, &idle, &mut changes, reply);
+                    let unread =
+                        reader.reply_unread(log, state, options.count - idle.len(), &mut changes, reply);
+                    reply.set_array_len(at, idle.len() + unread);
+                    read += 1;
+                }
             }
-            Start::Unread => {}
         }
         let progress = progress(state);
         drop(object);
@@ -223,6 +256,9 @@ pub fn xreadgroup(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled
     if read > 0 {
         set_streams_len(at, read, reply);
     } else {
+        if options.deadline_ms.is_some() {
+            retries.into_iter().for_each(|(key, at_ms)| cx.wake_waiting_at(key, at_ms));
+        }
         options.wait_or_give_up(cx, args, reply);
     }
     Ok(())
@@ -233,10 +269,66 @@ struct Reader<'a> {
     consumer: &'a [u8],
     now_ms: i64,
     no_ack: bool,
+    min_idle_ms: Option<i64>,
 }
 
 impl Reader<'_> {
-    /// Writes entries that the group has not read, and makes them pending.
+    /// Up to `count` entries that CLAIM takes over, the longest idle first; and the Unix time at which to look again.
+    fn idle_entries(&self, log: &Log, group: &mut Group, count: usize) -> (Vec<Pending>, Option<i64>) {
+        let Some(min_idle_ms) = self.min_idle_ms else { return (Vec::new(), None) };
+        // An entry that is delivered from now on is not idle before this time.
+        let mut retry_ms = self.now_ms + min_idle_ms.min(CLAIM_RETRY_MS);
+        let mut idle = Vec::new();
+        for pending in group.pending_by_time() {
+            let due_ms = pending.delivered_ms.saturating_add(min_idle_ms);
+            if idle.len() == count || due_ms > self.now_ms && min_idle_ms > 0 && !pending.is_released() {
+                retry_ms = retry_ms.min(due_ms);
+                break;
+            }
+            if log.entry(pending.id).is_some() {
+                idle.push(pending.clone());
+            }
+        }
+        (idle, Some(retry_ms))
+    }
+
+    /// Writes an entry. With CLAIM it also has the time since its last delivery, and the number of earlier ones.
+    fn reply_entry(&self, entry: &StreamEntry<'_>, before: Option<&Pending>, reply: &mut Reply) {
+        if self.min_idle_ms.is_none() {
+            return reply_stream_entry(entry, reply);
+        }
+        reply.array(4);
+        reply_id_and_fields(entry, reply);
+        reply.integer(before.map_or(0, |pending| self.now_ms.saturating_sub(pending.delivered_ms).max(0)));
+        reply.integer(before.map_or(0, |pending| pending.deliveries as i64));
+    }
+
+    /// Writes the entries that are `idle`, and assigns them to the consumer.
+    fn reply_claimed(
+        &self,
+        log: &Log,
+        group: &mut Group,
+        idle: &[Pending],
+        changes: &mut GroupChanges,
+        reply: &mut Reply,
+    ) {
+        for (before, entry) in idle.iter().filter_map(|pending| Some((pending, log.entry(pending.id)?))) {
+            self.reply_entry(&entry, Some(before), reply);
+            self.assign(group, entry.id, before.deliveries + 1, changes);
+        }
+        if !idle.is_empty() {
+            group.active(self.consumer, self.now_ms);
+        }
+    }
+
+    fn assign(&self, group: &mut Group, id: StreamId, deliveries: u64, changes: &mut GroupChanges) {
+        group.assign(id, self.consumer, self.now_ms, deliveries);
+        if let Some(pending) = group.pending().get(id) {
+            changes.claim(Pending::clone(pending));
+        }
+    }
+
+    /// Writes entries that the group has not read, and makes them pending. Returns how many.
     fn reply_unread(
         &self,
         log: &Log,
@@ -244,25 +336,24 @@ impl Reader<'_> {
         count: usize,
         changes: &mut GroupChanges,
         reply: &mut Reply,
-    ) {
-        let Some(start) = group.last_id.next() else { return reply.array(0) };
-        let mut deliver = |id: StreamId| {
-            group.entries_read = log.entries_read_after(group, id);
-            group.last_id = id;
+    ) -> usize {
+        let Some(start) = group.last_id.next() else { return 0 };
+        let mut written = 0;
+        for entry in log.range(start, StreamId::MAX).take(count) {
+            group.entries_read = log.entries_read_after(group, entry.id);
+            group.last_id = entry.id;
             changes.moved = true;
             if !self.no_ack {
                 // The entry may be pending already, if the group's ID was set back.
-                group.assign(id, self.consumer, self.now_ms, 1);
-                if let Some(pending) = group.pending().get(id) {
-                    changes.claim(Pending::clone(pending));
-                }
+                self.assign(group, entry.id, 1, changes);
             }
-        };
-        let entries = log.range(start, StreamId::MAX).take(count);
-        reply_entries(entries.inspect(|entry| deliver(entry.id)), reply);
+            self.reply_entry(&entry, None, reply);
+            written += 1;
+        }
         if !self.no_ack && changes.moved {
             group.active(self.consumer, self.now_ms);
         }
+        written
     }
 
     /// Writes the consumer's pending entries, which counts as another delivery. For entries that the stream no longer

@@ -11,15 +11,9 @@ fn run(h: &mut Harness, line: &str) -> String {
     words.collect::<Vec<_>>().join(" ").trim_end().to_owned()
 }
 
-/// The effects of a command, without SELECT.
+/// The effects of a command, with only a blank between two of them.
 fn effect_of(h: &mut Harness, line: &str) -> String {
-    h.engine.effects.set_wanted(true);
-    h.engine.effects.clear();
-    h.run(line);
-    let bytes = String::from_utf8_lossy(h.engine.effects.bytes()).into_owned();
-    h.engine.effects.clear();
-    let words = bytes.split("\r\n").filter(|word| !word.starts_with(['$', '*']));
-    words.collect::<Vec<_>>().join(" ").trim_start_matches("SELECT 0 ").trim_end().to_owned()
+    h.effects_of(line).replace("; ", " ")
 }
 
 fn with_entries(count: u64) -> Harness {
@@ -86,7 +80,7 @@ fn a_replica_counts_what_groups_have_read_as_its_master_does() {
     let effect = effect_of(&mut master, "XREADGROUP GROUP g c COUNT 3 STREAMS s >");
     let groups = run(&mut master, "XINFO GROUPS s");
     assert!(groups.contains("entries-read :3 lag :1"), "{groups}");
-    let unit = effect.strip_prefix("MULTI SELECT 0 ").and_then(|rest| rest.strip_suffix(" EXEC")).unwrap();
+    let unit = effect.strip_prefix("MULTI ").and_then(|rest| rest.strip_suffix(" EXEC")).unwrap();
     let (claim, set_id) = unit.split_at(unit.find("XGROUP").unwrap());
     // A Redis before 7.4 sends only the XCLAIM.
     for commands in [&[claim, set_id][..], &[claim]] {
@@ -300,5 +294,43 @@ fn groups_and_consumers_cost_in_proportion_to_their_number() {
                 }
             })
         });
+    }
+}
+
+#[test]
+fn claim_takes_the_longest_idle_entries_before_new_ones() {
+    let mut h = with_entries(5);
+    h.run("XGROUP CREATE s g 0");
+    h.run("XREADGROUP GROUP g a COUNT 4 STREAMS s >");
+    assert_eq!(run(&mut h, "XREADGROUP GROUP g a CLAIM 0 COUNT 1 STREAMS s 3"), "*1 *2 s *1 *2 4-0 *2 f 4");
+    h.run("XCLAIM s g a 0 3 IDLE 900");
+    h.run("XCLAIM s g a 0 2 IDLE 800");
+    h.run("XCLAIM s g a 0 1 IDLE 700");
+    h.run("XDEL s 2");
+    assert_eq!(
+        run(&mut h, "XREADGROUP GROUP g b CLAIM 700 STREAMS s >"),
+        "*1 *2 s *3 *4 3-0 *2 f 3 :900 :2 *4 1-0 *2 f 1 :700 :2 *4 5-0 *2 f 5 :0 :0"
+    );
+    assert_eq!(run(&mut h, "XREADGROUP GROUP g b CLAIM 700 STREAMS s >"), "*-1");
+    h.run("XACK s g 1");
+    h.run("XGROUP DELCONSUMER s g a");
+    h.now_ms += 700;
+    assert_eq!(
+        run(&mut h, "XREADGROUP GROUP g c CLAIM 700 STREAMS s >"),
+        "*1 *2 s *2 *4 3-0 *2 f 3 :700 :3 *4 5-0 *2 f 5 :700 :1"
+    );
+}
+
+#[test]
+fn a_waiting_claim_is_served_when_an_entry_has_become_idle() {
+    let mut h = with_entries(1);
+    h.run("XGROUP CREATE s g 0");
+    h.run("XREADGROUP GROUP g a STREAMS s >");
+    let waiting = h.connect();
+    assert_eq!(h.run_as(waiting, "XREADGROUP GROUP g b CLAIM 2500 BLOCK 0 STREAMS s >"), "");
+    for after_ms in (100..=2500).step_by(100) {
+        h.engine.running.now_ms = h.now_ms + after_ms;
+        h.engine.retry_due_waits();
+        assert_eq!(h.answers().len(), usize::from(after_ms == 2500), "after {after_ms} ms");
     }
 }

@@ -31,6 +31,13 @@ const TRIM: Argument = block(
     ],
 );
 
+/// What becomes of an entry that consumer groups refer to.
+const REFERENCES: Argument =
+    one_of("condition", &[flag("keepref", "KEEPREF"), flag("delref", "DELREF"), flag("acked", "ACKED")])
+        .optional();
+
+const IDS: Argument = block("ids", &[integer("numids"), string("id").multiple()]).token("IDS");
+
 /// The spec of `XACK`.
 pub static XACK: CommandSpec = on_stream(
     "xack",
@@ -42,6 +49,18 @@ pub static XACK: CommandSpec = on_stream(
 )
 .keys(&[key_at(1, access![RW UPDATE])])
 .args(&[key("key", 0), string("group"), string("ID").multiple()]);
+
+/// The spec of `XACKDEL`.
+pub static XACKDEL: CommandSpec = on_stream(
+    "xackdel",
+    -6,
+    "8.2.0",
+    "O(G log N) for each ID, G being the groups",
+    "Acknowledges entries for a consumer group, and deletes them.",
+    flags![WRITE FAST],
+)
+.keys(&[key_at(1, access![RW UPDATE DELETE])])
+.args(&[key("key", 0), string("group"), REFERENCES, IDS]);
 
 /// The spec of `XADD`.
 pub static XADD: CommandSpec = on_stream(
@@ -57,6 +76,7 @@ pub static XADD: CommandSpec = on_stream(
 .args(&[
     key("key", 0),
     flag("nomkstream", "NOMKSTREAM").since("6.2.0").optional(),
+    REFERENCES.since("8.2.0"),
     TRIM.optional(),
     one_of("id-selector", &[flag("auto-id", "*"), string("id")]),
     block("data", &[string("field"), string("value")]).multiple(),
@@ -119,6 +139,18 @@ pub static XDEL: CommandSpec = on_stream(
 )
 .keys(&[key_at(1, access![RW DELETE])])
 .args(&[key("key", 0), string("ID").multiple()]);
+
+/// The spec of `XDELEX`.
+pub static XDELEX: CommandSpec = on_stream(
+    "xdelex",
+    -5,
+    "8.2.0",
+    "O(G log N) for each ID, G being the groups",
+    "Deletes entries by their IDs, with a choice about those that consumer groups refer to.",
+    flags![WRITE FAST],
+)
+.keys(&[key_at(1, access![RW DELETE])])
+.args(&[key("key", 0), REFERENCES, IDS]);
 
 /// The spec of `XGROUP`.
 pub static XGROUP: CommandSpec = command(
@@ -260,6 +292,25 @@ pub static XLEN: CommandSpec =
         .keys(&[key_at(1, access![RO])])
         .args(&[key("key", 0)]);
 
+/// The spec of `XNACK`.
+pub static XNACK: CommandSpec = on_stream(
+    "xnack",
+    -7,
+    "8.8.0",
+    "O(log N) for each ID, N being what is pending",
+    "Gives pending entries back to their group, so that any consumer can claim them at once.",
+    flags![WRITE FAST],
+)
+.keys(&[key_at(1, access![RW UPDATE])])
+.args(&[
+    key("key", 0),
+    string("group"),
+    one_of("mode", &[flag("silent", "SILENT"), flag("fail", "FAIL"), flag("fatal", "FATAL")]),
+    IDS,
+    integer("count").token("RETRYCOUNT").optional(),
+    flag("force", "FORCE").optional(),
+]);
+
 /// The spec of `XPENDING`.
 pub static XPENDING: CommandSpec = on_stream(
     "xpending",
@@ -314,7 +365,7 @@ fn read_keys(words: &[&[u8]]) -> Keys {
     let mut index = 1;
     while let Some(word) = words.get(index) {
         index += match word.to_ascii_lowercase().as_slice() {
-            b"block" | b"count" => 2,
+            b"block" | b"claim" | b"count" => 2,
             b"group" => 3,
             b"noack" => 1,
             b"streams" => {
@@ -361,6 +412,7 @@ pub static XREADGROUP: CommandSpec = on_stream(
     block("group-block", &[string("group"), string("consumer")]).token("GROUP"),
     integer("count").token("COUNT").optional(),
     integer("milliseconds").token("BLOCK").optional(),
+    integer("min-idle-time").token("CLAIM").since("8.4.0").optional(),
     flag("noack", "NOACK").optional(),
     STREAMS,
 ]);
@@ -405,4 +457,4 @@ pub static XTRIM: CommandSpec = on_stream(
 )
 .tips(&["nondeterministic_output"])
 .keys(&[key_at(1, access![RW DELETE])])
-.args(&[key("key", 0), TRIM]);
+.args(&[key("key", 0), TRIM, REFERENCES.since("8.2.0")]);

@@ -35,9 +35,14 @@ fn streams_of_redis_8_6_and_8_8_are_read() {
 }
 
 #[test]
+fn a_released_entry_must_be_pending() {
+    let error = read(&newer_stream(27, &[1; 17])).expect_err("refused").to_string();
+    assert!(error.contains("not found in group global PEL"), "{error}");
+}
+
+#[test]
 fn data_of_redis_8_8_that_a_node_cannot_hold_are_refused_by_name() {
     for (bytes, name) in [
-        (newer_stream(27, b"\x01"), "in key 's' -> the stream has entries that XNACK"),
         (newer_stream(27, b"\x00\x07\x09\x01"), "in key 's' -> the stream has records of XADD IDMP"),
         (file(14, b"\x1c\x01a\x01\x00\x00\x03\x01x"), "key 'a' in database 0 is a sparse array"),
         (file(14, b"\x07\x01v\x81\xbd\xe7\x2d\xa2\xbb\x1e\xb4\x00"), "key 'v' in database 0 is a vector set"),

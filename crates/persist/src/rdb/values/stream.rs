@@ -10,7 +10,8 @@
 //! producers: since version 13, at the end: two settings of XADD IDMP, the count of producers with their records, two counters
 //! ```
 //!
-//! A stream with released entries or with producers is refused, since a node could not hold them.
+//! A stream with producers is refused, since a node could not hold them. Released entries are written as those of a
+//! consumer with the empty name, which every version reads.
 
 use redoubt_keyspace::object::Value;
 use redoubt_values::stream::{Consumer, Group, Node, StreamId};
@@ -99,8 +100,6 @@ fn id(out: &mut Encoder, id: StreamId) {
 
 const HAS_PRODUCERS: &str = "the stream has records of XADD IDMP, which this server does not hold. Stop using that option at the \
     source, wait for the stream's idmp-duration, and save again.";
-const HAS_RELEASED: &str = "the stream has entries that XNACK has released, which this server does not hold. Claim or acknowledge \
-    them at the source, and save again.";
 
 /// A stream being read. Its state is boxed, since it is larger than that of other types.
 pub(super) struct Reader(Box<Loading>);
@@ -174,6 +173,11 @@ enum Step {
     Held {
         left: u64,
         ids: u64,
+    },
+    ReleasedCount,
+    /// The ID of a pending entry that has no consumer.
+    Released {
+        left: u64,
     },
     /// The settings of idempotent producers, and their count.
     Producers,
@@ -283,12 +287,19 @@ impl Loading {
                     Step::Pending { left: left - 1 }
                 }
                 Step::ConsumerCount => Step::Consumers { left: scanner.number()? },
-                Step::Consumers { left: 0 } => {
-                    if self.kind >= kind::STREAM_LISTPACKS_5 && scanner.number()? > 0 {
-                        return Err(scanner.corrupt(HAS_RELEASED).into());
-                    }
+                Step::Consumers { left: 0 } if self.kind >= kind::STREAM_LISTPACKS_5 => Step::ReleasedCount,
+                Step::Consumers { left: 0 } | Step::Released { left: 0 } => {
                     self.end_group(scanner)?;
                     Step::Groups
+                }
+                Step::ReleasedCount => {
+                    let left = scanner.number()?;
+                    self.group().consumers.push(Vec::new());
+                    Step::Released { left }
+                }
+                Step::Released { left } => {
+                    self.read_held(scanner)?.delivered_ms = 0;
+                    Step::Released { left: left - 1 }
                 }
                 Step::Consumers { left } => {
                     let name = scanner.string()?.into_vec();
@@ -321,21 +332,24 @@ impl Loading {
                 Step::HeldCount { left } => Step::Held { left, ids: scanner.number()? },
                 Step::Held { left, ids: 0 } => Step::Consumers { left: left - 1 },
                 Step::Held { left, ids } => {
-                    let id = StreamId::from_bytes(scanner.bytes()?);
-                    let LoadedGroup { pending, consumers, .. } = self.group();
-                    let owner = consumers.len() - 1;
-                    let found = pending.binary_search_by_key(&id, |pending| pending.id).ok();
-                    match found.map(|index| pending[index].consumer.replace(owner)) {
-                        Some(None) => Step::Held { left, ids: ids - 1 },
-                        Some(Some(_)) => return Err(scanner.corrupt("Duplicated consumer PEL entry").into()),
-                        None => {
-                            let what = "Consumer entry not found in group global PEL";
-                            return Err(scanner.corrupt(what).into());
-                        }
-                    }
+                    self.read_held(scanner)?;
+                    Step::Held { left, ids: ids - 1 }
                 }
             };
         }
+    }
+
+    /// Reads the ID of a pending entry, and gives that entry to the last consumer.
+    fn read_held(&mut self, scanner: &mut Scanner) -> Scan<&mut LoadedPending> {
+        let id = StreamId::from_bytes(scanner.bytes()?);
+        let LoadedGroup { pending, consumers, .. } = self.group();
+        let Ok(index) = pending.binary_search_by_key(&id, |pending| pending.id) else {
+            return Err(scanner.corrupt("Consumer entry not found in group global PEL").into());
+        };
+        if pending[index].consumer.replace(consumers.len() - 1).is_some() {
+            return Err(scanner.corrupt("Duplicated consumer PEL entry").into());
+        }
+        Ok(&mut pending[index])
     }
 
     /// Reads the stream's metadata, and the number of groups.
