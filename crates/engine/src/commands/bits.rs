@@ -3,14 +3,13 @@
 //! A string of any length is read and changed in place. SETBIT touches the one chunk that holds the bit, and a gap that
 //! it opens costs no memory; BITCOUNT, BITPOS and BITOP process chunks a machine word at a time.
 
+mod combine;
 mod field;
 mod text;
 
 use std::ops::Range;
 
-use redoubt_keyspace::object::{Object, Value};
-use redoubt_values::Blob;
-use redoubt_values::blob::{CHUNK, FLAT_MAX};
+use redoubt_keyspace::object::Object;
 use redoubt_wire::resp::number::parse_integer;
 use redoubt_wire::resp::reply::Reply;
 
@@ -25,7 +24,7 @@ pub const ROWS: &[Row] = &[
     (&table::BITCOUNT, bitcount),
     (&table::BITFIELD, |cx, args, reply| field::bitfield(cx, args, false, reply)),
     (&table::BITFIELD_RO, |cx, args, reply| field::bitfield(cx, args, true, reply)),
-    (&table::BITOP, bitop),
+    (&table::BITOP, combine::bitop),
     (&table::BITPOS, bitpos),
     (&table::GETBIT, getbit),
     (&table::SETBIT, setbit),
@@ -164,99 +163,6 @@ fn bitpos(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     };
     reply.integer(found.map_or(-1, |position| position as i64));
     Ok(())
-}
-
-/// The operation that BITOP applies to the bytes of its sources.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Operation {
-    And,
-    Or,
-    Xor,
-    Not,
-}
-
-impl Operation {
-    /// Combines `into` with a further source, which is padded with zeros if it is shorter.
-    fn apply<'a>(self, into: &mut [u8], pieces: impl Iterator<Item = &'a [u8]>) {
-        let mut rest = into;
-        for piece in pieces {
-            let (front, behind) = rest.split_at_mut(piece.len());
-            let pairs = front.iter_mut().zip(piece);
-            match self {
-                Operation::And => pairs.for_each(|(a, b)| *a &= b),
-                Operation::Or => pairs.for_each(|(a, b)| *a |= b),
-                Operation::Xor | Operation::Not => pairs.for_each(|(a, b)| *a ^= b),
-            }
-            rest = behind;
-        }
-        if self == Operation::And {
-            rest.fill(0);
-        }
-    }
-}
-
-/// BITOP AND|OR|XOR|NOT destination key …
-fn bitop(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let operation = match args[1].to_ascii_lowercase().as_slice() {
-        b"and" => Operation::And,
-        b"or" => Operation::Or,
-        b"xor" => Operation::Xor,
-        b"not" => Operation::Not,
-        _ => return Err(SYNTAX),
-    };
-    if operation == Operation::Not && args.len() != 4 {
-        return Err(CommandError::new("ERR BITOP NOT must be called with a single source key."));
-    }
-    let destination = args[2];
-    // These copies of long strings share their chunks with the originals.
-    let mut sources = Vec::with_capacity(args.len() - 3);
-    for key in &args[3..] {
-        sources.push(match cx.read(key) {
-            Some(object) => Text::of(object)?.into_owned(),
-            None => Text::default(),
-        });
-    }
-    let len = sources.iter().map(Text::len).max().unwrap_or(0);
-    if len > 0 {
-        cx.put(combine(operation, &sources, len, destination));
-        cx.commit(destination, KeyspaceEvents::STRING, "set");
-        cx.effect(args);
-    } else if cx.delete(destination) {
-        cx.commit(destination, KeyspaceEvents::GENERIC, "del");
-        cx.effect(args);
-    }
-    reply.integer(len as i64);
-    Ok(())
-}
-
-/// The result of an operation on strings, the longest of which has `len` bytes, as an object at `key`.
-fn combine(operation: Operation, sources: &[Text<'_>], len: usize, key: &[u8]) -> Object {
-    let mut buffer = vec![0; len.min(CHUNK)];
-    let part = |buffer: &mut [u8], start: usize| {
-        buffer.fill(if operation == Operation::Not { 0xFF } else { 0 });
-        let range = start..start + buffer.len();
-        let mut sources = sources.iter();
-        if operation != Operation::Not
-            && let Some(first) = sources.next()
-        {
-            Operation::Or.apply(buffer, first.pieces(range.clone()));
-        }
-        sources.for_each(|source| operation.apply(buffer, source.pieces(range.clone())));
-    };
-    if len <= CHUNK {
-        part(&mut buffer, 0);
-        return Object::new_raw_string(key, &buffer, None);
-    }
-    let mut result = Blob::new();
-    for start in (0..len).step_by(CHUNK) {
-        buffer.truncate(len - start);
-        part(&mut buffer, start);
-        // Skipped chunks read as zeros, and long runs of zeros share their chunks.
-        if len <= FLAT_MAX || start + CHUNK >= len || buffer.iter().any(|byte| *byte != 0) {
-            result.write_at(start, &buffer);
-        }
-    }
-    Object::new(key, Value::Blob(Box::new(result)), None)
 }
 
 #[cfg(test)]

@@ -62,6 +62,19 @@ impl<'a> Scan<'a> {
         Ok(scan)
     }
 
+    /// As [`Scan::parse`], with one more option that leaves out the elements' values: NOVALUES or NOSCORES. Also returns
+    /// whether values are wanted.
+    pub fn parse_with(options: &[&'a [u8]], no_values: &str) -> Result<(Scan<'a>, bool), CommandError> {
+        let mut others = Vec::new();
+        for &word in options {
+            // After MATCH the word is a pattern, and not the option.
+            if !(others.len().is_multiple_of(2) && is(word, no_values)) {
+                others.push(word);
+            }
+        }
+        Ok((Scan::parse(&others)?, others.len() == options.len()))
+    }
+
     /// Adds an element and its associated values to the reply, if it matches the pattern.
     pub fn visit(&mut self, element: Entry<'_>, others: &[Entry<'_>], reply: &mut Reply) {
         let wanted = self

@@ -2,6 +2,7 @@
 //! that all other commands on sorted sets work on it as well.
 
 mod cells;
+mod polygon;
 mod search;
 #[cfg(test)]
 mod tests;

@@ -347,18 +347,11 @@ fn hrandfield(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 fn hscan(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let (cursor, now_ms) = (cursor(args[2])?, cx.field_clock_ms());
     let Some(hash) = cx.read(args[1]).map(as_hash).transpose()? else { return empty(reply) };
-    let (mut options, mut values) = (Vec::new(), 1);
-    for &word in &args[3..] {
-        // After MATCH, `novalues` is a pattern and not the option.
-        match options.len().is_multiple_of(2) && is(word, "novalues") {
-            true => values = 0,
-            false => options.push(word),
-        }
-    }
-    Scan::parse(&options)?.answer(reply, |scan, reply| {
+    let (scan, with_values) = Scan::parse_with(&args[3..], "novalues")?;
+    scan.answer(reply, |scan, reply| {
         hash.scan(cursor, scan.count, |field, value| {
             if !field.with_bytes(|field| hash.is_expired(field, now_ms)) {
-                scan.visit(field, &[value][..values], reply);
+                scan.visit(field, &[value][..usize::from(with_values)], reply);
             }
         })
     })

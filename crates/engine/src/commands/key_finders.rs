@@ -2,13 +2,31 @@
 
 use smallvec::smallvec;
 
+use super::args::is;
 use super::keys::{KeyFlags, KeyRef, Keys};
 
-/// The key of SET, whose access flags depend on the option GET.
+/// The key of SET, whose access flags depend on the option GET and on comparisons.
 pub(super) fn set_keys(words: &[&[u8]]) -> Keys {
-    let gets = words.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"get"));
-    let access = if gets { KeyFlags::RW.with(KeyFlags::ACCESS) } else { KeyFlags::OW };
+    let options = || words.iter().skip(3);
+    let access = if options().any(|word| word.eq_ignore_ascii_case(b"get")) {
+        KeyFlags::RW.with(KeyFlags::ACCESS)
+    } else if options().any(|word| is_comparison(word)) {
+        KeyFlags::RW
+    } else {
+        KeyFlags::OW
+    };
     smallvec![KeyRef { position: 1, flags: access.with(KeyFlags::UPDATE) }]
+}
+
+/// The key of DELEX, whose value is read only for a comparison.
+pub(super) fn delex_keys(words: &[&[u8]]) -> Keys {
+    let compares = words.get(2).is_some_and(|word| is_comparison(word));
+    let access = if compares { KeyFlags::RW } else { KeyFlags::RM };
+    smallvec![KeyRef { position: 1, flags: access.with(KeyFlags::DELETE) }]
+}
+
+fn is_comparison(word: &[u8]) -> bool {
+    ["ifeq", "ifne", "ifdeq", "ifdne"].iter().any(|option| is(word, option))
 }
 
 /// The keys of SORT: the source, and that of the last STORE, skipping the arguments of other options.
@@ -93,6 +111,8 @@ mod tests {
         for (call, expected) in [
             ("GET k", Some(vec![1])),
             ("mset a 1 b 2", Some(vec![1, 3])),
+            ("msetex 3 a 1 b 2 c 3 ex 5", Some(vec![2, 4, 6])),
+            ("xreadgroup group g c claim 5 streams a >", Some(vec![7])),
             ("DEL a b c", Some(vec![1, 2, 3])),
             ("PFMERGE a", Some(vec![1])),
             ("PFMERGE a b c", Some(vec![1, 2, 3])),

@@ -2,12 +2,13 @@
 //!
 //! Redis computes with the processor's 80-bit `long double` and shows 17 digits after the point. That hides the
 //! error of nearly every decimal number that people add up: ten times 0.1 is 1. Rust has no such type, so
-//! here is as much of it as one command needs: reading, adding, writing, each rounded to the nearest number, and to an
+//! here is as much of it as INCRBYFLOAT and INCREX need: reading, adding, writing, each rounded to the nearest number, and to an
 //! even one half way between two.
 //!
 //! Reading goes by whole numbers. `d` digits with the exponent `k` are `d · 5^k · 2^k`; the power of five is
 //! multiplied in or divided out exactly, and the power of two only moves the point.
 
+use std::cmp::Ordering;
 use std::fmt;
 
 /// The longest text that is read, in bytes.
@@ -32,13 +33,30 @@ struct Finite {
 }
 
 /// A number that is not a NaN.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub struct LongDouble(Option<Finite>);
 
 impl LongDouble {
     /// Zero.
     pub const ZERO: LongDouble =
         LongDouble(Some(Finite { negative: false, mantissa: 0, exponent: MIN_EXPONENT }));
+
+    /// The largest finite number.
+    pub const MAX: LongDouble =
+        LongDouble(Some(Finite { negative: false, mantissa: u64::MAX, exponent: MAX_EXPONENT }));
+
+    /// Whether the number is not an infinity.
+    pub fn is_finite(self) -> bool {
+        self.0.is_some()
+    }
+
+    /// The number with the other sign.
+    pub const fn negated(self) -> LongDouble {
+        match self.0 {
+            Some(number) => LongDouble(Some(Finite { negative: !number.negative, ..number })),
+            None => self,
+        }
+    }
 
     /// Reads what strtold reads, without blanks around it: decimal and hexadecimal numbers and infinity. `None` for
     /// any other text, a NaN, and numbers that are too large or too small.
@@ -92,6 +110,23 @@ impl LongDouble {
         };
         let sum = round(sum, a.exponent - ROOM, lost)?;
         Some(LongDouble(Some(Finite { negative, ..sum })))
+    }
+}
+
+impl PartialEq for LongDouble {
+    fn eq(&self, other: &LongDouble) -> bool {
+        self.partial_cmp(other) == Some(Ordering::Equal)
+    }
+}
+
+impl PartialOrd for LongDouble {
+    /// Both zeros are equal. An infinity has no sign here, so it has no place among the finite numbers.
+    fn partial_cmp(&self, other: &LongDouble) -> Option<Ordering> {
+        let rank = |Finite { negative, mantissa, exponent }| {
+            let size = i128::from(exponent - MIN_EXPONENT) << 64 | i128::from(mantissa);
+            if negative { -size } else { size }
+        };
+        (self.is_finite() == other.is_finite()).then(|| self.0.map(rank).cmp(&other.0.map(rank)))
     }
 }
 

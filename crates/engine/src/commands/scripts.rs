@@ -21,6 +21,7 @@ pub const ROWS: &[Row] = &[
     (&table::SCRIPT_HELP, |_, args, reply| help(args, HELP, reply)),
     (&table::SCRIPT_KILL, |cx, _, reply| kill(cx, Family::Scripts, reply)),
     (&table::SCRIPT_LOAD, load),
+    (&table::SCRIPT_SHOW, show),
 ];
 
 const HELP: &[&str] = &[
@@ -34,6 +35,8 @@ const HELP: &[&str] = &[
     "    End the script that keeps the node busy, unless it has written.",
     "LOAD <script>",
     "    Compile a script, keep it, and answer with its SHA-1.",
+    "SHOW <sha1>",
+    "    Answer with the text of a script.",
 ];
 
 /// EVAL script numkeys key … arg …
@@ -135,4 +138,34 @@ pub(super) fn kill(cx: &mut Cx<'_>, family: Family, reply: &mut Reply) -> Handle
 fn load(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     reply.bulk(&cx.script_of(args[2], true)?.0);
     Ok(())
+}
+
+/// SCRIPT SHOW sha1.
+fn show(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let text = cx.scripts().cache.text_of(args[2]);
+    reply.bulk(text.ok_or_else(|| CommandError::new("NOSCRIPT No matching script."))?);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::Harness;
+
+    #[test]
+    fn a_script_is_shown_by_its_sha() {
+        let mut h = Harness::new();
+        let show = "SCRIPT SHOW E0E1F9FABFC9D4800C877A703B823AC0578FF8DB";
+        assert_eq!(h.run(show), "-NOSCRIPT No matching script.\r\n");
+        h.run("EVAL 'return 1' 0");
+        assert_eq!(h.run(show), "$8\r\nreturn 1\r\n");
+    }
+
+    #[test]
+    fn lua_knows_the_redis_table_by_valkeys_name_too() {
+        let mut h = Harness::new();
+        assert_eq!(h.run("EVAL 'return server == redis' 0"), ":1\r\n");
+        assert!(h.run("EVAL 'server.call = 1' 0").starts_with("-ERR"));
+        h.run(r##"FUNCTION LOAD "#!lua name=l\nserver.register_function('f', function() return server.call('PING') end)""##);
+        assert_eq!(h.run("FCALL f 0"), "+PONG\r\n");
+    }
 }

@@ -10,6 +10,7 @@ mod tests;
 pub use pop::{End, Popped};
 use redoubt_keyspace::object::{Object, Value};
 use redoubt_values::{Entry, SortedSet, SortedSetLimits};
+use redoubt_wire::resp::double::DoubleText;
 use redoubt_wire::resp::reply::Reply;
 use smallvec::SmallVec;
 
@@ -362,6 +363,28 @@ impl Cx<'_> {
                 self.effect(args);
             }
             None => {}
+        }
+    }
+
+    /// As [`Cx::store_sorted_set`], for a call with an option that Redis 7.2 lacks: replicas get the members.
+    pub(super) fn store_sorted_set_by_members(
+        &mut self,
+        key: &[u8],
+        set: Option<SortedSet>,
+        event: &str,
+        reply: &mut Reply,
+    ) {
+        /// The number of members in one ZADD.
+        const BATCH: usize = 512;
+        self.store_sorted_set(key, set.clone(), event, &[b"DEL", key], reply);
+        let mut members = set.iter().flat_map(SortedSet::iter).peekable();
+        while members.peek().is_some() {
+            let batch = members.by_ref().take(BATCH);
+            let pairs: Vec<_> =
+                batch.map(|(member, score)| (DoubleText::new(score), member.to_bytes())).collect();
+            let mut words: Vec<&[u8]> = vec![b"ZADD", key];
+            words.extend(pairs.iter().flat_map(|(score, member)| [score.as_str().as_bytes(), &**member]));
+            self.effect(&words);
         }
     }
 }

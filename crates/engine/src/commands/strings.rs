@@ -1,5 +1,9 @@
 //! String commands. A value is stored as bytes, or as an integer if the bytes spell one.
 
+mod compare;
+mod increx;
+mod set;
+
 use std::borrow::Cow;
 
 use redoubt_keyspace::object::{Kind, Object, Value, ValueRef};
@@ -19,6 +23,9 @@ pub const ROWS: &[Row] = &[
     (&table::APPEND, append),
     (&table::DECR, |cx, args, reply| add_integer(cx, args, -1, reply)),
     (&table::DECRBY, decrby),
+    (&table::DELEX, compare::delex),
+    (&table::DELIFEQ, compare::delifeq),
+    (&table::DIGEST, compare::digest),
     (&table::GET, get),
     (&table::GETDEL, getdel),
     (&table::GETEX, getex),
@@ -27,11 +34,13 @@ pub const ROWS: &[Row] = &[
     (&table::INCR, |cx, args, reply| add_integer(cx, args, 1, reply)),
     (&table::INCRBY, incrby),
     (&table::INCRBYFLOAT, incrbyfloat),
+    (&table::INCREX, increx::increx),
     (&table::MGET, mget),
     (&table::MSET, |cx, args, reply| mset_generic(cx, args, false, reply)),
+    (&table::MSETEX, set::msetex),
     (&table::MSETNX, |cx, args, reply| mset_generic(cx, args, true, reply)),
     (&table::PSETEX, |cx, args, reply| set_with_time(cx, args, Expire::Px, "psetex", reply)),
-    (&table::SET, set),
+    (&table::SET, set::set),
     (&table::SETEX, |cx, args, reply| set_with_time(cx, args, Expire::Ex, "setex", reply)),
     (&table::SETNX, setnx),
     (&table::SETRANGE, setrange),
@@ -80,85 +89,6 @@ fn get(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     }
 }
 
-/// The condition under which SET may write.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Condition {
-    Always,
-    Absent,
-    Present,
-}
-
-/// SET key value [NX|XX] [GET] [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL].
-fn set(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let (key, value) = (args[1], args[2]);
-    if args.len() == 3 {
-        store(cx, key, value, None, false);
-        cx.effect(args);
-        reply.ok();
-        return Ok(());
-    }
-    let mut condition = Condition::Always;
-    let mut want_old = false;
-    let mut keep_ttl = false;
-    let mut expire = None;
-    let mut i = 3;
-    while i < args.len() {
-        let arg = args[i];
-        if is(arg, "nx") && condition != Condition::Present {
-            condition = Condition::Absent;
-        } else if is(arg, "xx") && condition != Condition::Absent {
-            condition = Condition::Present;
-        } else if is(arg, "get") {
-            want_old = true;
-        } else if is(arg, "keepttl") && expire.is_none() {
-            keep_ttl = true;
-        } else if let Some(unit) = Expire::from_word(arg)
-            && !keep_ttl
-            && expire.is_none_or(|(earlier, _)| earlier == unit)
-            && let Some(time) = args.get(i + 1)
-        {
-            expire = Some((unit, *time));
-            i += 1;
-        } else {
-            return Err(SYNTAX);
-        }
-        i += 1;
-    }
-    let at_ms = match expire {
-        Some((unit, time)) => Some(unit.positive_at_ms(time, cx.now_ms(), "set")?),
-        None => None,
-    };
-    if want_old {
-        get(cx, args, reply)?;
-    }
-    let found = condition != Condition::Always && cx.exists_for_write(key);
-    if (condition == Condition::Absent && found) || (condition == Condition::Present && !found) {
-        if !want_old {
-            reply.null();
-        }
-        return Ok(());
-    }
-    store(cx, key, value, at_ms, keep_ttl);
-    if at_ms.is_some() {
-        cx.note(key, KeyspaceEvents::GENERIC, "expire");
-    }
-    // Replicas get expiry as an absolute time in milliseconds, so a command with PXAT is replicated unchanged.
-    match at_ms.filter(|_| !matches!(expire, Some((Expire::PxAt, _)))) {
-        Some(at_ms) => {
-            cx.effect(&[b"SET", key, value, b"PXAT", itoa::Buffer::new().format(at_ms).as_bytes()]);
-        }
-        None => {
-            let without_get: Vec<&[u8]> =
-                args.iter().enumerate().filter(|(i, a)| *i < 3 || !is(a, "get")).map(|(_, a)| *a).collect();
-            cx.effect(&without_get);
-        }
-    }
-    if !want_old {
-        reply.ok();
-    }
-    Ok(())
-}
-
 /// Stores a string and commits the change; the caller adds the effect.
 fn store(cx: &mut Cx<'_>, key: &[u8], value: &[u8], at_ms: Option<i64>, keep_ttl: bool) {
     cx.set_string(key, value, at_ms, keep_ttl);
@@ -182,7 +112,7 @@ fn set_with_time(cx: &mut Cx<'_>, args: &[&[u8]], unit: Expire, name: &str, repl
     let at_ms = unit.positive_at_ms(args[2], cx.now_ms(), name)?;
     store(cx, key, value, Some(at_ms), false);
     cx.note(key, KeyspaceEvents::GENERIC, "expire");
-    cx.effect(&[b"SET", key, value, b"PXAT", itoa::Buffer::new().format(at_ms).as_bytes()]);
+    set::effect(cx, key, value, Some(at_ms), false);
     reply.ok();
     Ok(())
 }
@@ -405,20 +335,23 @@ fn decrby(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     add_integer(cx, args, delta, reply)
 }
 
+/// The integer that a string spells.
+#[inline(always)]
+fn integer_of(object: &Object) -> Result<i64, CommandError> {
+    match object.value() {
+        ValueRef::Int(n) => Ok(n),
+        ValueRef::Bytes(bytes) => parse_integer(bytes).ok_or(error::NOT_INTEGER),
+        // Two bytes more than the longest integer are enough to see that the value is not one.
+        ValueRef::Blob(blob) => parse_integer(&blob.read(0..blob.len().min(22))).ok_or(error::NOT_INTEGER),
+        _ => Err(WRONG_TYPE),
+    }
+}
+
 /// INCR, DECR, INCRBY, DECRBY.
 fn add_integer(cx: &mut Cx<'_>, args: &[&[u8]], delta: i64, reply: &mut Reply) -> Handled {
     let key = args[1];
     let sum = if let Some(mut object) = cx.open(key) {
-        let old = match object.value() {
-            ValueRef::Int(n) => n,
-            ValueRef::Bytes(bytes) => parse_integer(bytes).ok_or(error::NOT_INTEGER)?,
-            // Two bytes more than the longest integer are enough to see that the value is not one.
-            ValueRef::Blob(blob) => {
-                parse_integer(&blob.read(0..blob.len().min(22))).ok_or(error::NOT_INTEGER)?
-            }
-            _ => return Err(WRONG_TYPE),
-        };
-        let sum = old.checked_add(delta).ok_or(error::OVERFLOW)?;
+        let sum = integer_of(&object)?.checked_add(delta).ok_or(error::OVERFLOW)?;
         object.set_int(sum);
         sum
     } else {

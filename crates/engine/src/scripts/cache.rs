@@ -74,6 +74,11 @@ impl Cache {
         Some(self.scripts[self.find(sha)?].code.flags)
     }
 
+    /// The text of the script with this SHA-1, if there is one.
+    pub fn text_of(&self, sha: &[u8]) -> Option<&[u8]> {
+        Some(&self.scripts[self.find(sha)?].body)
+    }
+
     /// The script with this SHA-1, to be run.
     pub fn call_by_sha(&mut self, sha: &[u8]) -> Option<(Sha, Code)> {
         Some(self.call(self.find(sha)?, false))

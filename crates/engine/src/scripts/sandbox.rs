@@ -93,6 +93,11 @@ impl Sandbox {
         redis::fill_for_load(lua, load_api);
         builder.push_view(lua, load_api);
         lua.set_field(load_globals, "redis");
+        // Valkey's scripts and libraries call the same table `server`.
+        for table in [globals, load_globals] {
+            lua.push_field(table, "redis", Kind::Table).expect("it was just set");
+            lua.set_field(table, "server");
+        }
         for table in [globals, load_globals, load_api] {
             let strict = lua.push_table(0, 1);
             lua.set_natives(strict, &[("__index", no_such_global)]);

@@ -309,8 +309,8 @@ async fn files_of_an_earlier_rewrite_are_moved_out_of_the_way() {
 #[tokio::test]
 async fn an_option_that_is_not_known_refuses_the_file() {
     for lines in [
-        &["SET a 2 IFEQ 1"][..],
-        &["MULTI", "LPUSH a fails", "SET a 2 IFEQ 1", "EXEC"],
+        &["SET a 2 IFLATER 1"][..],
+        &["MULTI", "LPUSH a fails", "SET a 2 IFLATER 1", "EXEC"],
         &["PEXPIREAT a 1 SOON"],
         &["XADD s NEWOPTION 1-1 f v"],
         &["RESTORE b 0 of-a-later-version"],

@@ -1,4 +1,5 @@
 use proptest::prelude::*;
+use redoubt_values::Blob;
 
 use super::*;
 use crate::testing::Harness;

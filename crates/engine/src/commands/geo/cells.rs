@@ -95,11 +95,11 @@ impl Position {
     }
 }
 
-fn radians(degrees: f64) -> f64 {
+pub(super) fn radians(degrees: f64) -> f64 {
     degrees * (std::f64::consts::PI / 180.0)
 }
 
-fn degrees(radians: f64) -> f64 {
+pub(super) fn degrees(radians: f64) -> f64 {
     radians / (std::f64::consts::PI / 180.0)
 }
 
@@ -186,8 +186,15 @@ impl Cell {
 /// The form of an area; lengths in metres.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Shape {
-    Circle { radius: f64 },
-    Box { width: f64, height: f64 },
+    Circle {
+        radius: f64,
+    },
+    Box {
+        width: f64,
+        height: f64,
+    },
+    /// The bounds of a polygon; `polygon.rs` tells which positions lie inside.
+    Polygon(Bounds),
 }
 
 /// An area around a position.
@@ -198,11 +205,12 @@ pub(super) struct Area {
 }
 
 /// The least and the greatest longitude and latitude of an area.
-struct Bounds {
-    west: f64,
-    east: f64,
-    south: f64,
-    north: f64,
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct Bounds {
+    pub(super) west: f64,
+    pub(super) east: f64,
+    pub(super) south: f64,
+    pub(super) north: f64,
 }
 
 impl Area {
@@ -218,6 +226,7 @@ impl Area {
                     && position.distance(beside) <= width / 2.0;
                 within.then(|| self.centre.distance(position))
             }
+            Shape::Polygon(_) => Some(self.centre.distance(position)),
         }
     }
 
@@ -234,6 +243,15 @@ impl Area {
         };
         if centre.bits > 1 && !covers(centre) {
             centre = Cell::of(self.centre, centre.bits - 1);
+        }
+        if matches!(self.shape, Shape::Polygon(_)) {
+            // The centre of a polygon may lie anywhere, even outside its bounds or off the grid.
+            let on_grid = Position {
+                longitude: self.centre.longitude.min(LONGITUDE.max - 1e-9),
+                latitude: self.centre.latitude.clamp(LATITUDE.min, LATITUDE.max - 1e-9),
+            };
+            let mut coarser = (2..=centre.bits).rev().map(|bits| Cell::of(on_grid, bits));
+            centre = coarser.find(|cell| covers(*cell)).unwrap_or(Cell::of(on_grid, 1));
         }
         // A side on which the centre's cell reaches beyond the area needs no neighbours. Very large cells are their own
         // neighbours.
@@ -259,6 +277,7 @@ impl Area {
         let (width, height) = match self.shape {
             Shape::Circle { radius } => (radius, radius),
             Shape::Box { width, height } => (width / 2.0, height / 2.0),
+            Shape::Polygon(bounds) => return bounds,
         };
         let up = degrees(height / EARTH_RADIUS_M);
         // A degree of longitude is shortest on the side of the pole.
@@ -277,6 +296,12 @@ impl Area {
         let mut reach = match self.shape {
             Shape::Circle { radius } => radius,
             Shape::Box { width, height } => ((width / 2.0).powi(2) + (height / 2.0).powi(2)).sqrt(),
+            Shape::Polygon(Bounds { west, east, south, north }) => {
+                [(west, south), (west, north), (east, south), (east, north)]
+                    .map(|(longitude, latitude)| self.centre.distance(Position { longitude, latitude }))
+                    .into_iter()
+                    .fold(0.0, f64::max)
+            }
         };
         if reach == 0.0 {
             return MOST_BITS;

@@ -7,7 +7,7 @@ use redoubt_wire::resp::reply::Reply;
 use super::super::lists::reply_entry;
 use super::super::{Cx, args};
 use super::cells::{Area, Position, Shape};
-use super::{float, position, reply_distance, reply_position, unit};
+use super::{float, polygon, position, reply_distance, reply_position, unit};
 use crate::error::{CommandError, Handled, SYNTAX};
 use crate::typed::as_sorted_set;
 
@@ -31,6 +31,8 @@ struct Query<'a> {
     /// FROMMEMBER or FROMLONLAT was given; without a source the member's position stays unknown.
     has_centre: bool,
     shape: Option<Shape>,
+    /// The vertices of BYPOLYGON.
+    vertices: Option<Vec<Position>>,
     /// The unit of the query's lengths, in metres.
     unit: f64,
     with_distance: bool,
@@ -81,6 +83,21 @@ impl<'a> Query<'a> {
         Ok(())
     }
 
+    /// Reads `count` vertices from the front of `words`, and returns how many words they took.
+    fn read_polygon(&mut self, count: &[u8], words: &[&[u8]]) -> Result<usize, CommandError> {
+        let count = args::int(count).or_else(|_| error("ERR invalid number of vertices"))?;
+        if !(3..=words.len() as i64 / 2).contains(&count) {
+            return error("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices");
+        }
+        let words = &words[..2 * count as usize];
+        let vertices: Vec<_> =
+            words.chunks(2).map(|pair| position(pair[0], pair[1])).collect::<Result<_, _>>()?;
+        let Area { centre, shape } = polygon::area(&vertices);
+        (self.centre, self.has_centre) = (Some(centre), true);
+        (self.shape, self.vertices) = (Some(shape), Some(vertices));
+        Ok(words.len())
+    }
+
     fn read_member(&mut self, member: &[u8], set: Option<&SortedSet>) -> Handled {
         self.has_centre = true;
         if let Some(set) = set {
@@ -106,6 +123,7 @@ impl<'a> Query<'a> {
         while let Some((option, after)) = rest.split_first() {
             let circular = matches!(self.shape, Some(Shape::Circle { .. }));
             let boxed = matches!(self.shape, Some(Shape::Box { .. }));
+            let around_centre = searches && self.vertices.is_none();
             let mut used = 0;
             match (option.to_ascii_lowercase().as_slice(), after) {
                 (b"withdist", _) => self.with_distance = true,
@@ -124,21 +142,28 @@ impl<'a> Query<'a> {
                     used = 1;
                 }
                 (b"storedist", _) if form == Form::SearchStore => self.store_distances = true,
-                (b"frommember", [member, ..]) if searches && !from_position => {
+                (b"frommember", [member, ..]) if around_centre && !from_position => {
                     self.read_member(member, set)?;
                     (from_member, used) = (true, 1);
                 }
-                (b"fromlonlat", [longitude, latitude, ..]) if searches && !from_member => {
+                (b"fromlonlat", [longitude, latitude, ..]) if around_centre && !from_member => {
                     self.centre = Some(position(longitude, latitude)?);
                     (self.has_centre, from_position, used) = (true, true, 2);
                 }
-                (b"byradius", [radius, unit, ..]) if searches && !boxed => {
+                (b"byradius", [radius, unit, ..]) if around_centre && !boxed => {
                     self.read_circle(radius, unit)?;
                     used = 2;
                 }
-                (b"bybox", [width, height, unit, ..]) if searches && !circular => {
+                (b"bybox", [width, height, unit, ..]) if around_centre && !circular => {
                     self.read_box(width, height, unit)?;
                     used = 3;
+                }
+                (b"bypolygon", [count, words @ ..])
+                    if searches
+                        && !words.is_empty()
+                        && !(circular || boxed || from_member || from_position) =>
+                {
+                    used = 1 + self.read_polygon(count, words)?;
                 }
                 _ => return Err(SYNTAX),
             }
@@ -183,7 +208,9 @@ impl<'a> Query<'a> {
                     break;
                 }
                 let position = Position::of_score(score);
-                if let Some(distance) = area.distance_within(position) {
+                if self.vertices.as_ref().is_none_or(|vertices| polygon::contains(vertices, position))
+                    && let Some(distance) = area.distance_within(position)
+                {
                     found.push(Found { member, score, position, distance });
                 }
             }
@@ -266,7 +293,11 @@ fn search(cx: &mut Cx<'_>, args: &[&[u8]], form: Form, may_store: bool, reply: &
     let result = (!members.is_empty()).then(|| SortedSet::from_sorted(&members, &limits));
     drop(members);
     let event = if form == Form::SearchStore { "geosearchstore" } else { "georadiusstore" };
-    cx.store_sorted_set(store, result, event, args, reply);
+    if query.vertices.is_some() {
+        cx.store_sorted_set_by_members(store, result, event, reply);
+    } else {
+        cx.store_sorted_set(store, result, event, args, reply);
+    }
     Ok(())
 }
 
@@ -291,7 +322,7 @@ pub(super) fn georadiusbymember_ro(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut 
 }
 
 /// GEOSEARCH key (FROMMEMBER member | FROMLONLAT longitude latitude) (BYRADIUS radius unit | BYBOX width height unit)
-/// [options].
+/// [options]; or BYPOLYGON count longitude latitude … in place of centre and shape.
 pub(super) fn geosearch(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     search(cx, args, Form::Search, false, reply)
 }

@@ -22,18 +22,20 @@ enum Operation {
 }
 
 /// How the scores of a member that is in several sets are combined.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Aggregate {
     Sum,
     Min,
     Max,
+    /// The sum of the weights of the sets that have the member.
+    Count,
 }
 
 impl Aggregate {
     fn join(self, a: f64, b: f64) -> f64 {
         match self {
             // Infinity minus infinity counts as 0.
-            Aggregate::Sum => not_nan(a + b),
+            Aggregate::Sum | Aggregate::Count => not_nan(a + b),
             Aggregate::Min => {
                 if b < a {
                     b
@@ -107,7 +109,7 @@ impl<'a> Members<'a> {
     }
 }
 
-/// A call without its destination: `numkeys key … [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`.
+/// A call without its destination: `numkeys key … [WEIGHTS weight …] [AGGREGATE SUM|MIN|MAX|COUNT] [WITHSCORES]`.
 struct Call<'w, 'a> {
     keys: &'w [&'a [u8]],
     options: &'w [&'a [u8]],
@@ -151,6 +153,7 @@ impl<'w, 'a> Call<'w, 'a> {
                     b"sum" => Aggregate::Sum,
                     b"min" => Aggregate::Min,
                     b"max" => Aggregate::Max,
+                    b"count" => Aggregate::Count,
                     _ => return Err(SYNTAX),
                 };
                 rest = &after[1..];
@@ -191,7 +194,8 @@ fn combine<'a>(operation: Operation, members: Vec<Members<'a>>, options: &Option
         sources.sort_by_key(|source| source.members.len());
     }
     let first = sources[0];
-    let weighted = |source: &Source<'_>, score: f64| not_nan(source.weight * score);
+    let counted = |score: f64| if aggregate == Aggregate::Count { 1.0 } else { score };
+    let weighted = |source: &Source<'_>, score: f64| not_nan(source.weight * counted(score));
     let mut result: Combined<'a> = match operation {
         Operation::Union => {
             let mut scores: HashMap<Cow<'a, [u8]>, f64, ahash::RandomState> = HashMap::default();
@@ -208,7 +212,7 @@ fn combine<'a>(operation: Operation, members: Vec<Members<'a>>, options: &Option
             let in_all = |(member, score): (Entry<'a>, f64)| {
                 let (bytes, score) = (member.to_bytes(), weighted(&first, score));
                 let joined = sources[1..].iter().try_fold(score, |joined, source| {
-                    Some(aggregate.join(joined, source.members.score(&bytes)? * source.weight))
+                    Some(aggregate.join(joined, counted(source.members.score(&bytes)?) * source.weight))
                 })?;
                 Some((bytes, joined))
             };
@@ -226,7 +230,7 @@ fn combine<'a>(operation: Operation, members: Vec<Members<'a>>, options: &Option
     result
 }
 
-/// ZUNION, ZINTER and ZDIFF numkeys key … [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX] [WITHSCORES].
+/// ZUNION, ZINTER and ZDIFF numkeys key … [WEIGHTS weight …] [AGGREGATE SUM|MIN|MAX|COUNT] [WITHSCORES].
 fn answer(cx: &mut Cx<'_>, args: &[&[u8]], operation: Operation, reply: &mut Reply) -> Handled {
     let call = Call::read(&args[1..], &cx.command.full_name)?;
     let members = members_of(cx, call.keys)?;
@@ -237,7 +241,7 @@ fn answer(cx: &mut Cx<'_>, args: &[&[u8]], operation: Operation, reply: &mut Rep
     Ok(())
 }
 
-/// ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE destination numkeys key … [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX].
+/// ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE destination numkeys key … [WEIGHTS weight …] [AGGREGATE SUM|MIN|MAX|COUNT].
 fn store(cx: &mut Cx<'_>, args: &[&[u8]], operation: Operation, reply: &mut Reply) -> Handled {
     let call = Call::read(&args[2..], &cx.command.full_name)?;
     let limits = cx.settings().sorted_set_limits();
@@ -246,7 +250,11 @@ fn store(cx: &mut Cx<'_>, args: &[&[u8]], operation: Operation, reply: &mut Repl
     let combined = combine(operation, members, &options);
     let set = (!combined.is_empty()).then(|| SortedSet::from_sorted(&combined, &limits));
     drop(combined);
-    cx.store_sorted_set(args[1], set, cx.command.spec.name, args, reply);
+    if options.aggregate == Aggregate::Count {
+        cx.store_sorted_set_by_members(args[1], set, cx.command.spec.name, reply);
+    } else {
+        cx.store_sorted_set(args[1], set, cx.command.spec.name, args, reply);
+    }
     Ok(())
 }
 
@@ -294,4 +302,22 @@ pub(super) fn zintercard(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> 
     let limit = if limit == 0 { usize::MAX } else { limit };
     reply.integer(members[0].iter().filter(in_all).take(limit).count() as i64);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::Harness;
+
+    #[test]
+    fn count_adds_up_weights_and_replicas_get_the_members() {
+        let mut h = Harness::new();
+        h.run("ZADD a 7 x 8 y");
+        h.run("ZADD b 5 y inf z");
+        assert_eq!(
+            h.effects_of("ZUNIONSTORE a 2 a b WEIGHTS 2 0.5 AGGREGATE COUNT"),
+            "MULTI; DEL a; ZADD a 0.5 z 2 x 2.5 y; EXEC"
+        );
+        assert_eq!(h.effects_of("ZINTERSTORE a 2 a b AGGREGATE COUNT"), "MULTI; DEL a; ZADD a 2 y 2 z; EXEC");
+        assert_eq!(h.effects_of("ZINTERSTORE a 2 a none AGGREGATE COUNT"), "DEL a");
+    }
 }

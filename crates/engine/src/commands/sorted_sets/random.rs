@@ -67,12 +67,16 @@ pub(super) fn zrandmember(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) ->
     Ok(())
 }
 
-/// ZSCAN key cursor [MATCH pattern] [COUNT count].
+/// ZSCAN key cursor [MATCH pattern] [COUNT count] [NOSCORES].
 pub(super) fn zscan(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let cursor = cursor(args[2])?;
     let Some(set) = cx.read(args[1]).map(as_sorted_set).transpose()? else { return empty(reply) };
-    Scan::parse(&args[3..])?.answer(reply, |scan, reply| {
+    let (scan, with_scores) = Scan::parse_with(&args[3..], "noscores")?;
+    scan.answer(reply, |scan, reply| {
         set.scan(cursor, scan.count, |member, score| {
+            if !with_scores {
+                return scan.visit(member, &[], reply);
+            }
             let mut visit = |text: &str| scan.visit(member, &[Entry::Str(text.as_bytes())], reply);
             // Redis prints a score as it is stored in a listpack, and any other score with 17 digits.
             match set.as_listpack() {

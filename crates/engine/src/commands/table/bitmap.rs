@@ -113,7 +113,19 @@ pub static BITOP: CommandSpec = command(
 .acl(acl![BITMAP])
 .keys(&[key_at(2, access![OW UPDATE]), keys_from(3, -1, 1, access![RO ACCESS])])
 .args(&[
-    one_of("operation", &[flag("and", "AND"), flag("or", "OR"), flag("xor", "XOR"), flag("not", "NOT")]),
+    one_of(
+        "operation",
+        &[
+            flag("and", "AND"),
+            flag("or", "OR"),
+            flag("xor", "XOR"),
+            flag("not", "NOT"),
+            flag("diff", "DIFF").since("8.2.0"),
+            flag("diff1", "DIFF1").since("8.2.0"),
+            flag("andor", "ANDOR").since("8.2.0"),
+            flag("one", "ONE").since("8.2.0"),
+        ],
+    ),
     key("destkey", 0),
     key("key", 1).multiple(),
 ]);

@@ -2,7 +2,8 @@
 
 use crate::commands::keys::{BeginSearch, FindKeys, KeyFlags, KeySpec, access, key_at};
 use crate::commands::spec::{
-    ArgumentType, CommandSpec, Group, acl, arg, block, command, flag, flags, integer, key, one_of, string,
+    Argument, ArgumentType, CommandSpec, Group, acl, arg, block, command, flag, flags, integer, key, one_of,
+    string,
 };
 
 /// The spec of a key that follows the keyword `word`, which is searched from argument `from` on.
@@ -204,6 +205,51 @@ pub static GEORADIUSBYMEMBER_RO: CommandSpec = command(
     one_of("order", &[flag("asc", "ASC"), flag("desc", "DESC")]).optional(),
 ]);
 
+/// The centre of a search, which a polygon does without.
+const FROM: Argument = one_of(
+    "from",
+    &[
+        string("member").token("FROMMEMBER"),
+        block("fromlonlat", &[arg("longitude", ArgumentType::Double), arg("latitude", ArgumentType::Double)])
+            .token("FROMLONLAT"),
+    ],
+)
+.optional();
+
+/// The shape of a search.
+const BY: Argument = one_of(
+    "by",
+    &[
+        block(
+            "circle",
+            &[
+                arg("radius", ArgumentType::Double).token("BYRADIUS"),
+                one_of("unit", &[flag("m", "m"), flag("km", "km"), flag("ft", "ft"), flag("mi", "mi")]),
+            ],
+        ),
+        block(
+            "box",
+            &[
+                arg("width", ArgumentType::Double).token("BYBOX"),
+                arg("height", ArgumentType::Double),
+                one_of("unit", &[flag("m", "m"), flag("km", "km"), flag("ft", "ft"), flag("mi", "mi")]),
+            ],
+        ),
+        block(
+            "polygon",
+            &[
+                integer("num-vertices").token("BYPOLYGON"),
+                block(
+                    "vertices",
+                    &[arg("longitude", ArgumentType::Double), arg("latitude", ArgumentType::Double)],
+                )
+                .multiple(),
+            ],
+        )
+        .since("9.0.0"),
+    ],
+);
+
 /// The spec of `GEOSEARCH`.
 pub static GEOSEARCH: CommandSpec = command(
     "geosearch",
@@ -218,37 +264,8 @@ pub static GEOSEARCH: CommandSpec = command(
 .keys(&[key_at(1, access![RO ACCESS])])
 .args(&[
     key("key", 0),
-    one_of(
-        "from",
-        &[
-            string("member").token("FROMMEMBER"),
-            block(
-                "fromlonlat",
-                &[arg("longitude", ArgumentType::Double), arg("latitude", ArgumentType::Double)],
-            )
-            .token("FROMLONLAT"),
-        ],
-    ),
-    one_of(
-        "by",
-        &[
-            block(
-                "circle",
-                &[
-                    arg("radius", ArgumentType::Double).token("BYRADIUS"),
-                    one_of("unit", &[flag("m", "m"), flag("km", "km"), flag("ft", "ft"), flag("mi", "mi")]),
-                ],
-            ),
-            block(
-                "box",
-                &[
-                    arg("width", ArgumentType::Double).token("BYBOX"),
-                    arg("height", ArgumentType::Double),
-                    one_of("unit", &[flag("m", "m"), flag("km", "km"), flag("ft", "ft"), flag("mi", "mi")]),
-                ],
-            ),
-        ],
-    ),
+    FROM,
+    BY,
     one_of("order", &[flag("asc", "ASC"), flag("desc", "DESC")]).optional(),
     block("count-block", &[integer("count").token("COUNT"), flag("any", "ANY").optional()]).optional(),
     flag("withcoord", "WITHCOORD").optional(),
@@ -271,37 +288,8 @@ pub static GEOSEARCHSTORE: CommandSpec = command(
 .args(&[
     key("destination", 0),
     key("source", 1),
-    one_of(
-        "from",
-        &[
-            string("member").token("FROMMEMBER"),
-            block(
-                "fromlonlat",
-                &[arg("longitude", ArgumentType::Double), arg("latitude", ArgumentType::Double)],
-            )
-            .token("FROMLONLAT"),
-        ],
-    ),
-    one_of(
-        "by",
-        &[
-            block(
-                "circle",
-                &[
-                    arg("radius", ArgumentType::Double).token("BYRADIUS"),
-                    one_of("unit", &[flag("m", "m"), flag("km", "km"), flag("ft", "ft"), flag("mi", "mi")]),
-                ],
-            ),
-            block(
-                "box",
-                &[
-                    arg("width", ArgumentType::Double).token("BYBOX"),
-                    arg("height", ArgumentType::Double),
-                    one_of("unit", &[flag("m", "m"), flag("km", "km"), flag("ft", "ft"), flag("mi", "mi")]),
-                ],
-            ),
-        ],
-    ),
+    FROM,
+    BY,
     one_of("order", &[flag("asc", "ASC"), flag("desc", "DESC")]).optional(),
     block("count-block", &[integer("count").token("COUNT"), flag("any", "ANY").optional()]).optional(),
     flag("storedist", "STOREDIST").optional(),

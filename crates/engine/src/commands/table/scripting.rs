@@ -180,7 +180,15 @@ pub static SCRIPT: CommandSpec = command(
     "Depends on the subcommand",
     "Groups the commands about the scripts of EVAL.",
 )
-.subcommands(&[&SCRIPT_DEBUG, &SCRIPT_EXISTS, &SCRIPT_FLUSH, &SCRIPT_HELP, &SCRIPT_KILL, &SCRIPT_LOAD]);
+.subcommands(&[
+    &SCRIPT_DEBUG,
+    &SCRIPT_EXISTS,
+    &SCRIPT_FLUSH,
+    &SCRIPT_HELP,
+    &SCRIPT_KILL,
+    &SCRIPT_LOAD,
+    &SCRIPT_SHOW,
+]);
 
 /// The spec of `SCRIPT DEBUG`.
 pub static SCRIPT_DEBUG: CommandSpec =
@@ -225,3 +233,9 @@ pub static SCRIPT_LOAD: CommandSpec = of_script(
 .flags(flags![NOSCRIPT STALE])
 .tips(ON_ALL_NODES)
 .args(&[string("script")]);
+
+/// The spec of `SCRIPT SHOW`.
+pub static SCRIPT_SHOW: CommandSpec =
+    of_script("show", 3, "8.0.0", "O(1)", "Returns the text of a script that EVALSHA would find.")
+        .flags(flags![NOSCRIPT STALE])
+        .args(&[string("sha1")]);

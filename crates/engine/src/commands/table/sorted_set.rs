@@ -2,8 +2,16 @@
 
 use crate::commands::keys::{BeginSearch, FindKeys, KeyFlags, KeySpec, access, key_at, keys_from};
 use crate::commands::spec::{
-    ArgumentType, CommandSpec, Group, acl, arg, block, command, flag, flags, integer, key, one_of, string,
+    Argument, ArgumentType, CommandSpec, Group, acl, arg, block, command, flag, flags, integer, key, one_of,
+    string,
 };
+
+const AGGREGATE: Argument = one_of(
+    "aggregate",
+    &[flag("sum", "SUM"), flag("min", "MIN"), flag("max", "MAX"), flag("count", "COUNT").since("8.8.0")],
+)
+.token("AGGREGATE")
+.optional();
 
 /// The spec of keys that follow their count, which is argument `index`.
 const fn counted_keys(index: u16, flags: KeyFlags) -> KeySpec {
@@ -160,9 +168,7 @@ pub static ZINTER: CommandSpec = command(
     integer("numkeys"),
     key("key", 0).multiple(),
     integer("weight").token("WEIGHTS").multiple().optional(),
-    one_of("aggregate", &[flag("sum", "SUM"), flag("min", "MIN"), flag("max", "MAX")])
-        .token("AGGREGATE")
-        .optional(),
+    AGGREGATE,
     flag("withscores", "WITHSCORES").optional(),
 ]);
 
@@ -197,9 +203,7 @@ pub static ZINTERSTORE: CommandSpec = command(
     integer("numkeys"),
     key("key", 1).multiple(),
     integer("weight").token("WEIGHTS").multiple().optional(),
-    one_of("aggregate", &[flag("sum", "SUM"), flag("min", "MIN"), flag("max", "MAX")])
-        .token("AGGREGATE")
-        .optional(),
+    AGGREGATE,
 ]);
 
 /// The spec of `ZLEXCOUNT`.
@@ -538,6 +542,7 @@ pub static ZSCAN: CommandSpec = command(
     integer("cursor"),
     arg("pattern", ArgumentType::Pattern).token("MATCH").optional(),
     integer("count").token("COUNT").optional(),
+    flag("noscores", "NOSCORES").since("8.0.0").optional(),
 ]);
 
 /// The spec of `ZSCORE`.
@@ -564,9 +569,7 @@ pub static ZUNION: CommandSpec = command(
     integer("numkeys"),
     key("key", 0).multiple(),
     integer("weight").token("WEIGHTS").multiple().optional(),
-    one_of("aggregate", &[flag("sum", "SUM"), flag("min", "MIN"), flag("max", "MAX")])
-        .token("AGGREGATE")
-        .optional(),
+    AGGREGATE,
     flag("withscores", "WITHSCORES").optional(),
 ]);
 
@@ -587,7 +590,5 @@ pub static ZUNIONSTORE: CommandSpec = command(
     integer("numkeys"),
     key("key", 1).multiple(),
     integer("weight").token("WEIGHTS").multiple().optional(),
-    one_of("aggregate", &[flag("sum", "SUM"), flag("min", "MIN"), flag("max", "MAX")])
-        .token("AGGREGATE")
-        .optional(),
+    AGGREGATE,
 ]);

@@ -1,10 +1,20 @@
 //! Commands on strings.
 
-use crate::commands::key_finders::set_keys;
-use crate::commands::keys::{access, key_at, keys_from};
+use crate::commands::key_finders::{delex_keys, set_keys};
+use crate::commands::keys::{BeginSearch, FindKeys, KeySpec, access, key_at, keys_from};
 use crate::commands::spec::{
-    ArgumentType, CommandSpec, Group, acl, arg, block, command, flag, flags, integer, key, one_of, string,
+    Argument, ArgumentType, CommandSpec, Group, acl, arg, block, command, flag, flags, integer, key, one_of,
+    string,
 };
+
+const EX: Argument = integer("seconds").token("EX");
+const PX: Argument = integer("milliseconds").token("PX");
+const EXAT: Argument = arg("unix-time-seconds", ArgumentType::UnixTime).token("EXAT");
+const PXAT: Argument = arg("unix-time-milliseconds", ArgumentType::UnixTime).token("PXAT");
+const IFEQ: Argument = string("ifeq-value").token("IFEQ");
+const IFNE: Argument = string("ifne-value").token("IFNE");
+const IFDEQ: Argument = integer("ifdeq-digest").token("IFDEQ");
+const IFDNE: Argument = integer("ifdne-digest").token("IFDNE");
 
 /// The spec of `APPEND`.
 pub static APPEND: CommandSpec = command(
@@ -48,6 +58,49 @@ pub static DECRBY: CommandSpec = command(
 .keys(&[key_at(1, access![RW ACCESS UPDATE])])
 .args(&[key("key", 0), integer("decrement")]);
 
+/// The spec of `DELEX`.
+pub static DELEX: CommandSpec = command(
+    "delex",
+    -2,
+    Group::String,
+    "8.4.0",
+    "O(N) in the length of the string that is compared",
+    "Removes a key, if its string or that string's digest compares as asked.",
+)
+.flags(flags![WRITE FAST])
+.acl(acl![STRING])
+.keys(&[key_at(1, access![RW DELETE VARIABLE_FLAGS])])
+.key_finder(delex_keys)
+.args(&[key("key", 0), one_of("condition", &[IFEQ, IFNE, IFDEQ, IFDNE]).optional()]);
+
+/// The spec of `DELIFEQ`.
+pub static DELIFEQ: CommandSpec = command(
+    "delifeq",
+    3,
+    Group::String,
+    "9.0.0",
+    "O(N) in the length of the string",
+    "Removes a key if it holds the given string.",
+)
+.flags(flags![WRITE FAST])
+.acl(acl![STRING])
+.keys(&[key_at(1, access![RM DELETE])])
+.args(&[key("key", 0), string("value")]);
+
+/// The spec of `DIGEST`.
+pub static DIGEST: CommandSpec = command(
+    "digest",
+    2,
+    Group::String,
+    "8.4.0",
+    "O(N) in the length of the string",
+    "Returns the XXH3 hash of a string, for IFDEQ and IFDNE.",
+)
+.flags(flags![READONLY FAST])
+.acl(acl![STRING])
+.keys(&[key_at(1, access![RO ACCESS])])
+.args(&[key("key", 0)]);
+
 /// The spec of `GET`.
 pub static GET: CommandSpec = command("get", 2, Group::String, "1.0.0", "O(1)", "Reads a string.")
     .flags(flags![READONLY FAST])
@@ -71,17 +124,7 @@ pub static GETEX: CommandSpec =
         .keys(&[key_at(1, access![RW ACCESS UPDATE])])
         .args(&[
             key("key", 0),
-            one_of(
-                "expiration",
-                &[
-                    integer("seconds").token("EX"),
-                    integer("milliseconds").token("PX"),
-                    arg("unix-time-seconds", ArgumentType::UnixTime).token("EXAT"),
-                    arg("unix-time-milliseconds", ArgumentType::UnixTime).token("PXAT"),
-                    flag("persist", "PERSIST"),
-                ],
-            )
-            .optional(),
+            one_of("expiration", &[EX, PX, EXAT, PXAT, flag("persist", "PERSIST")]).optional(),
         ]);
 
 /// The spec of `GETRANGE`.
@@ -143,6 +186,32 @@ pub static INCRBYFLOAT: CommandSpec = command(
 .keys(&[key_at(1, access![RW ACCESS UPDATE])])
 .args(&[key("key", 0), arg("increment", ArgumentType::Double)]);
 
+/// The spec of `INCREX`.
+pub static INCREX: CommandSpec = command(
+    "increx",
+    -2,
+    Group::String,
+    "8.8.0",
+    "O(1)",
+    "Adds to a number within bounds, and sets or clears its expiry.",
+)
+.flags(flags![WRITE DENYOOM FAST])
+.acl(acl![STRING])
+.keys(&[key_at(1, access![RW ACCESS UPDATE])])
+.args(&[
+    key("key", 0),
+    one_of(
+        "increment",
+        &[arg("float", ArgumentType::Double).token("BYFLOAT"), integer("integer").token("BYINT")],
+    )
+    .optional(),
+    flag("saturate", "SATURATE").optional(),
+    string("lowerbound").token("LBOUND").optional(),
+    string("upperbound").token("UBOUND").optional(),
+    one_of("expiration", &[EX, PX, EXAT, PXAT, flag("persist", "PERSIST")]).optional(),
+    flag("enx", "ENX").optional(),
+]);
+
 /// The spec of `LCS`.
 pub static LCS: CommandSpec = command(
     "lcs",
@@ -182,6 +251,30 @@ pub static MSET: CommandSpec =
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
         .args(&[block("data", &[key("key", 0), string("value")]).multiple()]);
 
+/// The spec of `MSETEX`.
+pub static MSETEX: CommandSpec = command(
+    "msetex",
+    -4,
+    Group::String,
+    "8.4.0",
+    "O(N) in the keys",
+    "Sets several strings with one expiry: all of them, or none if a condition fails.",
+)
+.flags(flags![WRITE DENYOOM])
+.acl(acl![STRING])
+.keys(&[KeySpec {
+    flags: access![OW UPDATE],
+    begin: BeginSearch::Index(1),
+    find: FindKeys::Count { at: 0, first: 1, step: 2 },
+}])
+.tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
+.args(&[
+    integer("numkeys"),
+    block("data", &[key("key", 0), string("value")]).multiple(),
+    one_of("condition", &[flag("nx", "NX"), flag("xx", "XX")]).optional(),
+    one_of("expiration", &[EX, PX, EXAT, PXAT, flag("keepttl", "KEEPTTL")]).optional(),
+]);
+
 /// The spec of `MSETNX`.
 pub static MSETNX: CommandSpec = command(
     "msetnx",
@@ -212,8 +305,47 @@ pub static PSETEX: CommandSpec = command(
 .args(&[key("key", 0), integer("milliseconds"), string("value")]);
 
 /// The spec of `SET`.
-pub static SET: CommandSpec =
- command("set", -3, Group::String, "1.0.0", "O(1)", "Sets a key to a string, whatever it held; options make it conditional, let it expire, or return the old value.").flags(flags![WRITE DENYOOM]).acl(acl![STRING]).keys(&[key_at(1, access![RW ACCESS UPDATE VARIABLE_FLAGS])]).key_finder(set_keys).args(&[key("key", 0), string("value"), one_of("condition", &[flag("nx", "NX"), flag("xx", "XX")]).since("2.6.12").optional(), flag("get", "GET").since("6.2.0").optional(), one_of("expiration", &[integer("seconds").token("EX").since("2.6.12"), integer("milliseconds").token("PX").since("2.6.12"), arg("unix-time-seconds", ArgumentType::UnixTime).token("EXAT").since("6.2.0"), arg("unix-time-milliseconds", ArgumentType::UnixTime).token("PXAT").since("6.2.0"), flag("keepttl", "KEEPTTL").since("6.0.0")]).optional()]);
+pub static SET: CommandSpec = command(
+    "set",
+    -3,
+    Group::String,
+    "1.0.0",
+    "O(1)",
+    "Sets a key to a string; options add a condition or an expiry, or return the old value.",
+)
+.flags(flags![WRITE DENYOOM])
+.acl(acl![STRING])
+.keys(&[key_at(1, access![RW ACCESS UPDATE VARIABLE_FLAGS])])
+.key_finder(set_keys)
+.args(&[
+    key("key", 0),
+    string("value"),
+    one_of(
+        "condition",
+        &[
+            flag("nx", "NX"),
+            flag("xx", "XX"),
+            IFEQ.since("8.1.0"),
+            IFNE.since("8.4.0"),
+            IFDEQ.since("8.4.0"),
+            IFDNE.since("8.4.0"),
+        ],
+    )
+    .since("2.6.12")
+    .optional(),
+    flag("get", "GET").since("6.2.0").optional(),
+    one_of(
+        "expiration",
+        &[
+            EX.since("2.6.12"),
+            PX.since("2.6.12"),
+            EXAT.since("6.2.0"),
+            PXAT.since("6.2.0"),
+            flag("keepttl", "KEEPTTL").since("6.0.0"),
+        ],
+    )
+    .optional(),
+]);
 
 /// The spec of `SETEX`.
 pub static SETEX: CommandSpec = command(

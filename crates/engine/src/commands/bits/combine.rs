@@ -1,0 +1,163 @@
+//! BITOP: combines strings bit by bit, one chunk of the result at a time.
+
+use std::ops::Range;
+
+use redoubt_keyspace::object::{Object, Value};
+use redoubt_values::Blob;
+use redoubt_values::blob::{CHUNK, FLAT_MAX};
+use redoubt_wire::resp::reply::Reply;
+
+use super::super::Cx;
+use super::super::strings::string_bytes;
+use super::Text;
+use crate::config::KeyspaceEvents;
+use crate::error::{CommandError, Handled, SYNTAX};
+
+/// The operation that BITOP applies to the bytes of its sources.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Operation {
+    And,
+    Or,
+    Xor,
+    Not,
+    /// The bits of the first source that no other has.
+    Diff,
+    /// The bits of the other sources that the first lacks.
+    Diff1,
+    /// The bits of the first source that some other has.
+    AndOr,
+    /// The bits that exactly one source has.
+    One,
+}
+
+impl Operation {
+    /// Writes the bytes `range` of the result into `into`.
+    fn apply(self, into: &mut [u8], sources: &[Text<'_>], range: Range<usize>) {
+        let (first, others) = sources.split_at(1);
+        into.fill(if matches!(self, Operation::And | Operation::Not) { 0xFF } else { 0 });
+        match self {
+            Operation::And => fold(into, sources, &range, |a, b| a & b),
+            Operation::Or => fold(into, sources, &range, |a, b| a | b),
+            Operation::Xor | Operation::Not => fold(into, sources, &range, |a, b| a ^ b),
+            Operation::Diff | Operation::Diff1 | Operation::AndOr => {
+                fold(into, others, &range, |a, b| a | b);
+                match self {
+                    Operation::Diff => fold(into, first, &range, |others, first| first & !others),
+                    Operation::Diff1 => fold(into, first, &range, |others, first| others & !first),
+                    _ => fold(into, first, &range, |others, first| first & others),
+                }
+            }
+            Operation::One => {
+                // The high byte has the bits that any source has, and the low byte those that only one has.
+                let mut seen = vec![0u16; into.len()];
+                fold(&mut seen, sources, &range, |seen, byte| {
+                    let [any, once] = seen.to_be_bytes();
+                    u16::from_be_bytes([any | byte, once & !byte | byte & !any])
+                });
+                into.iter_mut().zip(seen).for_each(|(byte, seen)| *byte = seen as u8);
+            }
+        }
+    }
+}
+
+/// Joins the bytes `range` of each source into `into`. A source that ends earlier is padded with zeros.
+fn fold<T: Copy>(into: &mut [T], sources: &[Text<'_>], range: &Range<usize>, join: impl Fn(T, u8) -> T) {
+    for source in sources {
+        let mut rest = &mut *into;
+        for piece in source.pieces(range.clone()) {
+            let (front, behind) = rest.split_at_mut(piece.len());
+            front.iter_mut().zip(piece).for_each(|(a, b)| *a = join(*a, *b));
+            rest = behind;
+        }
+        rest.iter_mut().for_each(|a| *a = join(*a, 0));
+    }
+}
+
+/// BITOP AND|OR|XOR|NOT|DIFF|DIFF1|ANDOR|ONE destination key …
+pub(super) fn bitop(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let name = String::from_utf8_lossy(args[1]).to_ascii_uppercase();
+    let operation = match name.as_str() {
+        "AND" => Operation::And,
+        "OR" => Operation::Or,
+        "XOR" => Operation::Xor,
+        "NOT" => Operation::Not,
+        "DIFF" => Operation::Diff,
+        "DIFF1" => Operation::Diff1,
+        "ANDOR" => Operation::AndOr,
+        "ONE" => Operation::One,
+        _ => return Err(SYNTAX),
+    };
+    if operation == Operation::Not && args.len() != 4 {
+        return Err(CommandError::new("ERR BITOP NOT must be called with a single source key."));
+    }
+    if matches!(operation, Operation::Diff | Operation::Diff1 | Operation::AndOr) && args.len() == 4 {
+        return Err(CommandError::new(format!(
+            "ERR BITOP {name} must be called with at least two source keys."
+        )));
+    }
+    let destination = args[2];
+    // These copies of long strings share their chunks with the originals.
+    let mut sources = Vec::with_capacity(args.len() - 3);
+    for key in &args[3..] {
+        sources.push(match cx.read(key) {
+            Some(object) => Text::of(object)?.into_owned(),
+            None => Text::default(),
+        });
+    }
+    // Redis 7.2 has only these four operations. For the others, replicas get the result.
+    let is_replayable = matches!(operation, Operation::And | Operation::Or | Operation::Xor | Operation::Not);
+    let len = sources.iter().map(Text::len).max().unwrap_or(0);
+    if len > 0 {
+        let result = combine(operation, &sources, len, destination);
+        let bytes = if is_replayable { None } else { Some(string_bytes(&result)?.into_owned()) };
+        cx.put(result);
+        cx.commit(destination, KeyspaceEvents::STRING, "set");
+        match bytes {
+            Some(bytes) => cx.effect(&[b"SET", destination, &bytes]),
+            None => cx.effect(args),
+        }
+    } else if cx.delete(destination) {
+        cx.commit(destination, KeyspaceEvents::GENERIC, "del");
+        let del: [&[u8]; 2] = [b"DEL", destination];
+        cx.effect(if is_replayable { args } else { &del });
+    }
+    reply.integer(len as i64);
+    Ok(())
+}
+
+/// The result of an operation on strings, the longest of which has `len` bytes, as an object at `key`.
+fn combine(operation: Operation, sources: &[Text<'_>], len: usize, key: &[u8]) -> Object {
+    let mut buffer = vec![0; len.min(CHUNK)];
+    if len <= CHUNK {
+        operation.apply(&mut buffer, sources, 0..len);
+        return Object::new_raw_string(key, &buffer, None);
+    }
+    let mut result = Blob::new();
+    for start in (0..len).step_by(CHUNK) {
+        buffer.truncate(len - start);
+        let range = start..start + buffer.len();
+        operation.apply(&mut buffer, sources, range);
+        // Skipped chunks read as zeros, and long runs of zeros share their chunks.
+        if len <= FLAT_MAX || start + CHUNK >= len || buffer.iter().any(|byte| *byte != 0) {
+            result.write_at(start, &buffer);
+        }
+    }
+    Object::new(key, Value::Blob(Box::new(result)), None)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::Harness;
+
+    #[test]
+    fn replicas_get_the_result_of_the_operations_that_redis_7_lacks() {
+        let mut h = Harness::new();
+        h.run("MSET a gg b c c E");
+        for (operation, result) in [("DIFF", "\0g"), ("DIFF1", "\0\0"), ("ANDOR", "g\0"), ("ONE", "\0g")] {
+            assert_eq!(h.effects_of(&format!("BITOP {operation} to a b c")), format!("SET to {result}"));
+        }
+        assert_eq!(h.effects_of("BITOP DIFF1 to b a"), "SET to \x04g");
+        assert_eq!(h.effects_of("BITOP ONE to none"), "DEL to");
+        assert!(h.run("BITOP diff1 to a").starts_with("-ERR BITOP DIFF1 must be called with at least two"));
+    }
+}
