@@ -187,6 +187,29 @@ fn with_peers_files_keep_the_expiry_of_fields() {
 }
 
 #[test]
+fn with_peers_files_keep_the_entries_that_xnack_has_released() {
+    let pending = |server: &mut Server| crate::twins::pending_entries(server, b"s", b"g");
+    for (writer, reader) in [(Ours, Redis8), (Redis8, Ours), (Ours, Ours)] {
+        let mut server = Server::start(writer, &[], None);
+        (1..=4).for_each(|id| drop(server.run(&format!("XADD s {id} f v"), &[])));
+        for line in [
+            "XGROUP CREATE s g 0",
+            "XREADGROUP GROUP g a STREAMS s >",
+            "XNACK s g FAIL IDS 2 4 1",
+            "XNACK s g FATAL IDS 1 2",
+        ] {
+            server.run(line, &[]);
+        }
+        let mut loaded = Server::start(reader, &[], Some(&server.save()));
+        if reader == Ours {
+            loaded.reload_from_commands();
+        }
+        assert_eq!(pending(&mut loaded), pending(&mut server), "{writer:?} to {reader:?}");
+        assert_eq!(loaded.sorted("XCLAIM s g b 1000000000 1 2 3 4 JUSTID", &[]), [b"1-0", b"2-0", b"4-0"]);
+    }
+}
+
+#[test]
 fn a_rewrite_as_commands_keeps_expiring_fields_and_compressed_lists() {
     let mut server = Server::start(Ours, &["--list-compress-depth", "1"], None);
     populate(&mut server);

@@ -21,7 +21,7 @@ mod templates;
 mod twins;
 
 use dice::{Dice, Words, words};
-use server::Program::{self, Redis7, Redis8};
+use server::Program::{self, Redis7, Redis8, Valkey9};
 use twins::Twins;
 
 /// The number of rounds per seed, and of draws per round.
@@ -32,12 +32,20 @@ const SEEDS: u64 = 6;
 
 /// Runs the usual seeds and the `kept` ones, which have found a difference once.
 fn compare(peer: Program, kept: &[u64], draw: impl Fn(&mut Dice) -> Vec<Words>) {
+    run(Twins::start(peer), kept, draw);
+}
+
+/// As [`compare`], for commands that Redis 7 lacks.
+fn compare_newer(peer: Program, types: &[templates::Type]) {
+    run(Twins::start_for_newer_commands(peer), &[], |dice| templates::commands(dice, types));
+}
+
+fn run(mut twins: Twins, kept: &[u64], draw: impl Fn(&mut Dice) -> Vec<Words>) {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let seeds: Vec<u64> = match number("REDOUBT_MODEL_SEED") {
         Some(seed) => vec![seed],
         None => (0..number("REDOUBT_MODEL_SEEDS").unwrap_or(SEEDS)).chain(kept.iter().copied()).collect(),
     };
-    let mut twins = Twins::start(peer);
     for seed in seeds {
         let mut dice = Dice::new(seed);
         twins.begin(seed);
@@ -48,7 +56,7 @@ fn compare(peer: Program, kept: &[u64], draw: impl Fn(&mut Dice) -> Vec<Words>) 
 
 #[test]
 fn with_redis_server_strings_lists_sets_and_hashes() {
-    compare(Redis7, &[11], |dice| vec![templates::command(dice, templates::TYPES)]);
+    compare(Redis7, &[11], |dice| templates::commands(dice, templates::TYPES));
 }
 
 #[test]
@@ -83,5 +91,20 @@ fn with_peers_last_entries_of_streams() {
 
 #[test]
 fn with_peers_expiring_fields() {
-    compare(Redis8, &[78], |dice| vec![templates::command(dice, templates::EXPIRING)]);
+    compare(Redis8, &[78], |dice| templates::commands(dice, templates::EXPIRING));
+}
+
+#[test]
+fn with_peers_and_with_redis_server_additions_of_redis_8() {
+    compare_newer(Redis8, templates::OF_REDIS_8);
+}
+
+#[test]
+fn with_peers_and_with_redis_server_additions_of_redis_8_to_streams() {
+    compare_newer(Redis8, templates::GROUPS);
+}
+
+#[test]
+fn with_peers_and_with_redis_server_additions_of_valkey_9() {
+    compare_newer(Valkey9, templates::OF_VALKEY_9);
 }

@@ -1,6 +1,7 @@
 //! A server of ours or a peer's in a directory of its own, and a client that keeps the exact bytes of replies.
 
 use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Shutdown, TcpListener};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -73,6 +74,29 @@ impl Server {
 
     pub fn connect(&self) -> Client {
         Client::connect(self.dir.path())
+    }
+
+    /// Starts a replica of this server. Servers have only Unix sockets, so threads relay a loopback port to ours.
+    pub fn start_replica(&self, program: Program) -> Server {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let port = listener.local_addr().expect("its number").port().to_string();
+        let socket = self.dir.path().join("socket");
+        std::thread::spawn(move || {
+            while let Ok((replica, _)) = listener.accept()
+                && let Ok(master) = UnixStream::connect(&socket)
+            {
+                let (mut from_replica, mut to_master) =
+                    (replica.try_clone().expect("a socket"), master.try_clone().expect("a socket"));
+                std::thread::spawn(move || {
+                    _ = std::io::copy(&mut from_replica, &mut to_master);
+                    _ = to_master.shutdown(Shutdown::Both);
+                });
+                std::thread::spawn(move || _ = std::io::copy(&mut &master, &mut &replica));
+            }
+        });
+        let mut replica = Server::start(program, &["--replicaof", "127.0.0.1", &port], None);
+        replica.wait_for_info("master_link_status:up");
+        replica
     }
 
     /// Runs a command, which must not fail.

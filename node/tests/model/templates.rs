@@ -14,7 +14,8 @@ pub struct Type {
     name: &'static str,
     /// The type's command templates. As an argument, `key` is a key of the type, `any` one of any type, `el` an
     /// element, `int` and `float` are numbers, `index` a small one, `els` and `pairs` are some of them. `fields` and
-    /// `entries` are the same with FIELDS and their number in front. Of `a|b|` one word is chosen, or none.
+    /// `entries` are the same with FIELDS and their number in front. `id` is a stream ID, `ids` some with IDS and
+    /// their number in front, `time` one in 1970, and `point` two coordinates. Of `a|b|` one word is chosen, or none.
     commands: &'static [&'static str],
 }
 
@@ -183,6 +184,91 @@ pub const EXPIRING: &[Type] = &[Type {
     ],
 }];
 
+/// What Redis 8.8 has added for strings and sorted sets. The digests are those of `x` and of no string.
+pub const OF_REDIS_8: &[Type] = &[
+    Type {
+        name: "string",
+        commands: &[
+            "SET key x|el|int|float|inf",
+            "SET key x|el|int IFEQ|IFNE x|el XX|NX|||| GET| KEEPTTL|",
+            "SET key x|int IFDEQ|IFDNE eaf06c6480b2cd11|EAF06C6480B2CD11|0000000000000000|abc EXAT 4102444800",
+            "SET key el NX|IFEQ|IFNE x|XX| IFEQ|IFNE x|el|",
+            "DIGEST|PEXPIRETIME|GET key",
+            "DELEX key IFEQ|IFNE|IFDEQ|IFDNE|x| x|el|eaf06c6480b2cd11|",
+            "MSETEX 2 key int key el NX|XX|| KEEPTTL|GET||",
+            "MSETEX 0|1|3|x key x key int",
+            "INCREX key SATURATE| PERSIST|ENX||",
+            "INCREX key BYINT int LBOUND int SATURATE|",
+            "INCREX key BYINT int|el UBOUND int|el SATURATE| EXAT 4102444801|4102444802|1|0 ENX|",
+            "INCREX key BYFLOAT float|0.1|inf|x LBOUND float|-inf UBOUND float|inf|el SATURATE| PERSIST|",
+            "INCREX key BYINT|BYFLOAT|UBOUND|PERSIST|ENX 5| SATURATE|ENX|LBOUND|BYINT|PERSIST 3||",
+            "BITOP DIFF|DIFF1|ANDOR|ONE key key key| key|",
+            "SETRANGE key 0|3|40000 el",
+        ],
+    },
+    Type {
+        name: "zset",
+        commands: &[
+            "ZADD key float el float el float el",
+            "ZUNION|ZINTER 2 key key AGGREGATE COUNT WITHSCORES",
+            "ZUNIONSTORE|ZINTERSTORE key 2 key key WEIGHTS 1|0.25|inf 3|-inf AGGREGATE COUNT",
+        ],
+    },
+];
+
+/// What Redis 8.8 has added for streams. Commands that `;` joins run one after the other.
+pub const GROUPS: &[Type] = &[Type {
+    name: "groups",
+    commands: &[
+        "XGROUP CREATE key g|h 0|$ MKSTREAM",
+        "XADD key 1-* f el",
+        "XADD key 1-* f el",
+        "XADD key KEEPREF|DELREF|ACKED| 1-* f el",
+        "XADD key KEEPREF|DELREF|ACKED MAXLEN =|~| 3|8|12 1-* f el",
+        "XTRIM key MAXLEN =|~| 0|2|6|9 KEEPREF|DELREF|ACKED|ACKED",
+        "XTRIM key ACKED|DELREF MAXLEN ~ 0|4 LIMIT 3|5|8",
+        "XTRIM key ACKED|DELREF MINID =|~ id ACKED|||||",
+        "XREADGROUP GROUP g|h a|b COUNT 1|3|9 STREAMS key >",
+        "XREADGROUP GROUP g|h a|b CLAIM 1000000000000 COUNT 1|2|9 NOACK|| STREAMS key >",
+        "XCLAIM key g|h a|b 0 id TIME time JUSTID",
+        "XCLAIM key g|h a|b 0 id TIME time JUSTID",
+        "XACK key g|h id id id id id id",
+        "XACKDEL key g|h KEEPREF|DELREF|ACKED|ACKED| ids",
+        "XDELEX key KEEPREF|DELREF|ACKED|ACKED| ids ACKED||||",
+        "XDELEX key IDS|x index id id|x",
+        "XRANGE key - +",
+        "XLEN key ; DEL key|x|x|x",
+        // Entries that are deleted stop being pending first, and those that are released are claimed at the end.
+        "XAUTOCLAIM groups:0 g a 9000000000000 0 ; XNACK groups:0 g SILENT|FAIL|FATAL|x ids FORCE| ; \
+         XPENDING groups:0 g ; XAUTOCLAIM groups:0 g b 1000000000000 0 JUSTID|",
+    ],
+}];
+
+/// What Valkey 9.1 has added.
+pub const OF_VALKEY_9: &[Type] = &[
+    Type {
+        name: "string",
+        commands: &[
+            "SET key x|el|int",
+            "SET key x|el IFEQ x|el GET| KEEPTTL|",
+            "SET key x IFEQ x|int EXAT 4102444800",
+            "DELIFEQ key x|el",
+            "MSETEX 2 key x key el NX|XX|| EXAT|PXAT 4102444801000|4102444802000",
+            "MSETEX 1 key int NX|XX| KEEPTTL|",
+        ],
+    },
+    Type {
+        name: "places",
+        commands: &[
+            "GEOADD key point el point el point el",
+            "ZSCAN key 0 COUNT 1000 NOSCORES",
+            "GEOSEARCH key BYPOLYGON 3|3|3|2|4|x point point point ASC|DESC| WITHDIST|",
+            "GEOSEARCH key BYPOLYGON 5 point point point point point COUNT 3 WITHHASH|",
+            "GEOSEARCHSTORE key key BYPOLYGON 4 point point point point",
+        ],
+    },
+];
+
 /// The number of keys of each type.
 const KEYS: u64 = 5;
 
@@ -201,6 +287,10 @@ fn int(dice: &mut Dice) -> Vec<u8> {
     number.to_string().into_bytes()
 }
 
+fn id(dice: &mut Dice) -> Vec<u8> {
+    format!("1-{}", dice.below(16)).into_bytes()
+}
+
 fn element(dice: &mut Dice) -> Vec<u8> {
     match dice.below(12) {
         0 => dice.pick(&[&b""[..], b"-0", b"007", b"\xff\r\n\x00", b" 1", b"1e3"]).to_vec(),
@@ -210,8 +300,8 @@ fn element(dice: &mut Dice) -> Vec<u8> {
     }
 }
 
-/// A command on one of `types`, with all placeholders of its template filled in.
-pub fn command(dice: &mut Dice, types: &[Type]) -> Words {
+/// The commands of a template of one of `types`, with all placeholders filled in.
+pub fn commands(dice: &mut Dice, types: &[Type]) -> Vec<Words> {
     let Type { name, commands } = dice.pick(types);
     let mut words = Vec::new();
     for choices in dice.pick(commands).split(' ') {
@@ -226,6 +316,14 @@ pub fn command(dice: &mut Dice, types: &[Type]) -> Words {
             "el" => words.push(element(dice)),
             "els" | "fields" => words.extend((0..some).map(|_| element(dice))),
             "pairs" | "entries" => words.extend((0..2 * some).map(|_| element(dice))),
+            "id" => words.push(id(dice)),
+            "ids" => words.extend(
+                ["IDS".into(), some.to_string().into_bytes()].into_iter().chain((0..some).map(|_| id(dice))),
+            ),
+            "time" => words.push(dice.random_range(1..1_000_000_000).to_string().into_bytes()),
+            "point" => words.extend(
+                [10.0, 50.0].map(|from| dice.random_range(from..from + 3.0_f64).to_string().into_bytes()),
+            ),
             "int" => words.push(int(dice)),
             "index" => words.push(dice.random_range(-8..9).to_string().into_bytes()),
             // Quarters have a short form, which every version of Redis prints alike.
@@ -233,5 +331,5 @@ pub fn command(dice: &mut Dice, types: &[Type]) -> Words {
             word => words.push(word.into()),
         }
     }
-    words
+    words.split(|word| word == b";").map(<[_]>::to_vec).collect()
 }

@@ -1,4 +1,5 @@
 //! Our node and a Redis that are sent the same commands, and a second Redis that is sent our node's stream of effects.
+//! For commands that are newer than Redis 7.2, a second node also follows the peer as its replica.
 
 use redoubt_wire::resp::value::Value;
 
@@ -28,13 +29,27 @@ pub struct Twins {
     listeners: [Client; 2],
     replica: Server,
     effects: Client,
+    /// Two replicas of the peer: one of its own kind, and ours. They are compared with each other, since Redis 8.8 lets
+    /// its replicas miss some changes of streams.
+    followers: Option<[Server; 2]>,
     seed: u64,
     history: Vec<Words>,
 }
 
 impl Twins {
     pub fn start(peer: Program) -> Twins {
-        let config = ["--notify-keyspace-events", "KEAn"];
+        Twins::with_replica(peer, peer)
+    }
+
+    /// Twins for commands that Redis 7 lacks: it must still understand our effects, and a node must follow the peer.
+    pub fn start_for_newer_commands(peer: Program) -> Twins {
+        let mut twins = Twins::with_replica(peer, Program::Redis7);
+        twins.followers = Some([peer, Program::Ours].map(|program| twins.servers[0].start_replica(program)));
+        twins
+    }
+
+    fn with_replica(peer: Program, replica: Program) -> Twins {
+        let config = ["--notify-keyspace-events", "KEAn", "--repl-diskless-sync-delay", "0"];
         let servers = [peer, Program::Ours].map(|program| Server::start(program, &config, None));
         let mut listeners = servers.each_ref().map(Server::connect);
         listeners.iter_mut().for_each(|client| drop(client.ask(words(["PSUBSCRIBE", "*"]))));
@@ -44,8 +59,9 @@ impl Twins {
             peer,
             servers,
             listeners,
-            replica: Server::start(peer, &[], None),
+            replica: Server::start(replica, &[], None),
             effects,
+            followers: None,
             seed: 0,
             history: Vec::new(),
         }
@@ -58,9 +74,12 @@ impl Twins {
     /// Begins with an empty dataset, and the protocol and limits of a seed.
     pub fn begin(&mut self, seed: u64) {
         (self.seed, self.history) = (seed, Vec::new());
-        for server in self.servers.iter_mut().chain([&mut self.replica]) {
+        self.both("FLUSHALL", &[]);
+        self.replica.run("FLUSHALL", &[]);
+        for server in
+            self.servers.iter_mut().chain([&mut self.replica]).chain(self.followers.iter_mut().flatten())
+        {
             server.run(&format!("HELLO {}", 2 + seed % 2), &[]);
-            server.run("FLUSHALL", &[]);
             for (name, values) in LIMITS {
                 server.run(&format!("CONFIG SET {name} {}", values[seed as usize % 3]), &[]);
             }
@@ -78,10 +97,15 @@ impl Twins {
         self.compare_events();
         self.replicate();
         self.compare_datasets();
+        self.compare_followers();
     }
 
     /// Each side restores what the other has dumped, and they must be equal again.
     pub fn exchange(&mut self) {
+        // Redis 8.8 counts a group's `entries-read` across a trim, which Redis 7 and a node do not.
+        let progress = |server: &mut Server, key: &[u8]| {
+            if key.starts_with(b"groups") { String::new() } else { progress(server, key) }
+        };
         for key in self.servers[0].sorted("KEYS *", &[]) {
             let before =
                 self.servers.each_mut().map(|server| progress(server, &key) + &contents(server, &key));
@@ -155,6 +179,18 @@ impl Twins {
         }
     }
 
+    fn compare_followers(&mut self) {
+        let Some(mut followers) = self.followers.take() else { return };
+        assert_eq!(self.servers[0].run("WAIT 2 50000", &[]).as_integer(), Some(2), "seed {}", self.seed);
+        let [keys, ours] = followers.each_mut().map(|server| server.sorted("KEYS *", &[]));
+        self.expect_same("the followers' keys", &[], [line(&keys), line(&ours)]);
+        for key in keys {
+            let values = followers.each_mut().map(|server| contents(server, &key));
+            self.expect_same("the followers' value", &[key], values);
+        }
+        self.followers = Some(followers);
+    }
+
     /// Asserts that both results are equal; a failure shows the latest commands that name any of `keys`.
     fn expect_same(&self, what: &str, keys: &[Vec<u8>], [theirs, ours]: [String; 2]) {
         if theirs != ours {
@@ -183,7 +219,11 @@ fn without_negative_lags(reply: &[u8]) -> String {
 /// The contents of a key: its digest, and the details that a digest leaves out.
 pub fn contents(server: &mut Server, key: &[u8]) -> String {
     let mut questions = vec![words([b"DEBUG", &b"DIGEST-VALUE"[..], key]), words([b"PEXPIRETIME", key])];
+    let mut pending = String::new();
     match &server.bytes("TYPE", &[key])[..] {
+        b"stream" if key.starts_with(b"groups") => {
+            pending = [b"g", b"h"].map(|group| pending_entries(server, key, group)).concat()
+        }
         b"stream" => questions.extend([b"g", b"h"].map(|group| words([b"XPENDING", key, group]))),
         b"hash" if key.starts_with(b"expiring") => {
             let fields = server.sorted("HKEYS", &[key]);
@@ -195,7 +235,22 @@ pub fn contents(server: &mut Server, key: &[u8]) -> String {
         _ => {}
     }
     server.client.send(&questions);
-    questions.iter().map(|_| server.client.reply().escape_ascii().to_string()).collect()
+    questions.iter().map(|_| server.client.reply().escape_ascii().to_string()).chain([pending]).collect()
+}
+
+/// The pending entries of a group, each with its consumer and its delivery count.
+pub fn pending_entries(server: &mut Server, key: &[u8], group: &[u8]) -> String {
+    let reply = value(&server.client.ask(words([&b"XPENDING"[..], key, group, b"-", b"+", b"9999"])));
+    let entries = reply.as_slice().unwrap_or_default().iter().filter_map(Value::as_slice);
+    entries
+        .map(|entry| {
+            format!(
+                "{} {:?}; ",
+                line(&words(entry.iter().filter_map(Value::as_bytes))),
+                entry[3].as_integer()
+            )
+        })
+        .collect()
 }
 
 /// A reply as text, with its elements sorted if they have no order.
@@ -204,9 +259,16 @@ fn comparable(command: &Words, reply: &[u8]) -> String {
         b"SMEMBERS" | b"SUNION" | b"SINTER" | b"SDIFF" | b"SSCAN" | b"SRANDMEMBER" | b"SPOP" | b"HKEYS"
         | b"HVALS" => 1,
         b"HSCAN" if command.contains(&b"NOVALUES".to_vec()) => 1,
+        b"ZSCAN" if command.contains(&b"NOSCORES".to_vec()) => 1,
         b"HGETALL" | b"HSCAN" | b"HRANDFIELD" | b"ZSCAN" => 2,
         b"HEXPIREAT" | b"HGETEX" | b"HSETEX" if is_about_fields_clause(reply) => {
             return "a malformed FIELDS clause".into();
+        }
+        // The idle time of an entry that was delivered in 1970 has 13 digits, and depends on the clock.
+        b"XREADGROUP" => {
+            let lines =
+                reply.split(|byte| *byte == b'\n').filter(|line| !(line.len() == 15 && line[0] == b':'));
+            return lines.map(|line| line.escape_ascii().to_string()).collect();
         }
         b"XINFO" => return without_negative_lags(reply),
         _ => return reply.escape_ascii().to_string(),
