@@ -14,8 +14,10 @@ use redoubt_wire::acl::{
 
 use super::Engine;
 use super::commands::keys::KeyFlags;
+use super::commands::pubsub::SENTINEL_CONFIRMS;
 use super::commands::spec::Flags;
 use super::commands::{COMMANDS, Command, client, redis};
+use super::insync::{HELLO_CHANNEL, WATCH_CHANNEL};
 use super::session::{ClientId, Session};
 use crate::config::{AclPubsubDefault, Config};
 use crate::parts::Clients;
@@ -90,8 +92,23 @@ impl Command {
     /// # Errors
     /// The part of the call that the user's rules deny.
     pub(super) fn check(&self, user: &User, words: &[&[u8]]) -> Result<(), Denied> {
-        user.check(&self.seen(words, &|| self.key_uses(words)))
+        user.check(&self.seen(words, &|| self.key_uses(words)))?;
+        // Sentinels' messages decide who is master, so they take the right to decide that.
+        if self.spec.name == "publish" && SENTINELS_CHANNELS.contains(&words[1]) && !may_change_role(user) {
+            return Err(Denied::Channel(1));
+        }
+        Ok(())
     }
+}
+
+/// The channels on which Sentinels speak to each other and to the node.
+const SENTINELS_CHANNELS: [&[u8]; 3] = [HELLO_CHANNEL, WATCH_CHANNEL, SENTINEL_CONFIRMS];
+
+/// Whether `user` may run SLAVEOF or REPLICAOF.
+fn may_change_role(user: &User) -> bool {
+    [&b"slaveof"[..], b"replicaof"].into_iter().any(|name| {
+        COMMANDS.find(name).is_some_and(|command| command.check(user, &[name, b"no", b"one"]).is_ok())
+    })
 }
 
 impl Engine {

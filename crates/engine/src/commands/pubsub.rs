@@ -31,7 +31,7 @@ pub const ROWS: &[Row] = &[
 ];
 
 /// On this channel a Sentinel confirms a former master; see [`crate::Engine::confirm_master`].
-const SENTINEL_CONFIRMS: &[u8] = b"__sentinel__:confirm";
+pub(crate) const SENTINEL_CONFIRMS: &[u8] = b"__sentinel__:confirm";
 
 const HELP: &[&str] = &[
     "CHANNELS [<pattern>]",

@@ -63,6 +63,32 @@ fn commands_keys_and_channels_are_held_against_the_users_rules() {
 }
 
 #[test]
+fn only_a_user_who_may_change_the_role_publishes_on_the_channels_of_sentinels() {
+    let (mut h, u) = with_user("~* &* +@all -slaveof -replicaof");
+    let denied = "-NOPERM No permissions to access a channel\r\n";
+    for channel in ["hello", "watch", "confirm"] {
+        assert_eq!(h.run_as(u, &format!("PUBLISH __sentinel__:{channel} x")), denied);
+    }
+    assert_eq!(h.run_as(u, "PUBLISH news x"), ":0\r\n");
+    assert!(h.run("ACL DRYRUN u PUBLISH __sentinel__:hello x").contains("no permissions to access"));
+    let publish = "redis.call('PUBLISH','__sentinel__:hello','x')";
+    let library = format!("#!lua name=l\nredis.register_function('f', function() return {publish} end)");
+    run(&mut h, u, &[b"FUNCTION", b"LOAD", library.as_bytes()]);
+    for call in [&[b"EVAL", publish.as_bytes(), b"0"], &[&b"FCALL"[..], b"f", b"0"]] {
+        let reply = String::from_utf8(run(&mut h, u, call)).unwrap();
+        assert!(reply.contains("No permissions to access a channel"), "{reply}");
+    }
+    for right in ["slaveof", "replicaof"] {
+        h.run(&format!("ACL SETUSER u +{right}"));
+        assert_eq!(h.run_as(u, "PUBLISH __sentinel__:hello x"), ":0\r\n");
+        h.run_as(u, "MULTI");
+        h.run_as(u, "PUBLISH __sentinel__:hello x");
+        h.run(&format!("ACL SETUSER u -{right}"));
+        assert!(h.run_as(u, "EXEC").contains("no permission to access one of the channels"));
+    }
+}
+
+#[test]
 fn a_user_without_rights_may_still_log_in_and_out() {
     let (mut h, u) = with_user("");
     assert_eq!(h.run_as(u, "PING"), "-NOPERM User u has no permissions to run the 'ping' command\r\n");
