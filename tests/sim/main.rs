@@ -6,3 +6,4 @@ mod last_copy;
 mod rules;
 mod seeds;
 mod stories;
+mod trust;

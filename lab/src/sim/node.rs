@@ -365,7 +365,8 @@ impl World {
         killed
     }
 
-    pub(super) fn publish(&mut self, n: usize, command: &[Vec<u8>]) -> i64 {
+    /// Runs a PUBLISH on a node. Returns the number of receivers.
+    pub fn publish(&mut self, n: usize, command: &[Vec<u8>]) -> i64 {
         let [_, channel, text] = command else { return 0 };
         let run_id = format!("{:040x},", self.nodes[n].run_id);
         if channel == b"__sentinel__:confirm" && self.nodes[n].guarded && text.starts_with(run_id.as_bytes())

@@ -94,6 +94,8 @@ pub struct Plan {
     pub introduced: bool,
     /// Whether nodes use host names, which must be resolved.
     pub hostnames: bool,
+    /// Whether the Sentinels, which must all be of this project, have `strict-trust` and a secret.
+    pub strict_trust: bool,
     /// The minimum and maximum delay of a message.
     pub delay: (Us, Us),
     /// Of 10,000 messages, how many are lost and sent again by TCP.
@@ -136,6 +138,7 @@ impl Plan {
             timers: Timers::default(),
             introduced: false,
             hostnames: false,
+            strict_trust: false,
             delay: (100, 2 * MS),
             loss: 0,
             retransmit: 200 * MS,

@@ -151,6 +151,10 @@ impl World {
             lines.push("sentinel resolve-hostnames yes".to_string());
             lines.push("sentinel announce-hostnames yes".to_string());
         }
+        if plan.strict_trust {
+            lines.push("sentinel strict-trust yes".to_string());
+            lines.push(format!("sentinel trust-secret {:032}", plan.seed));
+        }
         for m in 0..plan.masters {
             let host = self.node_host_name(m * (plan.replicas + 1));
             lines.push(format!("sentinel monitor m{m} {host} {NODE_PORT} {}", plan.quorum));

@@ -113,6 +113,12 @@ pub struct Globals {
     pub sentinel_user: Option<String>,
     /// Password for the other Sentinels; `requirepass` if absent.
     pub sentinel_pass: Option<String>,
+    /// Whether only Sentinels that prove themselves are spoken to and counted.
+    pub strict_trust: bool,
+    /// The secret with which Sentinels prove themselves to each other.
+    pub trust_secret: Option<String>,
+    /// Whether a certificate can be a proof: links use TLS, and `tls-expected-peer-name` is set.
+    pub expects_peer_names: bool,
     /// Whether host names are accepted as addresses.
     pub resolve_hostnames: bool,
     /// Whether host names are announced instead of IPs.
@@ -123,6 +129,38 @@ pub struct Globals {
     pub requirepass: Option<String>,
     /// The level of the log, as `SENTINEL CONFIG GET loglevel` shows it.
     pub loglevel: String,
+}
+
+impl Globals {
+    /// Checks that strict trust, if it is on, leaves peers a way to prove themselves.
+    ///
+    /// # Errors
+    /// The settings that are missing.
+    pub fn check_trust(&self) -> Result<(), &'static str> {
+        if self.strict_trust && self.trust_secret.is_none() && !self.expects_peer_names {
+            return Err(
+                "'sentinel strict-trust yes' needs 'sentinel trust-secret', or 'tls-replication yes' with \
+                'tls-expected-peer-name': without them no other Sentinel can prove itself.",
+            );
+        }
+        Ok(())
+    }
+}
+
+/// The minimum length of `trust-secret`. Anybody may send a challenge, and then try guesses against the answer.
+const MIN_SECRET_LEN: usize = 32;
+
+/// Reads the value of `trust-secret`; the empty one means none.
+///
+/// # Errors
+/// The secret is too short.
+pub(super) fn trust_secret(text: &str) -> Result<Option<String>, String> {
+    if (1..MIN_SECRET_LEN).contains(&text.len()) {
+        return Err(format!(
+            "trust-secret needs {MIN_SECRET_LEN} characters or more. ACL GENPASS makes a good one."
+        ));
+    }
+    Ok(non_empty(text))
 }
 
 /// All that the file says about what to monitor.
@@ -143,7 +181,9 @@ pub struct Config {
 
 const NO_MASTER: &str = "No such master with specified name.";
 const DAMAGED_RECORD: &str = "This line of the in-sync set is damaged.\nRemove both 'insync-id' and 'insync-record' of this master: the other Sentinels bring the record back.";
-const PRE_MONITOR: [&str; 8] = [
+const PRE_MONITOR: [&str; 10] = [
+    "strict-trust",
+    "trust-secret",
     "announce-ip",
     "announce-port",
     "deny-scripts-reconfig",
@@ -273,6 +313,15 @@ impl Config {
             }
             ("sentinel-pass", &[p]) => {
                 self.globals.sentinel_pass = non_empty(p);
+                Ok(())
+            }
+            ("strict-trust", &[v]) => {
+                let text = "Please specify yes or no for the strict-trust option.";
+                self.globals.strict_trust = yes_no(v).ok_or(text.to_string())?;
+                Ok(())
+            }
+            ("trust-secret", &[secret]) => {
+                self.globals.trust_secret = trust_secret(secret)?;
                 Ok(())
             }
             ("deny-scripts-reconfig", &[v]) => {

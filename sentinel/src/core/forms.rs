@@ -24,9 +24,10 @@ fn form(option: &str) -> Option<&'static str> {
         "announce-port" => "<port>",
         "sentinel-user" => "<user>",
         "sentinel-pass" => "<password>",
+        "trust-secret" => "<secret>",
         "current-epoch" => "<epoch>",
         "myid" => "<id>",
-        "deny-scripts-reconfig" | "resolve-hostnames" | "announce-hostnames" => "yes|no",
+        "deny-scripts-reconfig" | "resolve-hostnames" | "announce-hostnames" | "strict-trust" => "yes|no",
         _ => return None,
     })
 }

@@ -2,6 +2,11 @@
 //!
 //! `ip,port,runid,current-epoch,master,master-ip,master-port,config-epoch`, published on every data node
 //! and sent to every other Sentinel.
+//!
+//! A hello proves nothing by itself, so its weight depends on the way it came. A *direct* one comes from a client that has
+//! the right to PUBLISH here, and under `strict-trust` has proved to be a Sentinel: it is believed. One that came through
+//! a node may be anybody's. It moves the master only to a node that we know from the nodes themselves, and under
+//! `strict-trust` it is no more than a reason to call its sender (`introductions.rs`).
 
 use super::link::{LinkKey, Pending};
 use super::links::HELLO_CHANNEL;
@@ -10,6 +15,11 @@ use super::names::{Unresolved, Waiting};
 use super::timers::Ms;
 use super::vip::Entry;
 use super::{Core, Level};
+
+/// The maximum length of a hello, not counting the master's name.
+const MAX_LEN: usize = 1024;
+/// The minimum interval between warnings about hellos that name an unknown master.
+const WARN_EVERY_MS: Ms = 60_000;
 
 /// A hello message in its parts.
 #[derive(Debug, PartialEq, Eq)]
@@ -26,7 +36,7 @@ struct Hello<'a> {
 
 impl<'a> Hello<'a> {
     fn parse(text: &'a str) -> Option<Self> {
-        let parts: Vec<&str> = text.split(',').collect();
+        let parts: Vec<&str> = text.splitn(9, ',').collect();
         let &[host, port, run_id, epoch, master, master_host, master_port, config_epoch] = parts.as_slice()
         else {
             return None;
@@ -34,15 +44,23 @@ impl<'a> Hello<'a> {
         if run_id.is_empty() || run_id.len() > 64 || !run_id.bytes().all(|b| b.is_ascii_alphanumeric()) {
             return None;
         }
+        // Hosts appear in the log.
+        if text.len() - master.len() > MAX_LEN
+            || [host, master_host].iter().any(|h| h.contains(char::is_control))
+        {
+            return None;
+        }
+        // Epochs are signed integers in replies, and there has to be a next one.
+        let as_epoch = |text: &str| text.parse().ok().filter(|epoch| *epoch < i64::MAX as u64);
         Some(Hello {
             host,
             port: port.parse().ok()?,
             run_id,
-            epoch: epoch.parse().ok()?,
+            epoch: as_epoch(epoch)?,
             master,
             master_host,
             master_port: master_port.parse().ok()?,
-            config_epoch: config_epoch.parse().ok()?,
+            config_epoch: as_epoch(config_epoch)?,
         })
     }
 }
@@ -54,23 +72,8 @@ impl Core {
             // A write pause blocks PUBLISH, and with it all later commands on that connection.
             return;
         }
-        let hostnames = self.globals.announce_hostnames;
-        let Some(link) = self.link_of(m, target) else { return };
-        let own = self.globals.announce_ip.clone().or_else(|| link.local_ip.clone());
-        let Some(own) = own else { return };
-        let own_port = self.globals.announce_port.unwrap_or(self.globals.port);
-        self.note_own_address(&own, own_port);
-        let master = &self.masters[m];
-        let addr = master.current_addr();
-        let text = format!(
-            "{own},{own_port},{},{},{},{},{},{}",
-            self.id,
-            self.epoch,
-            master.name(),
-            addr.announced(hostnames),
-            addr.port,
-            master.config_epoch,
-        );
+        let Some(local_ip) = self.link_of(m, target).map(|link| link.local_ip.clone()) else { return };
+        let Some(text) = self.own_hello(m, local_ip) else { return };
         self.report_to(m, target);
         self.send_to(m, target, &["PUBLISH", HELLO_CHANNEL, &text], Pending::Ignored("PUBLISH"));
         if let Some(i) = self.masters[m].instance_mut(target) {
@@ -80,6 +83,22 @@ impl Core {
                 self.try_question(key, now);
             }
         }
+    }
+
+    /// Our hello about a master, for a connection whose end has `local_ip`.
+    pub(super) fn own_hello(&mut self, m: usize, local_ip: Option<String>) -> Option<String> {
+        let (own, own_port) = self.own_address(local_ip)?;
+        let master = &self.masters[m];
+        let addr = master.current_addr();
+        Some(format!(
+            "{own},{own_port},{},{},{},{},{},{}",
+            self.id,
+            self.epoch,
+            master.name(),
+            addr.announced(self.globals.announce_hostnames),
+            addr.port,
+            master.config_epoch,
+        ))
     }
 
     /// Sends our hello about a master to everybody at once.
@@ -107,6 +126,7 @@ impl Core {
         }
         let Some(m) = self.index_by_name(hello.master) else { return };
         let id = self.masters[m].id;
+        let is_hint = self.globals.strict_trust && !direct;
         let mut news = self.masters[m].guard.is_some();
         let known = self.masters[m].peers.get(hello.run_id).map(|p| p.me.addr.clone());
         if !known.is_some_and(|a| a.is(hello.host, hello.port)) {
@@ -117,10 +137,17 @@ impl Core {
                 }
                 Err(Unresolved::Invalid) => return,
             };
-            if !self.refuses_virtual(m, Entry::Sentinel, &addr, now) {
-                self.meet(m, &hello, addr, now);
-                news = true;
+            match self.refuses_virtual(m, Entry::Sentinel, &addr, now) {
+                true => {}
+                false if is_hint => self.introduce(m, addr, now),
+                false => {
+                    self.meet(m, &hello, addr, now);
+                    news = true;
+                }
             }
+        }
+        if is_hint {
+            return;
         }
         if hello.epoch > self.epoch {
             self.adopt_epoch(m, hello.epoch, now);
@@ -137,7 +164,11 @@ impl Core {
                 }
                 Err(Unresolved::Invalid) => return,
             };
-            self.learn_configuration(m, hello.config_epoch, addr, hello.run_id, now);
+            if direct || self.knows_node(m, &addr) {
+                self.learn_configuration(m, hello.config_epoch, addr, hello.run_id, now);
+            } else {
+                self.doubt_master(m, &hello, now);
+            }
         }
         if let Some(peer) = self.masters[m].peers.get_mut(hello.run_id) {
             peer.hello_at = now;
@@ -153,6 +184,20 @@ impl Core {
         }
         if news {
             self.evaluate(id, now);
+        }
+    }
+
+    /// Tells the operator of a relayed hello whose master is no node that we know.
+    fn doubt_master(&mut self, m: usize, hello: &Hello<'_>, now: Ms) {
+        if self.doubted_at.is_none_or(|at| now >= at + WARN_EVERY_MS) {
+            self.doubted_at = Some(now);
+            let Hello { host, port, master_host, master_port, .. } = hello;
+            let text = format!(
+                "A hello on a node's channel names {master_host} port {master_port} as the master of {}, which no node \
+                 knows. It is ignored until the Sentinel at {host} port {port} or another says so directly",
+                self.masters[m].name()
+            );
+            self.log(Level::Warning, text);
         }
     }
 
@@ -216,6 +261,9 @@ mod tests {
             "h,x,id,1,m,h,2,3",
             "h,1,,1,m,h,2,3",
             "h,1,i d,1,m,h,2,3",
+            "h\n,1,id,1,m,h,2,3",
+            "h,1,id,18446744073709551615,m,h,2,3",
+            &format!("h,1,id,{}1,m,h,2,3", "0".repeat(MAX_LEN)),
         ] {
             assert_eq!(Hello::parse(bad), None, "{bad}");
         }

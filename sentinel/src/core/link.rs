@@ -14,6 +14,7 @@ use super::orders::Orders;
 use super::refusals::Refusals;
 use super::strangers::Process;
 use super::timers::Ms;
+use super::trust::{Handshake, Proof};
 
 /// The id of a link; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -160,6 +161,10 @@ pub struct Link {
     pub seen: Option<Seen>,
     /// The last survey that the node has answered on this connection.
     pub surveyed: u64,
+    /// Set while the command connection waits for the answer to its challenge.
+    pub handshake: Option<Handshake>,
+    /// How the Sentinel on the command connection has proved itself.
+    pub proof: Option<Proof>,
 }
 
 impl Link {
@@ -188,6 +193,8 @@ impl Link {
             greeting: VecDeque::new(),
             seen: None,
             surveyed: 0,
+            handshake: None,
+            proof: None,
         }
     }
 

@@ -8,10 +8,11 @@
 //! A host name is looked up with every attempt, but no attempt waits for the answer: it goes to the
 //! address known so far, and is made anew if the name turns out to have moved.
 
-use super::link::{Channel, ConnId, ConnState, LinkKey, Pending};
+use super::link::{Channel, ConnId, ConnState, Link, LinkKey, Pending};
 use super::model::{FailoverState, MasterId, Target};
 use super::names::is_ip;
 use super::timers::{Due, Ms, PING_INTERVAL_MS};
+use super::trust::{Accepted, Handshake, Proof};
 use super::{Core, Level, Output};
 
 /// After this long out of reach, a process is retried only once per full PING period.
@@ -118,6 +119,7 @@ impl Core {
         let Some(link) = self.links.get_mut(&key) else { return };
         let pending = std::mem::take(&mut link.pending);
         (link.seen, link.surveyed) = (None, 0);
+        (link.handshake, link.proof) = (None, None);
         for (id, target) in link.users.clone() {
             let Some(m) = self.index(id) else { continue };
             let master = &mut self.masters[m];
@@ -143,28 +145,23 @@ impl Core {
     }
 
     pub(super) fn connected(&mut self, conn: ConnId, local_ip: Option<String>, now: Ms) {
+        let is_certified = self.trust.certified.remove(&conn);
         let Some(&(key, channel)) = self.conns.get(&conn) else { return };
+        // Peers may challenge us for this address before we could send a hello.
+        self.own_address(local_ip.clone());
+        let asks_for_proof = self.asks_for_proof();
         let Some(link) = self.links.get_mut(&key) else { return };
-        if let Some(state) = link.state_mut(channel) {
-            *state = ConnState::Up { id: conn, since: now };
-        }
+        let is_peer = link.pubsub.is_none();
         match channel {
+            Channel::Commands if is_peer && asks_for_proof => {
+                self.begin_handshake(key, conn, Handshake { local_ip, is_certified }, now);
+            }
             Channel::Commands => {
-                link.refused_since = None;
-                link.local_ip = local_ip;
-                link.knows_of_us = false;
-                self.greet(key, "cmd");
-                self.ping(key, now);
-                // A process's state may have changed while it was out of reach, so ask for INFO again.
-                for (id, target) in self.links.get(&key).map(|l| l.users.clone()).unwrap_or_default() {
-                    if let Some(i) = self.index(id).and_then(|m| self.masters[m].instance_mut(&target)) {
-                        i.info_asked_at = None;
-                        i.published_at = None;
-                    }
-                }
-                self.try_question(key, now);
+                let accepted = Accepted { proof: Proof::Certificate, own_proof: None };
+                self.establish(key, conn, local_ip, (is_peer && is_certified).then_some(accepted), now);
             }
             Channel::PubSub => {
+                link.pubsub = Some(ConnState::Up { id: conn, since: now });
                 link.pubsub_heard_at = now;
                 self.greet(key, "pubsub");
                 let subscribe = self.mapped(key, "SUBSCRIBE");
@@ -173,8 +170,42 @@ impl Core {
                     link.greeting.push_back(Pending::Ignored("SUBSCRIBE"));
                 }
                 self.out.push_back(Output::Send { conn, commands });
+                self.evaluate_users(key, now);
             }
         }
+    }
+
+    /// Begins to use a command connection. `accepted` is the other end's proof, if it is a Sentinel and gave one.
+    pub(super) fn establish(
+        &mut self,
+        key: LinkKey,
+        conn: ConnId,
+        local_ip: Option<String>,
+        accepted: Option<Accepted>,
+        now: Ms,
+    ) {
+        let Some(link) = self.links.get_mut(&key) else { return };
+        debug_assert!(
+            link.pubsub.is_some() || accepted.is_some() || !self.globals.strict_trust,
+            "under strict trust, only a proven peer is spoken to"
+        );
+        link.commands = ConnState::Up { id: conn, since: now };
+        link.refused_since = None;
+        link.local_ip = local_ip;
+        link.knows_of_us = false;
+        if let Some(accepted) = accepted {
+            self.note_proof(key, accepted);
+        }
+        self.greet(key, "cmd");
+        self.ping(key, now);
+        // A process's state may have changed while it was out of reach, so ask for INFO again.
+        for (id, target) in self.links.get(&key).map(|l| l.users.clone()).unwrap_or_default() {
+            if let Some(i) = self.index(id).and_then(|m| self.masters[m].instance_mut(&target)) {
+                i.info_asked_at = None;
+                i.published_at = None;
+            }
+        }
+        self.try_question(key, now);
         self.evaluate_users(key, now);
     }
 
@@ -253,14 +284,19 @@ impl Core {
     /// User and password for the other end, if it wants one.
     pub(super) fn credentials(&self, key: LinkKey) -> Option<(Option<String>, String)> {
         match self.first_user(key)? {
-            (_, Target::Peer(_)) => match &self.globals.sentinel_pass {
-                Some(pass) => Some((self.globals.sentinel_user.clone(), pass.clone())),
-                None => self.globals.requirepass.clone().map(|pass| (None, pass)),
-            },
+            (_, Target::Peer(_)) => self.peer_credentials(),
             (m, _) => {
                 let cfg = &self.masters[m].cfg;
                 cfg.auth_pass.clone().map(|pass| (cfg.auth_user.clone(), pass))
             }
+        }
+    }
+
+    /// User and password for other Sentinels.
+    pub(super) fn peer_credentials(&self) -> Option<(Option<String>, String)> {
+        match &self.globals.sentinel_pass {
+            Some(pass) => Some((self.globals.sentinel_user.clone(), pass.clone())),
+            None => self.globals.requirepass.clone().map(|pass| (None, pass)),
         }
     }
 
@@ -330,10 +366,16 @@ impl Core {
 
     /// Drops the connections to the other Sentinels.
     pub(super) fn drop_peer_links(&mut self, now: Ms) {
-        let keys: Vec<LinkKey> =
-            self.links.iter().filter(|(_, l)| l.pubsub.is_none()).map(|(k, _)| *k).collect();
-        keys.into_iter().for_each(|key| self.close_link(key, now));
-        self.masters.iter_mut().for_each(|m| m.due = now);
+        self.drop_peer_links_where(now, |_| true);
+    }
+
+    /// Drops those connections to other Sentinels that `is_outdated` picks.
+    pub(super) fn drop_peer_links_where(&mut self, now: Ms, is_outdated: impl Fn(&Link) -> bool) {
+        let outdated = self.links.iter().filter(|(_, link)| link.pubsub.is_none() && is_outdated(link));
+        for key in outdated.map(|(key, _)| *key).collect::<Vec<_>>() {
+            self.close_link(key, now);
+            self.masters.iter_mut().for_each(|m| m.due = now);
+        }
     }
 
     /// The id of the master at index `m`, for references that outlive this call.

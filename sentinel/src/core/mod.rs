@@ -33,6 +33,7 @@ mod failover;
 mod forget;
 mod forms;
 mod hello;
+mod introductions;
 mod invariants;
 mod links;
 mod monitor;
@@ -50,6 +51,7 @@ mod strangers;
 mod supervision;
 mod switch;
 mod tilt;
+mod trust;
 mod twin;
 mod vip;
 mod vouch;
@@ -79,6 +81,22 @@ pub struct ClientId(pub u64);
 /// An event that the driver passes to the state machine.
 #[derive(Debug)]
 pub enum Input {
+    /// The other end of a connection has shown a verified certificate with one of the names of
+    /// `tls-expected-peer-name`. [`Input::Connected`] follows.
+    Certified {
+        /// The attempt's id.
+        conn: ConnId,
+    },
+    /// A client has shown such a certificate.
+    ClientCertified {
+        /// The client.
+        client: ClientId,
+    },
+    /// A client's connection has ended.
+    ClientGone {
+        /// The client.
+        client: ClientId,
+    },
     /// A connection requested with [`Output::Connect`] is established.
     Connected {
         /// The attempt's id.
@@ -258,6 +276,10 @@ pub struct Core {
     names: names::Names,
     vips_told: vip::Told,
     twins: twin::Twins,
+    trust: trust::Trust,
+    /// When the log last told of a hello that names an unknown master.
+    doubted_at: Option<Ms>,
+    introductions: introductions::Introductions,
     crash_after_election: bool,
     crash_after_promotion: bool,
     executable: fn(&str) -> bool,
@@ -290,6 +312,9 @@ impl Core {
             names: names::Names::new(resolved),
             vips_told: vip::Told::default(),
             twins: twin::Twins::default(),
+            trust: trust::Trust::new(seed),
+            doubted_at: None,
+            introductions: introductions::Introductions::default(),
             crash_after_election: false,
             crash_after_promotion: false,
             executable: config.executable,
@@ -314,7 +339,16 @@ impl Core {
     /// Handles an input, and does everything that it makes due.
     pub fn handle(&mut self, now: Ms, input: Input) {
         self.note_time(now);
+        if let Some(at) = self.introductions.concerned_by(&input) {
+            self.continue_introduction(at, input, now);
+            return self.finish(now);
+        }
         match input {
+            Input::Certified { conn } => _ = self.trust.certified.insert(conn),
+            Input::ClientCertified { client } => {
+                _ = self.trust.clients.insert(client, trust::Proof::Certificate)
+            }
+            Input::ClientGone { client } => _ = self.trust.clients.remove(&client),
             Input::Connected { conn, local_ip } => self.connected(conn, local_ip, now),
             Input::Disconnected { conn, reason } => self.disconnected(conn, &reason, now),
             Input::Refused { conn } => self.refused(conn, now),
@@ -334,6 +368,7 @@ impl Core {
     pub fn handle_timeout(&mut self, now: Ms) {
         self.note_time(now);
         self.leave_tilt(now);
+        self.end_introductions(now);
         for m in 0..self.masters.len() {
             let Some(master) = self.masters.get(m) else { break };
             if master.due <= now {
@@ -355,7 +390,7 @@ impl Core {
         let masters = self.masters.iter().map(|m| m.due.min(m.instances_due)).min().unwrap_or(Ms::MAX);
         let own = self.scripts.due().min(self.persist.due()).min(self.tilt.due(&self.timers));
         let queue = if self.persist.is_writing() { Ms::MAX } else { self.scripts.write_due() };
-        masters.min(own).min(queue).min(self.tilt.last_look + HEARTBEAT_MS)
+        masters.min(own).min(queue).min(self.introductions.due()).min(self.tilt.last_look + HEARTBEAT_MS)
     }
 
     /// This Sentinel's id.

@@ -6,6 +6,7 @@ use super::model::{FailoverState, Instance, MasterId, Reconf, Replica, Role, Tar
 use super::names::{Unresolved, Waiting};
 use super::overtaken::RETURN_POLL_MS;
 use super::timers::{Due, INFO_PERIOD_FAST_MS, MAX_PENDING_COMMANDS, Ms, ROLE_POLL_MS};
+use super::trust::Proof;
 use super::value::Value;
 use super::{Core, Level};
 
@@ -140,7 +141,11 @@ impl Core {
             }
             return;
         }
+        if let Some(handshake) = link.handshake.take() {
+            return self.end_handshake(key, conn, handshake, &value, now);
+        }
         let Some(pending) = link.pending.pop_front() else { return };
+        let was_proven = link.proof == Some(Proof::Secret);
         match pending {
             // The common case: a PONG that changes nothing.
             Pending::Ping if !self.pong(key, &value, now) => return,
@@ -153,6 +158,9 @@ impl Core {
                 if text.starts_with(b"NOAUTH") {
                     // A connection without rights is useless, so reconnect both in case the password changes. A wrong
                     // password alone takes no rights away: a server that needs none lets everybody in.
+                    self.close_link(key, now + self.timers.ping_period);
+                } else if was_proven && text.starts_with(b"NOPROOF") {
+                    // The peer has got a new secret since we proved ourselves to it.
                     self.close_link(key, now + self.timers.ping_period);
                 }
             }

@@ -170,6 +170,7 @@ impl Core {
         lines.global("deny-scripts-reconfig", yes_no(!g.allow_scripts_reconfig), !g.allow_scripts_reconfig);
         lines.global("resolve-hostnames", yes_no(g.resolve_hostnames), !g.resolve_hostnames);
         lines.global("announce-hostnames", yes_no(g.announce_hostnames), !g.announce_hostnames);
+        lines.global("strict-trust", yes_no(g.strict_trust), !g.strict_trust);
         for master in &self.masters {
             self.master_lines(master, &mut lines);
         }
@@ -180,6 +181,7 @@ impl Core {
             ("announce-port", &port),
             ("sentinel-user", &g.sentinel_user),
             ("sentinel-pass", &g.sentinel_pass),
+            ("trust-secret", &g.trust_secret),
         ];
         for (option, value) in optional {
             if let Some(value) = value {

@@ -89,7 +89,9 @@ pub(super) fn as_one_line(text: &[u8]) -> String {
 
 /// Whether an operator has to know that `command` got this error.
 fn is_grave(command: &str, text: &str) -> bool {
-    matches!(command, "AUTH" | "PING") || (text.starts_with("NOPERM") && rights_for(command).is_some())
+    matches!(command, "AUTH" | "PING")
+        || text.starts_with("NOPROOF")
+        || (text.starts_with("NOPERM") && rights_for(command).is_some())
 }
 
 /// Whether an error concerns the connection and not the command that it happened to answer.
@@ -127,6 +129,9 @@ impl Core {
     /// The right that our user lacks at the other end, if that is why it refused.
     fn missing_right(&self, key: LinkKey, command: &str, text: &str) -> Option<String> {
         let rights = rights_for(command).filter(|_| text.starts_with("NOPERM"))?;
+        // A redoubt-node takes Sentinels' messages only from users who may change its role.
+        let is_to_node = command.starts_with("PUBLISH") && self.links.get(&key)?.pubsub.is_some();
+        let rights = if is_to_node { format!("{rights} +slaveof") } else { rights.to_string() };
         let user = self.credentials(key).and_then(|(user, _)| user);
         Some(format!(
             "its user needs {rights}: ACL SETUSER {} {rights}",

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 
 use super::info::Info;
 use super::link::{ConnState, LinkKey};
-use super::model::{Master, Role, Target};
+use super::model::{Addr, Master, Role, Target};
 use super::timers::Ms;
 use super::{Core, Level};
 
@@ -82,6 +82,8 @@ pub struct Process {
     replids: Vec<String>,
     has_keys: Option<bool>,
     is_master: bool,
+    /// The master that it follows, if it is a replica.
+    upstream: Option<(String, u16)>,
     /// It is a replica with an offset to continue from.
     has_synchronised: bool,
     /// It has been a replica in this deployment, so it is ours wherever it is pointed later.
@@ -134,6 +136,7 @@ impl Core {
             (process.has_keys, process.ready_at) = (process.has_keys.map(|_| true), now);
         }
         let upstream = info.master_host.as_deref().zip(info.master_port);
+        process.upstream = upstream.map(|(host, port)| (host.to_string(), port));
         let follows_master = upstream.is_some_and(|(host, port)| master.me.addr.is(host, port));
         process.address_was_master |= process.is_at_former_master;
         if follows_master {
@@ -167,6 +170,15 @@ impl Core {
             None => has_unknown_replicas.then_some(Evidence::UnknownReplicas),
         };
         process.evidence = process.evidence.or(found);
+    }
+
+    /// Whether `addr` is a node of this master, or one of those reports that it follows `addr`.
+    pub(super) fn knows_node(&self, m: usize, addr: &Addr) -> bool {
+        let master = &self.masters[m];
+        std::iter::once(&master.me).chain(master.replicas.values().map(|replica| &replica.me)).any(|node| {
+            let upstream = self.links.get(&node.link).and_then(|link| link.process.upstream.as_ref());
+            node.addr.same(addr) || upstream.is_some_and(|(host, port)| addr.is(host, *port))
+        })
     }
 
     /// A Sentinel's hello, which names a master and its address, came through the node behind `key`.

@@ -18,5 +18,6 @@ mod scripts;
 mod solo;
 mod status;
 mod strangers;
+mod trust;
 mod vip;
 mod vouch;

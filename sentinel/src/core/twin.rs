@@ -1,9 +1,10 @@
-//! Another Sentinel with our id.
+//! Our own addresses, and another Sentinel with our id.
 //!
 //! Copying a Sentinel's file to a second host copies its id. The two take each other's hello messages for their own, so
 //! neither counts the other, and the rest take them for one that moves to and fro. Our own messages carry an address
 //! that we gave ourselves; the same id with another one is somebody else.
 
+use super::model::Addr;
 use super::timers::Ms;
 use super::{Core, Level};
 
@@ -20,21 +21,39 @@ pub(super) struct Twins {
 }
 
 impl Core {
-    /// Records an address that one of our hello messages announces.
-    pub(super) fn note_own_address(&mut self, host: &str, port: u16) {
+    /// The address that we announce on a connection whose end has `local_ip`. It is recorded as ours.
+    pub(super) fn own_address(&mut self, local_ip: Option<String>) -> Option<(String, u16)> {
+        let address = (self.globals.announce_ip.clone().or(local_ip)?, self.announced_port());
         let own = &mut self.twins.own;
-        if !own.iter().any(|(h, p)| h == host && *p == port) {
+        if !own.contains(&address) {
             if own.len() == REMEMBERED {
                 own.remove(0);
             }
-            own.push((host.to_string(), port));
+            own.push(address.clone());
+        }
+        Some(address)
+    }
+
+    fn announced_port(&self) -> u16 {
+        self.globals.announce_port.unwrap_or(self.globals.port)
+    }
+
+    /// Whether we announce this address now, on any network.
+    pub(super) fn announces(&self, host: &str, port: u16) -> bool {
+        let is_it = |own: &String| Addr::of_ip(own, self.announced_port()).is(host, port);
+        match &self.globals.announce_ip {
+            Some(own) => is_it(own),
+            None => self.twins.own.iter().any(|(own, _)| is_it(own)),
         }
     }
 
-    /// Handles a hello message with our id. If we did not send it, warns once for each address.
+    /// Handles a hello message with our id. If we did not send it, warns once. Further addresses are
+    /// ignored while that one is present, so forged messages cannot flood the log.
     pub(super) fn hear_own_id(&mut self, host: &str, port: u16, now: Ms) {
         let sender = (host.to_string(), port);
-        if self.twins.own.contains(&sender) {
+        let has_other =
+            self.twins.other.as_ref().is_some_and(|(other, at)| *other != sender && now < at + PRESENT_MS);
+        if has_other || self.twins.own.contains(&sender) {
             return;
         }
         let known = self.twins.other.replace((sender.clone(), now)).is_some_and(|(known, _)| known == sender);

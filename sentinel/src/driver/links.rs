@@ -15,7 +15,7 @@ use redoubt_net::stream::Stream;
 use redoubt_net::tls::Certificates;
 use redoubt_net::values::{Limits, ReadError, ValueReader};
 use redoubt_wire::resp::value::{ValueLimits, encode_command};
-use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
@@ -29,6 +29,9 @@ use crate::core::model::Addr;
 /// neither node nor Sentinel.
 const LIMITS: ValueLimits =
     ValueLimits { max_blob_len: 16 << 20, max_line_len: 64 << 10, max_elements: 4096, max_depth: 8 };
+
+/// The limit for the first reply on a connection, which answers a challenge or a login. The other end may be anybody.
+const FIRST_REPLY_BYTES: u64 = 64 << 10;
 
 /// The pause between two links that move to the other kind of connection, so that their handshakes delay no PING.
 const SWITCH_PAUSE: Duration = Duration::from_millis(10);
@@ -190,6 +193,9 @@ async fn run(
     let stream = dialler.dial(address).await.map_err(Ended::Attempt)?;
     peer.get_or_init(|| address);
     let local_ip = stream.tcp().local_addr().ok().map(|a| a.ip().to_canonical().to_string());
+    if let Some(certificate) = stream.peer_certificate() {
+        drop(events.send(Event::Shown(conn, Box::new(certificate))));
+    }
     drop(events.send(Event::Core(Input::Connected { conn, local_ip })));
     let (reader, writer) = tokio::io::split(stream);
     let ended = tokio::select! {
@@ -199,11 +205,15 @@ async fn run(
     ended.map_err(Ended::Connection)
 }
 
-async fn read(conn: ConnId, mut reader: ReadHalf<Stream>, events: &Events) -> io::Result<()> {
+async fn read(conn: ConnId, reader: ReadHalf<Stream>, events: &Events) -> io::Result<()> {
     let mut replies = ValueReader::new(Limits::of_parts(LIMITS));
+    let mut reader = reader.take(FIRST_REPLY_BYTES);
     loop {
         match replies.read_async(&mut reader).await {
-            Ok(value) => drop(events.send(Event::Core(Input::Reply { conn, value }))),
+            Ok(value) => {
+                reader.set_limit(u64::MAX);
+                drop(events.send(Event::Core(Input::Reply { conn, value })));
+            }
             Err(ReadError::Closed) => return Ok(()),
             Err(error) => return Err(error.into()),
         }

@@ -37,6 +37,7 @@ use acl::Acl;
 use clients::Clients;
 use links::Links;
 use listener::Sockets;
+use redoubt_net::tls::Certificate;
 use redoubt_wire::resp::http;
 use redoubt_wire::service::Service;
 use resolver::Resolver;
@@ -72,6 +73,8 @@ pub(crate) enum Event {
     ChangeTried(Box<reconfigure::Tried>),
     /// A link's connection is of the kind that is no longer wanted.
     Redial(ConnId),
+    /// The other end of a link's new connection has shown this certificate, which is verified.
+    Shown(ConnId, Box<Certificate>),
     /// SIGTERM or SIGINT.
     Stop,
 }
@@ -212,7 +215,15 @@ impl Driver {
             }
             Event::Request(client, argv) => self.request(client, argv, now),
             Event::BadRequest(client, text) => self.clients.refuse(client, &text),
-            Event::ClientGone(client) => self.clients.remove(client),
+            Event::ClientGone(client) => {
+                self.clients.remove(client);
+                self.core.handle(now, Input::ClientGone { client });
+            }
+            Event::Shown(conn, certificate) => {
+                if certificate.has_name_in(self.settings.network.peer_names()) {
+                    self.core.handle(now, Input::Certified { conn });
+                }
+            }
             Event::AclFile(done) => self.acl_file_done(done, now),
             Event::Saved(seq, result) => {
                 if let Ok(how) = &result {

@@ -154,6 +154,7 @@ impl Driver {
                 format!("Invalid value '{value}' to SENTINEL CONFIG SET '{name}': {why}")
             })?;
         }
+        self.core.check_peer_names(!network.peer_names().is_empty())?;
         let has_tcp = !network.bind.is_empty() && network.shown_port() != 0;
         if !has_tcp && self.settings.unixsocket.is_none() {
             return Err(
@@ -199,6 +200,9 @@ impl Driver {
         }
         if network.tls_replication != self.settings.network.tls_replication {
             self.links.switch(self.sockets.for_links(&network));
+        }
+        if network.peer_names() != self.settings.network.peer_names() {
+            self.core.peer_names_changed(!network.peer_names().is_empty(), now);
         }
         self.core.set_port(network.announced_port(), now);
         let names: Vec<&str> = request.own.iter().map(|(name, _)| *name).collect();

@@ -90,6 +90,12 @@ impl Driver {
         }
         match spec.parent.unwrap_or(spec.name) {
             name @ ("sentinel" | "publish" | "role") => {
+                // The names may have changed since the client connected.
+                let names = self.settings.network.peer_names();
+                let shown = self.clients.all.get(&id).and_then(|client| client.remote.certificate.as_ref());
+                if shown.is_some_and(|certificate| certificate.has_name_in(names)) {
+                    self.core.handle(now, Input::ClientCertified { client: id });
+                }
                 // The command may have been renamed, so pass on its original name.
                 let argv =
                     std::iter::once(name.as_bytes().to_vec()).chain(argv.into_iter().skip(1)).collect();

@@ -92,6 +92,28 @@ fn with_redis_server_sentinels_find_each_other_and_fail_over_without_plain_ports
 }
 
 #[test]
+fn with_redis_server_a_certificate_with_an_expected_name_proves_a_sentinel_and_another_does_not() {
+    let site = Site::new();
+    let master = site.start_encrypted("redis-server", "master.conf", "save \"\"");
+    let watch = format!("sentinel monitor m 127.0.0.1 {} 2\nsentinel strict-trust yes", master.port);
+    let refusal = String::from_utf8(run(&format!("{watch}\n")).0.stderr).unwrap();
+    assert!(
+        refusal.contains("at line 2 of") && refusal.contains("needs 'sentinel trust-secret'"),
+        "{refusal}"
+    );
+
+    let lines = format!("{watch}\ntls-expected-peer-name server");
+    let sentinels = ["a.conf", "b.conf"].map(|name| site.start_encrypted(OURS, name, &lines));
+    for port in sentinels.each_ref().map(|sentinel| sentinel.port) {
+        wait_for("the proof", || site.say(port, "SENTINEL SENTINELS m").ends_with("proof certificate"));
+        let hello = format!("PUBLISH __sentinel__:hello 127.0.0.1,1,alice,9,m,127.0.0.1,{},9", master.port);
+        assert!(site.say(port, &hello).contains("NOPROOF"));
+        let refusal = site.say(port, "SENTINEL CONFIG SET tls-replication no");
+        assert!(refusal.contains("needs 'sentinel trust-secret'"), "{refusal}");
+    }
+}
+
+#[test]
 fn files_that_cannot_be_used_are_blamed_on_their_line() {
     let site = Site::new();
     let (files, other_key) = (site.files("\n"), site.path("alice.key"));

@@ -18,6 +18,9 @@ impl Core {
     /// IS-MASTER-DOWN-BY-ADDR: whether we see the master down, and our vote if a run id asks for it. A vote is sent
     /// only once it is on disk; if it cannot be written, none was given as far as others know.
     pub(super) fn is_master_down(&mut self, call: &mut Call) -> Answer {
+        if self.refuses_unproven(call) {
+            return Answer::Now;
+        }
         let [host, port, epoch, run_id] = [0, 1, 2, 3].map(|i| call.args[i].clone());
         let (port, epoch) = (parse_integer(port.as_bytes()), parse_integer(epoch.as_bytes()));
         let (Some(port), Some(epoch)) = (port, epoch) else {

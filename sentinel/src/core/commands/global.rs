@@ -4,7 +4,7 @@ use redoubt_wire::glob::glob_match;
 
 use super::change::{parse_u64, refuse};
 use super::{Answer, Call};
-use crate::core::config::yes_no;
+use crate::core::config::{trust_secret, yes_no};
 use crate::core::timers::Ms;
 use crate::core::{Core, Output};
 
@@ -18,6 +18,10 @@ const PARAMETERS: [&str; 7] = [
     "sentinel-pass",
     "loglevel",
 ];
+/// Redoubt's own parameters. GET shows the first only by its full name, so that patterns give what Redis gives, and never
+/// shows the second.
+const STRICT_TRUST: &str = "strict-trust";
+const TRUST_SECRET: &str = "trust-secret";
 const LOG_LEVELS: [&str; 5] = ["debug", "verbose", "notice", "warning", "nothing"];
 
 impl Core {
@@ -29,6 +33,9 @@ impl Core {
             let more: Vec<&str> =
                 PARAMETERS.into_iter().filter(matches).filter(|p| !shown.contains(p)).collect();
             shown.extend(more);
+            if pattern.eq_ignore_ascii_case(STRICT_TRUST) && !shown.contains(&STRICT_TRUST) {
+                shown.push(STRICT_TRUST);
+            }
         }
         shown.into_iter().map(|parameter| (parameter, self.parameter(parameter))).collect()
     }
@@ -41,7 +48,7 @@ impl Core {
         let mut changes: Vec<(String, String)> = Vec::new();
         for pair in words.chunks(2) {
             let option = pair[0].to_ascii_lowercase();
-            if !PARAMETERS.contains(&option.as_str()) {
+            if !PARAMETERS.iter().chain(&[STRICT_TRUST, TRUST_SECRET]).any(|known| *known == option) {
                 return Err(format!("Invalid argument '{}' to SENTINEL CONFIG SET", pair[0]));
             }
             if changes.iter().any(|(o, _)| *o == option) {
@@ -50,6 +57,9 @@ impl Core {
             let Some(value) = pair.get(1) else {
                 return Err(format!("Missing argument '{}' value", pair[0]));
             };
+            if option == TRUST_SECRET {
+                trust_secret(value)?;
+            }
             if !valid(&option, value) {
                 return Err(format!("Invalid value '{value}' to SENTINEL CONFIG SET '{}'", pair[0]));
             }
@@ -85,6 +95,9 @@ impl Core {
             Ok(changes) => changes,
             Err(text) => return refuse(call, &text),
         };
+        if let Err(why) = self.set_trust(&changes, call.now) {
+            return refuse(call, why);
+        }
         let credentials = changes.iter().any(|(o, _)| o == "sentinel-user" || o == "sentinel-pass");
         for (option, value) in changes {
             self.set_parameter(&option, value);
@@ -93,6 +106,25 @@ impl Core {
             self.drop_peer_links(call.now);
         }
         self.ok_after_write(call)
+    }
+
+    /// Applies the changes of `strict-trust` and `trust-secret`, which are valid only together.
+    fn set_trust(&mut self, changes: &[(String, String)], now: Ms) -> Result<(), &'static str> {
+        let mut new = self.globals.clone();
+        for (option, value) in changes {
+            match option.as_str() {
+                STRICT_TRUST => new.strict_trust = yes_no(value) == Some(true),
+                TRUST_SECRET => new.trust_secret = (!value.is_empty()).then(|| value.clone()),
+                _ => {}
+            }
+        }
+        new.check_trust()?;
+        let has_new_secret = new.trust_secret != self.globals.trust_secret;
+        if has_new_secret || new.strict_trust != self.globals.strict_trust {
+            self.globals = new;
+            self.trust_changed(has_new_secret, now);
+        }
+        Ok(())
     }
 
     fn set_parameter(&mut self, option: &str, value: String) {
@@ -105,6 +137,7 @@ impl Core {
             "announce-port" => g.announce_port = value.parse().ok().filter(|p| *p != 0),
             "sentinel-user" => g.sentinel_user = text,
             "sentinel-pass" => g.sentinel_pass = text,
+            STRICT_TRUST | TRUST_SECRET => {}
             _ => {
                 g.loglevel = value.to_ascii_lowercase();
                 let level = g.loglevel.clone();
@@ -133,6 +166,7 @@ impl Core {
             "announce-port" => g.announce_port.unwrap_or(0).to_string(),
             "sentinel-user" => g.sentinel_user.clone().unwrap_or_default(),
             "sentinel-pass" => g.sentinel_pass.clone().unwrap_or_default(),
+            STRICT_TRUST => yes_no(g.strict_trust),
             _ => g.loglevel.clone(),
         }
     }
@@ -173,7 +207,7 @@ impl Core {
 
 fn valid(option: &str, value: &str) -> bool {
     match option {
-        "resolve-hostnames" | "announce-hostnames" => yes_no(value).is_some(),
+        "resolve-hostnames" | "announce-hostnames" | STRICT_TRUST => yes_no(value).is_some(),
         "announce-port" => parse_u64(value).is_some_and(|port| port <= u16::MAX.into()),
         "loglevel" => LOG_LEVELS.iter().any(|l| l.eq_ignore_ascii_case(value)),
         _ => true,

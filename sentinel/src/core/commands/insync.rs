@@ -11,6 +11,9 @@ use crate::core::insync::Report;
 impl Core {
     pub(super) fn insync(&mut self, call: &mut Call) -> Answer {
         let Some(m) = self.named(call) else { return Answer::Now };
+        if call.args.len() > 1 && self.refuses_unproven(call) {
+            return Answer::Now;
+        }
         let grants = match &call.args[1..] {
             [] => {
                 Fields(self.set_fields(m, call.now)).write(&mut call.reply);

@@ -8,6 +8,7 @@ mod global;
 mod insync;
 mod show;
 mod specs;
+mod trust;
 mod vouch;
 
 use redoubt_wire::commands::help;
@@ -85,6 +86,7 @@ const SUBCOMMANDS: &[Subcommand] = rows! {
     SET "<master-name> <option> <value> [...]" Core::set;
     SIMULATE_FAILURE "[CRASH-AFTER-ELECTION] [CRASH-AFTER-PROMOTION] [HELP]" Core::simulate_failure;
     SLAVES "<master-name>" Core::replicas;
+    TRUST "CHALLENGE <ip> <port> <nonce> | PROOF <id> <signature>" Core::trust_command;
     VOUCH "<master-name> <ip> <port> [RELEASE]" Core::vouch_command;
 };
 
@@ -145,7 +147,7 @@ impl Core {
     fn publish(&mut self, call: &mut Call, channel: &str, text: &str) -> Answer {
         if channel != HELLO_CHANNEL {
             call.reply.error("ERR Only HELLO messages are accepted by Sentinel instances.");
-        } else {
+        } else if !self.refuses_unproven(call) {
             self.hello(text, true, call.now);
             call.reply.integer(1);
         }

@@ -107,7 +107,12 @@ impl Core {
                 fields.0.extend(self.set_summary(m, now));
             }
             Target::Replica(name) => replica_fields(master, name, &mut fields),
-            Target::Peer(id) => peer_fields(master, id, now, &mut fields),
+            Target::Peer(id) => {
+                peer_fields(master, id, now, &mut fields);
+                if self.asks_for_proof() || self.globals.expects_peer_names {
+                    fields.add("proof", link.proof.map_or("none", |proof| proof.word()));
+                }
+            }
         }
         fields
     }

@@ -60,6 +60,7 @@ pub static SENTINEL: CommandSpec = command(
     &SET,
     &SIMULATE_FAILURE,
     &SLAVES,
+    &TRUST,
     &VOUCH,
 ]);
 
@@ -231,6 +232,21 @@ pub(super) static SLAVES: CommandSpec =
     sub("slaves", 3, "2.8.0", "O(N) in the replicas", "Shows the state of a master's replicas.")
         .args(&[MASTER])
         .deprecated("5.0.0", "`SENTINEL REPLICAS`");
+
+/// SENTINEL TRUST, a Redoubt extension. A Sentinel sends its password only after it.
+pub(super) static TRUST: CommandSpec =
+    sub("trust", -5, "7.2.0", "O(1)", "Lets two Sentinels prove to each other that they share a secret.")
+        .flags(flags![ADMIN SENTINEL NO_AUTH])
+        .args(&[one_of(
+            "step",
+            &[
+                block(
+                    "challenge",
+                    &[flag("challenge", "CHALLENGE"), string("ip"), integer("port"), string("nonce")],
+                ),
+                block("proof", &[flag("proof", "PROOF"), string("id"), string("signature")]),
+            ],
+        )]);
 
 /// SENTINEL VOUCH, a Redoubt extension.
 pub(super) static VOUCH: CommandSpec = sub(

@@ -46,7 +46,7 @@ fn a_user_without_the_channel_of_sentinels_is_told_of() {
     let refusal = noperm("No permissions to access a channel");
     solo.replies.insert(format!("{} PUBLISH __sentinel__:hello", node(0)), refusal);
     solo.run(10_000);
-    let fix = "its user needs +publish +subscribe &__sentinel__:*: ACL SETUSER sen +publish +subscribe &__sentinel__:*";
+    let fix = "its user needs +publish +subscribe &__sentinel__:* +slaveof: ACL SETUSER sen +publish +subscribe &__sentinel__:* +slaveof";
     assert_eq!(solo.warnings.iter().filter(|w| w.contains(fix)).count(), 1, "{:?}", solo.warnings);
     let (_, text) = quorum(&mut solo);
     assert!(text.contains("10.0.0.0:6379 refuses PUBLISH: NOPERM") && text.contains(fix), "{text}");

@@ -52,6 +52,10 @@ pub(super) struct Solo {
     pub(super) execs: BTreeMap<String, Value>,
     /// Answers to other commands, by their first two words.
     pub(super) replies: BTreeMap<String, Value>,
+    /// The real Sentinels that answer SENTINEL TRUST, by the host that passes it to them. Other hosts do not know it.
+    pub(super) provers: BTreeMap<String, Solo>,
+    /// The hosts that show a certificate with an expected name.
+    pub(super) certified: BTreeSet<String>,
     /// Whether writes of the state end at once.
     pub(super) disk_works: bool,
     /// Everything that was sent: when, to whom, what.
@@ -112,6 +116,8 @@ impl Solo {
             epochs: BTreeMap::new(),
             execs: BTreeMap::new(),
             replies: BTreeMap::new(),
+            provers: BTreeMap::new(),
+            certified: BTreeSet::new(),
             disk_works: true,
             sent: Vec::new(),
             events: Vec::new(),
@@ -218,6 +224,9 @@ impl Solo {
         if self.hung.contains(&ip) {
             self.conns.insert(conn, ip);
         } else if self.up.contains(&ip) {
+            if self.certified.contains(&ip) {
+                self.core.handle(self.now, Input::Certified { conn });
+            }
             self.conns.insert(conn, ip);
             self.input(Input::Connected { conn, local_ip: Some("10.0.2.1".into()) });
         } else {
@@ -285,13 +294,13 @@ impl Solo {
                 self.open.entry(conn).or_default().pop_front();
                 continue;
             }
-            let Some(value) = self.answer_to(&ip, &text) else { return };
+            let Some(value) = self.answer_to(conn, &ip, &text) else { return };
             self.open.entry(conn).or_default().pop_front();
             self.input(Input::Reply { conn, value });
         }
     }
 
-    fn answer_to(&self, ip: &str, text: &str) -> Option<Value> {
+    fn answer_to(&mut self, conn: ConnId, ip: &str, text: &str) -> Option<Value> {
         let words: Vec<&str> = text.split(' ').collect();
         let key = words[..words.len().min(2)].join(" ");
         if let Some(value) = self.replies.get(&format!("{ip} {key}")) {
@@ -304,6 +313,10 @@ impl Solo {
             "PUBLISH" => Some(Value::Integer(1)),
             "SLAVEOF" | "CONFIG" => simple("QUEUED"),
             "EXEC" => self.execs.get(ip).cloned(),
+            "SENTINEL" if words.get(1) == Some(&"TRUST") => match self.provers.get_mut(ip) {
+                Some(prover) => prover.ask_as(ClientId(1000 + conn.0), &words),
+                None => Some(Value::Error(b"ERR unknown subcommand 'TRUST'".to_vec())),
+            },
             "SENTINEL" if words.get(1) == Some(&"EPOCHS") => {
                 let unknown = || Value::Error(b"ERR Unknown sentinel subcommand 'EPOCHS'".to_vec());
                 let known = |&(a, b)| Value::Array(vec![Value::Integer(a), Value::Integer(b)]);
@@ -350,7 +363,11 @@ impl Solo {
     /// Sends a client's or peer's command. Returns its reply if that has come.
     pub(super) fn ask(&mut self, words: &[&str]) -> Option<Value> {
         self.next += 1;
-        let client = ClientId(self.next);
+        self.ask_as(ClientId(self.next), words)
+    }
+
+    /// Sends a command on the connection of `client`.
+    pub(super) fn ask_as(&mut self, client: ClientId, words: &[&str]) -> Option<Value> {
         let argv = words.iter().map(|w| w.as_bytes().to_vec()).collect();
         self.input(Input::Command { client, argv, protocol: Protocol::Resp2 });
         let bytes = self.own.remove(&client.0)?;

@@ -212,6 +212,11 @@ impl Settings {
         config.globals.port = settings.network.announced_port();
         config.globals.loglevel = settings.loglevel.name().to_string();
         errors.extend(config.load(&sentinel).err().into_iter().flatten());
+        config.globals.expects_peer_names = !settings.network.peer_names().is_empty();
+        if let Err(text) = config.globals.check_trust() {
+            let line = sentinel.iter().rfind(|(_, args)| args[0].eq_ignore_ascii_case("strict-trust"));
+            errors.extend(line.map(|(at, _)| (*at, text.to_string())));
+        }
         errors.sort_by_key(|(at, _)| *at);
         let errors = errors.into_iter().map(|(at, text)| network::blame(&directives[at], text));
         ConfigError::of_all(errors.collect())?;

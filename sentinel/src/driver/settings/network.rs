@@ -49,6 +49,11 @@ impl Network {
         OWN.into_iter().chain(tls::Settings::DIRECTIVES)
     }
 
+    /// The names for which a certificate proves its holder a Sentinel of this deployment. Without TLS on the links there are none.
+    pub(crate) fn peer_names(&self) -> &[String] {
+        if self.tls_replication { &self.tls.expected_peer_name } else { &[] }
+    }
+
     /// Applies a line of the configuration. Returns whether it is one of these directives.
     pub(super) fn apply(&mut self, directive: &Directive) -> Result<bool, String> {
         let name = directive.name.as_str();

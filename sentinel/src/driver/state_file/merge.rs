@@ -71,7 +71,7 @@ fn key_of(directive: &Directive) -> Option<String> {
 }
 
 /// Options without a master's name.
-const GLOBAL: [&str; 9] = [
+const GLOBAL: [&str; 11] = [
     "myid",
     "deny-scripts-reconfig",
     "resolve-hostnames",
@@ -81,6 +81,8 @@ const GLOBAL: [&str; 9] = [
     "announce-port",
     "sentinel-user",
     "sentinel-pass",
+    "strict-trust",
+    "trust-secret",
 ];
 
 #[cfg(test)]

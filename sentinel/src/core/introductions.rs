@@ -1,0 +1,160 @@
+//! How Sentinels find each other under `strict-trust`, where a hello that came through a node is only a hint.
+//!
+//! We call the address in the hint and challenge whoever answers (`trust.rs`). A real Sentinel is then sent our own
+//! hello. If it watches that master, it registers us and sends us its hello directly, and only that makes it our peer.
+//! So a hint changes nothing that we know or save, even if it names a real Sentinel.
+//!
+//! An introduction keeps its place for a fixed time, whatever comes of it. That bounds the memory, the connections and
+//! the log lines that forged hints can cause.
+
+use super::link::ConnId;
+use super::links::{HELLO_CHANNEL, words};
+use super::model::{Addr, MasterId};
+use super::timers::Ms;
+use super::trust::Handshake;
+use super::value::Value;
+use super::{Core, Input, Level, Output};
+
+/// The number of introductions at a time. Further hints are dropped; a real Sentinel repeats its hello.
+pub(super) const MAX_INTRODUCTIONS: usize = 32;
+/// How long an introduction lasts.
+pub(super) const INTRODUCTION_MS: Ms = 4000;
+/// The minimum interval between warnings about hints that led to no Sentinel of ours.
+const WARN_EVERY_MS: Ms = 60_000;
+
+/// The introductions under way, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Introductions {
+    all: Vec<Introduction>,
+    warned_at: Option<Ms>,
+}
+
+#[derive(Debug)]
+struct Introduction {
+    conn: ConnId,
+    addr: Addr,
+    /// The masters that hints from this address have named.
+    masters: Vec<MasterId>,
+    stage: Stage,
+    ends_at: Ms,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Connecting,
+    Challenged(Handshake),
+    /// The other end is a Sentinel of ours, and we have logged in.
+    Proven {
+        local_ip: Option<String>,
+    },
+    Closed,
+}
+
+impl Introductions {
+    pub(super) fn due(&self) -> Ms {
+        self.all.first().map_or(Ms::MAX, |oldest| oldest.ends_at)
+    }
+
+    /// The index of the introduction that an input concerns.
+    pub(super) fn concerned_by(&self, input: &Input) -> Option<usize> {
+        let (Input::Connected { conn, .. }
+        | Input::Reply { conn, .. }
+        | Input::Disconnected { conn, .. }
+        | Input::Refused { conn }) = input
+        else {
+            return None;
+        };
+        self.all.iter().position(|introduction| introduction.conn == *conn)
+    }
+}
+
+impl Core {
+    /// Introduces us to the Sentinel that is said to watch a master at `addr`, if there is one.
+    pub(super) fn introduce(&mut self, m: usize, addr: Addr, now: Ms) {
+        let id = self.master_id(m);
+        let all = &mut self.introductions.all;
+        if let Some(at) = all.iter().position(|known| known.addr == addr) {
+            if !all[at].masters.contains(&id) {
+                all[at].masters.push(id);
+                self.say_hello(at, &[id]);
+            }
+        } else if all.len() < MAX_INTRODUCTIONS && addr.port != 0 {
+            let conn = ConnId(self.fresh_id());
+            self.out.push_back(Output::Connect { conn, addr: addr.clone() });
+            let (stage, ends_at) = (Stage::Connecting, now + INTRODUCTION_MS);
+            self.introductions.all.push(Introduction { conn, addr, masters: vec![id], stage, ends_at });
+        }
+    }
+
+    /// Handles an event on the connection of the introduction at index `at`.
+    pub(super) fn continue_introduction(&mut self, at: usize, input: Input, now: Ms) {
+        let introduction = &mut self.introductions.all[at];
+        let (conn, addr) = (introduction.conn, introduction.addr.clone());
+        let is_certified = self.trust.certified.remove(&conn);
+        match (std::mem::replace(&mut introduction.stage, Stage::Closed), input) {
+            (Stage::Connecting, Input::Connected { local_ip, .. }) => {
+                introduction.stage = Stage::Challenged(Handshake { local_ip, is_certified });
+                self.challenge(conn, &addr);
+            }
+            (Stage::Challenged(handshake), Input::Reply { value, .. }) => {
+                self.challenge_answered(at, handshake, &value, now);
+            }
+            (stage @ Stage::Proven { .. }, Input::Reply { .. }) => introduction.stage = stage,
+            _ => {}
+        }
+    }
+
+    fn challenge_answered(&mut self, at: usize, handshake: Handshake, answer: &Value, now: Ms) {
+        let Introduction { conn, ref addr, ref masters, .. } = self.introductions.all[at];
+        let (name, masters) = (addr.name(false), masters.clone());
+        match self.judge_answer(conn, addr, None, &handshake, answer) {
+            Ok(accepted) => {
+                let login = self.peer_credentials().map(|(user, pass)| {
+                    let parts = ["AUTH"].into_iter().chain(user.as_deref()).chain([pass.as_str()]);
+                    words(&parts.collect::<Vec<_>>())
+                });
+                let commands: Vec<_> = accepted.own_proof.into_iter().chain(login).collect();
+                if !commands.is_empty() {
+                    self.out.push_back(Output::Send { conn, commands });
+                }
+                self.introductions.all[at].stage = Stage::Proven { local_ip: handshake.local_ip };
+                self.say_hello(at, &masters);
+            }
+            Err(why) => {
+                self.out.push_back(Output::Close { conn });
+                if self.introductions.warned_at.is_none_or(|at| now >= at + WARN_EVERY_MS) {
+                    self.introductions.warned_at = Some(now);
+                    let text =
+                        format!("A hello names {name} as a Sentinel, but it does not prove itself: {why}");
+                    self.log(Level::Warning, text);
+                }
+            }
+        }
+    }
+
+    /// Sends our hellos about `masters`, if the other end has proved itself.
+    fn say_hello(&mut self, at: usize, masters: &[MasterId]) {
+        let Introduction { conn, stage: Stage::Proven { local_ip }, .. } = &self.introductions.all[at] else {
+            return;
+        };
+        let (conn, local_ip) = (*conn, local_ip.clone());
+        for id in masters {
+            if let Some(text) = self.index(*id).and_then(|m| self.own_hello(m, local_ip.clone())) {
+                self.out.push_back(Output::Send {
+                    conn,
+                    commands: vec![words(&["PUBLISH", HELLO_CHANNEL, &text])],
+                });
+            }
+        }
+    }
+
+    /// Ends the introductions whose time is over.
+    pub(super) fn end_introductions(&mut self, now: Ms) {
+        while self.introductions.due() <= now {
+            let ended = self.introductions.all.remove(0);
+            if !matches!(ended.stage, Stage::Closed) {
+                self.out.push_back(Output::Close { conn: ended.conn });
+            }
+        }
+    }
+}
