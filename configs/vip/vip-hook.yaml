@@ -58,11 +58,7 @@ sentinels:
   - 10.0.0.3:26379
 
 # How to log in at the Sentinels, where they want it: a user (without it, the default user) and either the password or
-# a file with the password in its first line. A master may have its own. The agent needs no more than the following, and
-# the last five commands are for `check` alone; a redis-sentinel knows no vouch, so there it has to be left out.
-#   ACL SETUSER vip on >secret resetchannels -@all +sentinel|vouch +sentinel|get-master-addr-by-name +sentinel|master
-#   +subscribe +ping +client|setname &+odown &-odown &+try-failover &+promoted-slave &+switch-master &+reset-master
-#   +sentinel|masters +sentinel|replicas +sentinel|myid +info +client|list
+# a file with the password in its first line. A master may have its own. docs/security.md has the least rights.
 #sentinel-user: vip
 #sentinel-password: secret
 #sentinel-password-file: /etc/redoubt/vip-sentinel.password

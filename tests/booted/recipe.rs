@@ -197,7 +197,8 @@ impl Site {
                 (0..FOURTH).filter(|host| says[*host].contains("mymaster: held")).collect();
             let [holder] = holders[..] else { return Err(says.concat()) };
             for machine in &self.machines {
-                let cli = ["redis-cli", "-p", "26379", "SENTINEL"];
+                let cli =
+                    ["redis-cli", "--no-auth-warning", "-a", "change-me-too", "-p", "26379", "SENTINEL"];
                 let quorum = machine.run(&[&cli[..], &["CKQUORUM", "mymaster"]].concat());
                 let replicas = machine.run(&[&cli[..], &["REPLICAS", "mymaster"]].concat());
                 let matches = |text: &str| replicas.matches(text).count();

@@ -10,6 +10,9 @@ use serde_json::json;
 use crate::typing::Tool::{self, Trib, Verbs};
 use crate::typing::{calm, count_up, load_library, slot_counts, tell};
 
+#[path = "../rights/mod.rs"]
+mod rights;
+
 async fn filled(shape: Shape) -> Cluster {
     let cluster = Cluster::start(&shape, crate::scratch()).await.unwrap();
     count_up(&cluster, 1).await;
@@ -194,6 +197,49 @@ async fn rebalance_spreads_masters_and_replicas_over_the_hosts() {
     Verbs.run(&cluster, "rebalance @0 --cluster-spread").await.has(&["a replica of", "Failing over to"]);
     assert_eq!(Verbs.run(&cluster, "check @0 --json").await.json()["risks"], json!([]));
     count_up(&cluster, 2).await;
+}
+
+#[tokio::test]
+async fn the_least_rights_suffice_for_the_verbs() {
+    let shape = calm(3, 0).line("masteruser member").line("masterauth secret");
+    let shape = ["member", "viewer", "operator"]
+        .into_iter()
+        .fold(shape, |shape, name| shape.line(&rights::user(name)));
+    let mut cluster = Cluster::unjoined(&shape, crate::scratch()).await.unwrap();
+    cluster.add(&crate::node()).await.unwrap();
+    let run = async |user: &str, line: &str| {
+        Verbs.run(&cluster, &format!("{line} --user {user} -a secret")).await.has(&[]);
+    };
+    run("operator", "create @0 @1 @2 --yes").await;
+    count_up(&cluster, 1).await;
+    load_library(&cluster.nodes[0], "one", 1).await;
+    run("operator", "add-node @3 @0 --cluster-slave").await;
+    run("operator", "reshard @0 --from @0 --to @1 --slots 100 --yes").await;
+    run("operator", "reshard @0 --from @0 --to @2 --slots 100 --yes --key-by-key").await;
+    let target = cluster.id(1).await.unwrap();
+    tell(&cluster.nodes[0], &format!("CLUSTER SETSLOT 1000 MIGRATING {target}")).await;
+    let source = ServerSpec::with_file("source", &crate::node(), &[])
+        .line("user default on nopass ~* -@all +ping +set +info +dbsize +scan +migrate +dump +function|list");
+    let source = source.start(cluster.scratch()).await.unwrap();
+    tell(&source, "SET imported 1").await;
+    for line in [
+        "fix @0 --cluster-yes",
+        "rebalance @0",
+        &format!("import @0 --cluster-from {}", source.addr()),
+        "backup @0 saved",
+        "restore @0 saved --cluster-yes --cluster-replace",
+    ] {
+        run("operator", line).await;
+    }
+    run("viewer", "check @0 --cluster-search-multiple-owners").await;
+    run("viewer", "info @0").await;
+    run("operator", &format!("del-node @0 {}", cluster.id(3).await.unwrap())).await;
+    count_up(&cluster, 2).await;
+    for node in &cluster.nodes {
+        let denials: Vec<redis::Value> = node.ask(&["ACL", "LOG"]).await.unwrap();
+        // A key-by-key move asks whether the source uses TLS, and goes on without the answer.
+        assert!(denials.iter().all(|denial| format!("{denial:?}").contains("config|get")), "{denials:?}");
+    }
 }
 
 #[tokio::test]

@@ -10,6 +10,9 @@ use redoubt_lab::scratch::Scratch;
 use redoubt_lab::server::{Server, ServerSpec};
 use redoubt_lab::wait;
 
+#[path = "../rights/mod.rs"]
+mod rights;
+
 const LIMIT: Duration = Duration::from_secs(20);
 const LINES: [&str; 3] = ["save \"\"", "appendonly no", "repl-diskless-sync-delay 0"];
 
@@ -161,18 +164,14 @@ async fn a_replica_of_ours_logs_in_to_ours() {
 }
 
 /// A failover in which replicas and the Sentinel are users that may do no more than they need, by the
-/// rules that docs/configuration.md gives. Nobody else may do anything but look.
+/// rules that docs/security.md gives. Nobody else may do anything but look.
 async fn the_least_rights_suffice_for_a_failover(node: PathBuf, sentinel: PathBuf) {
     let scratch = scratch();
-    let page = include_str!("../../docs/configuration.md");
-    let rules = page.lines().map(str::trim).filter(|line| line.starts_with("user "));
-    let rules: Vec<String> =
-        rules.map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
-    assert_eq!(rules.len(), 2, "{rules:?}");
+    let rules = ["replica", "sentinel"].map(rights::user);
     let spec = |name: &str| {
         let spec = ServerSpec::with_file(name, &node, &LINES)
             .line("masteruser replica")
-            .line("masterauth secret1")
+            .line("masterauth secret")
             .line("user default on nopass ~* -@all +ping +info +get +set +acl +client");
         rules.iter().fold(spec, ServerSpec::line)
     };
@@ -183,7 +182,7 @@ async fn the_least_rights_suffice_for_a_failover(node: PathBuf, sentinel: PathBu
     let sentinel = ServerSpec::with_file("sentinel", &sentinel, &[])
         .line(format!("sentinel monitor m 127.0.0.1 {} 1", master.port()))
         .line("sentinel auth-user m sentinel")
-        .line("sentinel auth-pass m secret2")
+        .line("sentinel auth-pass m secret")
         .line("sentinel down-after-milliseconds m 1000")
         .start(&scratch)
         .await

@@ -2,6 +2,8 @@
 
 #[path = "../interpreters/mod.rs"]
 mod interpreters;
+#[path = "../rights/mod.rs"]
+mod rights;
 #[path = "../secured/mod.rs"]
 mod secured;
 #[path = "../writers/mod.rs"]
@@ -15,3 +17,4 @@ mod mixed_quorum;
 mod rejoin;
 mod rejoin_guard;
 mod tls;
+mod trust;

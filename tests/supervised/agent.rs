@@ -18,7 +18,7 @@ use redoubt_lab::{binaries, wait};
 use redoubt_vip_hook::control::{self, Reply, Request};
 
 use crate::manager::{self, Manager};
-use crate::{LIMIT, node, scratch, sentinel};
+use crate::{LIMIT, node, rights, scratch, sentinel};
 
 /// The watchdog timeout, after which systemd would consider the agent hung. It is short enough that the agent must
 /// honour it: above four seconds, a sign of life comes once a second anyway.
@@ -132,6 +132,39 @@ impl Blocking {
         std::fs::write(&file, text).unwrap();
         std::fs::rename(&file, &self.0).unwrap();
         std::io::Write::write_all(&mut reader, text.as_bytes()).unwrap();
+    }
+}
+
+#[test]
+fn with_netns_the_least_rights_suffice_for_the_agent() {
+    isolated("agent::with_netns_the_least_rights_suffice_for_the_agent", || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(with_least_rights());
+    });
+}
+
+async fn with_least_rights() {
+    let stage = Stage::new();
+    let write = |name: &str, lines: &[&str]| {
+        std::fs::write(stage.dir().join(name), format!("requirepass other\n{}\n", lines.join("\n"))).unwrap();
+    };
+    write("node.conf", &["save \"\"", &rights::user("agent")]);
+    let watch = "sentinel monitor mymaster 10.0.0.1 6379 1\nsentinel auth-pass mymaster other";
+    write("sentinel.conf", &[watch, &rights::user("vip")]);
+    stage.configure("    user: agent\n    password: secret\nsentinel-user: vip\nsentinel-password: secret\n");
+    let _node = stage.start("node", &[], &node(), &["node.conf"]);
+    let _sentinel = stage.start("sentinel", &[], &sentinel(), &["sentinel.conf"]);
+    let _agent = stage.start_agent();
+    stage.hear_start(0, HOLDS).await;
+    let hook = binaries::vip_hook().unwrap();
+    stage.start("check", &[], &hook, &["--config", "vip-hook.yaml", "check"]).ended(LIMIT).await.unwrap();
+    for port in [6379, 26379] {
+        let denials = stage.net.host(HOST).run(|| {
+            let mut server =
+                redis::Client::open(format!("redis://:other@10.0.0.1:{port}"))?.get_connection()?;
+            redis::cmd("ACL").arg("LOG").query::<Vec<redis::Value>>(&mut server)
+        });
+        assert!(denials.as_ref().is_ok_and(Vec::is_empty), "{denials:?}");
     }
 }
 

@@ -5,6 +5,8 @@
 
 mod agent;
 mod manager;
+#[path = "../rights/mod.rs"]
+mod rights;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
