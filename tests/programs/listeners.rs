@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use redoubt_lab::binaries::Binaries;
+use redoubt_lab::ports::PortLease;
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::server::{Server, ServerSpec};
 use redoubt_net::blocking::Connection;
@@ -87,6 +88,40 @@ async fn a_listener_moves_and_one_that_cannot_stays() {
     assert!(Client::open(node.addr(), None).is_err());
     let mut moved = Client::open(([127, 0, 0, 2], node.port()).into(), None).unwrap();
     assert!(moved.ask("INFO server").contains("listener0:name=tcp,bind=127.0.0.2,"));
+}
+
+#[tokio::test]
+async fn a_handshake_on_a_plain_port_ends_at_once_and_both_sides_say_why() {
+    let scratch = scratch();
+    let node = node(&scratch, "node", &[]).await;
+    let settings = Authority::new("ca").unwrap().equip(node.dir(), "client", &[]).unwrap();
+    let error = Client::open(node.addr(), Some(&settings)).map(drop).unwrap_err().to_string();
+    assert!(error.contains("closed the connection during the TLS handshake"), "{error}");
+    until("it is logged", || node.log().contains("it speaks TLS, and this port does not"));
+}
+
+#[tokio::test]
+async fn a_cluster_node_that_has_yet_to_take_tls_keeps_its_plain_port_in_the_others_view() {
+    let (scratch, authority) = (scratch(), Authority::new("ca").unwrap());
+    let mut nodes = Vec::new();
+    for name in ["ahead", "behind"] {
+        let bus = PortLease::take().unwrap();
+        let lines =
+            ["cluster-enabled yes", "cluster-node-timeout 1000", &format!("cluster-port {}", bus.port())];
+        nodes.push((node(&scratch, name, &lines).await, bus));
+    }
+    let [(ahead, _), (behind, bus)] = &nodes[..] else { unreachable!() };
+    let bus = bus.port();
+    let mut admin = add_tls(ahead, &authority, ahead.dir());
+    assert_eq!(admin.ask(&format!("CLUSTER MEET 127.0.0.1 {} {bus}", behind.port())), "OK");
+    let known = format!("127.0.0.1:{}@{bus} master", behind.port());
+    until("they have met", || admin.ask("CLUSTER NODES").contains(&known));
+    assert_eq!(admin.ask("CONFIG SET tls-cluster yes"), "OK");
+    let mut pings =
+        || admin.ask("CLUSTER INFO").lines().find(|line| line.contains("ping_received")).map(str::to_owned);
+    let before = pings();
+    until("a plain ping has come", || pings() != before);
+    assert!(admin.ask("CLUSTER NODES").contains(&known));
 }
 
 #[tokio::test]

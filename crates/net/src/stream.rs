@@ -120,7 +120,7 @@ fn read_encrypted(
     let read = session.lock().read(&mut socket, room);
     // In TLS 1.3 a client learns only by its first read that its certificate was refused.
     if let Err(error) = &read
-        && error.kind() == ErrorKind::InvalidData
+        && session.lock().was_refused()
         && let Ok(peer) = socket.0.peer_addr()
     {
         failure::log(peer, error);

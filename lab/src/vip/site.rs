@@ -174,7 +174,9 @@ impl Site {
 
     /// Makes Redoubt's Sentinels correct a returning master sooner. This does not affect the measurement.
     async fn hasten(&self) -> Result<()> {
-        let periods = ["SENTINEL", "DEBUG", "publish-period", "250", "info-period", "1000"];
+        // A Sentinel that was cut off waits four of these periods for news, before it makes the new master a replica. That has to
+        // outlast its reconnecting, which takes seconds after a cut.
+        let periods = ["SENTINEL", "DEBUG", "publish-period", "1000", "info-period", "1000"];
         for host in (0..SERVERS).filter(|_| is_ours(&self.shape.binaries.sentinel)) {
             let ask = async || self.ask::<String>(host, SENTINEL_PORT, &periods);
             wait::until("a Sentinel answers", LIMIT, ask).await?;

@@ -211,10 +211,16 @@ impl ClusterBus {
     }
 
     /// Passes a message of `len` bytes to the state machine. Returns when the connection may be read again.
-    pub(super) async fn received(&self, conn: ConnId, message: Message, len: usize) {
+    pub(super) async fn received(&self, conn: ConnId, mut message: Message, len: usize) {
         let obeyed = self.obeyed.notified();
         let is_publish = matches!(message.body, Body::Publish { .. });
         let is_full = self.turn(|state, now| {
+            // A node dials as its `tls-cluster` says, and names the port of that kind first.
+            if matches!(conn, ConnId::In(_))
+                && state.links.get(&conn).is_some_and(|link| link.is_tls != state.settings.machine.tls)
+            {
+                swap_ports(&mut message);
+            }
             if state.dropped_kind != Some(codec::kind_of(&message.body)) {
                 state.machine.handle(now, Input::Message { conn, message: Arc::new(message) });
             }
@@ -291,6 +297,14 @@ impl ClusterBus {
     ) {
         let bus = self.me.upgrade().expect("a bus is only made inside an Arc");
         state.links.insert(conn, Link::start(bus, &self.runtime, conn, is_tls, socket));
+    }
+}
+
+/// Exchanges the two client ports wherever a message names them.
+fn swap_ports(Message { header, body }: &mut Message) {
+    std::mem::swap(&mut header.port, &mut header.other_port);
+    if let Body::Heartbeat { gossip, .. } = body {
+        gossip.iter_mut().for_each(|news| std::mem::swap(&mut news.port, &mut news.other_port));
     }
 }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 use redoubt_cluster::{ConnId, Input, codec};
 use redoubt_net::listen;
 use redoubt_net::stream::Stream;
+use redoubt_net::tls::is_stray_handshake;
 use redoubt_wire::{debug, warning};
 use tokio::io::{AsyncReadExt, AsyncWrite, ReadHalf, WriteHalf};
 use tokio::runtime::Handle;
@@ -124,7 +125,7 @@ async fn read(
             Some(deadline) => tokio::time::timeout_at(deadline, socket.read_buf(&mut input)).await??,
             None => socket.read_buf(&mut input).await?,
         };
-        if count == 0 {
+        if count == 0 || deadline.is_some() && is_stray_handshake(&input, || Some(peer)) {
             return Ok(());
         }
         let (mut taken, longest) = (0, bus.longest_message());
@@ -134,9 +135,7 @@ async fn read(
                 Ok(Some(len)) if len <= rest.len() => &rest[..len],
                 Ok(_) => break,
                 Err(error) => {
-                    warning!(
-                        "{error}. Closing the link with {peer}: only nodes belong on this port, and all with the same tls-cluster."
-                    );
+                    warning!("{error}. Closing the link with {peer}: only nodes belong on this port.");
                     return Ok(());
                 }
             };

@@ -37,6 +37,7 @@ use redoubt_engine::execute::{Executed, Progress};
 use redoubt_engine::request::{Hole, Unblock};
 use redoubt_engine::session::{Buffers, ClientId, Session};
 use redoubt_net::stream::{Sender, Stream};
+use redoubt_net::tls::is_stray_handshake;
 use redoubt_values::memory::LOOK_AHEAD;
 use redoubt_wire::quoting::quote_always;
 use redoubt_wire::resp::request::Limits;
@@ -418,6 +419,11 @@ impl<S: Socket> Connection<S> {
         };
         if input.pending().len() as u64 > most_input {
             warn_of_input(batch.session(), input.pending());
+            return (TurnEnd::Kill, false);
+        }
+        let session = batch.session();
+        if session.last_command.is_none() && is_stray_handshake(input.pending(), || session.addr.parse().ok())
+        {
             return (TurnEnd::Kill, false);
         }
         let mut limits = Limits { max_bulk_len, authenticated: true, ..Limits::default() };

@@ -90,6 +90,11 @@ impl Shared {
         if let Some(checked) = checked {
             self.certificates.replace(checked);
         }
+        if config.port == 0 && previous.port != 0 && config.tls_port != 0 && !config.tls_replication {
+            warning!(
+                "The plain port is closed, but as a replica this node would dial without TLS, as after a failover. Set 'tls-replication yes'."
+            );
+        }
         let mut core = self.lock();
         let mut config = core.engine.settings.config.clone();
         config.take_back(&changed, wanted);

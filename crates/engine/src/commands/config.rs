@@ -196,6 +196,6 @@ mod tests {
     #[test]
     fn every_name_that_needs_the_outside_is_a_directive() {
         let count = crate::config::rows().filter(|row| needs_the_outside(row.name)).count();
-        assert_eq!(count, 24);
+        assert_eq!(count, 25);
     }
 }

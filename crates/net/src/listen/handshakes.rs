@@ -17,7 +17,7 @@ use super::ports::{Accepted, Admit, Takes};
 use crate::open_files;
 use crate::stream::advance;
 use crate::tls::session::Session;
-use crate::tls::{Audience, Certificates, failure};
+use crate::tls::{Audience, Certificates, HANDSHAKE_RECORD, failure};
 
 /// The time for a whole handshake.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -25,8 +25,6 @@ const DEADLINE: Duration = Duration::from_secs(10);
 const SILENCE: Duration = Duration::from_secs(2);
 /// The most handshakes at once.
 pub const MOST_HANDSHAKES: u64 = 512;
-/// The first byte of every TLS connection. It begins neither a command nor a message of the bus.
-const HANDSHAKE_RECORD: u8 = 0x16;
 
 /// The thread for handshakes, which ends when this is dropped.
 #[derive(Debug)]
@@ -140,6 +138,7 @@ impl Handshake<'_> {
         while let Some(interest) = advance(&mut session, socket)? {
             self.unless_displaced(socket.ready(interest)).await?;
         }
+        session.check_resumed()?;
         Ok(Some(session))
     }
 

@@ -31,7 +31,7 @@ pub(crate) fn hung_up() -> io::Error {
     io::Error::new(ErrorKind::UnexpectedEof, text)
 }
 
-fn of_certificate(flaw: &Flaw) -> String {
+pub(super) fn of_certificate(flaw: &Flaw) -> String {
     match flaw {
         Flaw::UnknownIssuer => {
             "is not signed by a trusted authority. Trust its authority here, or add the intermediate ones to its file".into()

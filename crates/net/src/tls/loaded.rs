@@ -15,7 +15,7 @@ use super::certificate::{self, Certificate, is_self_issued, now, weakness};
 use super::files::{File, Fingerprint, entries};
 use super::resumption::{Cache, Tickets};
 use super::verify::{Trusted, Verifier};
-use super::{AuthClients, Purpose, Settings, SetupError, ciphers, keys};
+use super::{AuthClients, Purpose, Settings, SetupError, ciphers, failure, keys};
 
 /// The files of a program as they were at one time.
 #[derive(Debug)]
@@ -30,6 +30,8 @@ pub(super) struct Loaded {
     pub for_members: Option<Arc<ServerConfig>>,
     pub outgoing: Arc<ClientConfig>,
     pub server_name: Option<ServerName<'static>>,
+    /// Why members that trust the same authorities would refuse this program. They may trust others, so it is only a warning.
+    pub doubt: Option<String>,
     shown: [Option<Shown>; 3],
 }
 
@@ -103,6 +105,16 @@ impl Loaded {
             for_clients = Some(offer.to_accept(own, clients, settings.session_caching)?);
             for_members = Some(offer.to_accept(own, Some(members.clone()), false)?);
         }
+        let uses = [(&own, true, as_client.is_none()), (&as_client, false, true)];
+        let doubt =
+            uses.into_iter().filter(|_| purpose == Purpose::Member).find_map(|(identity, serves, dials)| {
+                let Identity { key, shown } = identity.as_ref()?;
+                let flaw = failure::of_certificate(&members.try_own(&key.cert, serves, dials).err()?);
+                Some(format!(
+                    "Members with this host's settings would refuse it: the certificate in {} {flaw}.",
+                    shown.path.display()
+                ))
+            });
         let servers = Verifier { is_lenient: settings.insecure, ..members };
         let outgoing = offer.to_dial(as_client.as_ref().or(own.as_ref()), servers)?;
         let server_name = settings.server_name.clone().map(|name| {
@@ -111,7 +123,17 @@ impl Loaded {
         });
         let server_name = server_name.transpose()?;
         let shown = [own.map(|own| own.shown), as_client.map(|own| own.shown), first_to_expire];
-        Ok(Loaded { settings, purpose, fingerprint, for_clients, for_members, outgoing, server_name, shown })
+        Ok(Loaded {
+            settings,
+            purpose,
+            fingerprint,
+            for_clients,
+            for_members,
+            outgoing,
+            server_name,
+            doubt,
+            shown,
+        })
     }
 
     /// The program's own certificate, that of its outgoing links, and the authority that expires first.

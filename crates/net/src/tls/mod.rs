@@ -33,6 +33,26 @@ use rustls::pki_types::ServerName;
 use session::Session;
 pub use settings::{AuthClients, ClientUser, Settings};
 
+/// The first byte of every TLS connection. It begins neither a command nor a message of the bus.
+#[cfg(feature = "tokio")]
+pub(crate) const HANDSHAKE_RECORD: u8 = 0x16;
+
+/// Whether the first `input` of a plain connection is the start of a TLS handshake. If so, that is logged, at a bounded rate. The
+/// connection should then be closed, or its peer would wait for an answer until its timeout.
+#[cfg(feature = "tokio")]
+pub fn is_stray_handshake(input: &[u8], peer: impl FnOnce() -> Option<std::net::SocketAddr>) -> bool {
+    let is_handshake = input.starts_with(&[HANDSHAKE_RECORD, 3]);
+    if let Some(peer) = is_handshake.then(peer).flatten() {
+        failure::log(
+            peer,
+            &io::Error::other(
+                "it speaks TLS, and this port does not. Set tls-port here, or turn TLS off there",
+            ),
+        );
+    }
+    is_handshake
+}
+
 /// Why TLS cannot be set up: the directive to blame, and a sentence with the file, the cause and the fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{directive}: {why}")]

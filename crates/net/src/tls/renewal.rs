@@ -37,6 +37,8 @@ pub(super) fn watch(state: Weak<Mutex<State>>) {
 #[derive(Debug, Default)]
 pub(super) struct Watcher {
     secs_since_check: u32,
+    /// The doubt about the files in force that was last logged.
+    doubt: Option<String>,
     /// The changed files as they were last seen, and the seconds for which they have stayed so.
     changed: Option<(Fingerprint, u32)>,
     /// For each certificate that INFO shows, its expiry and the time of the next warning about it.
@@ -51,6 +53,10 @@ impl Watcher {
             if let Some(text) = shown.and_then(|shown| expiry_warning(shown, next, now())) {
                 warning!("{text}");
             }
+        }
+        if self.doubt != loaded.doubt {
+            self.doubt.clone_from(&loaded.doubt);
+            self.doubt.iter().for_each(|text| warning!("{text}"));
         }
         self.secs_since_check = self.secs_since_check.saturating_add(1);
         let interval_secs = loaded.settings.auto_reload_interval_secs;

@@ -30,13 +30,23 @@ pub(crate) struct Session {
     may_hold_input: bool,
     /// The peer has announced the end of its input.
     has_ended: bool,
+    /// A record could not be decrypted. That is reported after the text that came before it: Redis closes the connection of a snapshot
+    /// with such a record.
+    failure: Option<rustls::Error>,
     /// The number of bytes that are encrypted, and not yet reported as written.
     unreported: usize,
 }
 
 impl Session {
     pub(super) fn new(connection: rustls::Connection) -> Session {
-        Session { connection, undecrypted: Vec::new(), may_hold_input: true, has_ended: false, unreported: 0 }
+        Session {
+            connection,
+            undecrypted: Vec::new(),
+            may_hold_input: true,
+            has_ended: false,
+            failure: None,
+            unreported: 0,
+        }
     }
 
     /// Carries the handshake as far as the socket allows. After [`ErrorKind::WouldBlock`] it can be called again.
@@ -70,6 +80,9 @@ impl Session {
             filled = self.decrypt(&left, into)?;
         }
         while filled == 0 && !self.has_ended && !into.is_empty() {
+            if let Some(error) = &self.failure {
+                return Err(failure::explain(error.clone()));
+            }
             filled = SCRATCH.with_borrow_mut(|scratch| {
                 let room = into.len().clamp(*READ_BYTES.start(), *READ_BYTES.end());
                 let count = socket.read(&mut scratch[..room])?;
@@ -96,13 +109,13 @@ impl Session {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Err(error) => return Err(error),
             }
-            self.may_hold_input = filled == into.len() || self.has_ended;
+            self.may_hold_input = filled == into.len() || self.has_ended || self.failure.is_some();
             if self.may_hold_input || records.is_empty() {
                 self.undecrypted = records.to_vec();
                 return Ok(filled);
             }
             self.connection.read_tls(&mut records)?;
-            self.connection.process_new_packets().map_err(failure::explain)?;
+            self.failure = self.connection.process_new_packets().err();
         }
     }
 
@@ -138,6 +151,23 @@ impl Session {
     pub fn peer_certificate(&self) -> Option<Certificate> {
         let der = self.connection.peer_certificates()?.first()?;
         certificate::parse(der).map(|parsed| Certificate::of(&parsed))
+    }
+
+    /// Checks the dates of the peer's certificate in a resumed session, whose tickets may be renewed for ever.
+    #[cfg(feature = "tokio")]
+    pub fn check_resumed(&self) -> io::Result<()> {
+        let is_resumed = self.connection.handshake_kind() == Some(rustls::HandshakeKind::Resumed);
+        let shown = is_resumed.then(|| self.peer_certificate()).flatten();
+        match shown.and_then(|certificate| certificate.invalid_at(certificate::now())) {
+            Some(flaw) => Err(io::Error::new(ErrorKind::InvalidData, format!("its certificate {flaw}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the peer has ended the connection with an alert.
+    #[cfg(feature = "tokio")]
+    pub fn was_refused(&self) -> bool {
+        matches!(self.failure, Some(rustls::Error::AlertReceived(_)))
     }
 
     /// Whether a read may yield something although the socket is empty.

@@ -281,7 +281,18 @@ fn with_openssl_a_lone_certificate_is_sent_with_its_trusted_intermediate() {
 }
 
 #[test]
-fn the_end_is_noticed_when_it_arrives_together_with_the_last_bytes() {
+fn a_certificate_that_other_members_would_refuse_draws_a_warning() {
+    let (folder, [ours, other]) =
+        (tempfile::tempdir().unwrap(), ["ours", "other"].map(|name| Authority::new(name).unwrap()));
+    let settings = ours.equip(folder.path(), "node", &[]).unwrap();
+    let doubt = || Checked::read(&settings, Purpose::Member).unwrap().0.doubt;
+    assert_eq!(doubt(), None);
+    other.issue("node", &[]).unwrap().write(folder.path(), "node").unwrap();
+    assert!(doubt().unwrap().contains("node.crt is not signed by a trusted authority"));
+}
+
+/// The two ends of a connection after its handshake, on sockets that do not block.
+fn connected() -> [(Session, UnixStream); 2] {
     let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca").unwrap());
     let certificates = unwatched(&authority.equip(folder.path(), "node", &[]).unwrap(), Purpose::Member);
     let mut server = certificates.accept(Audience::Members).unwrap();
@@ -289,6 +300,21 @@ fn the_end_is_noticed_when_it_arrives_together_with_the_last_bytes() {
     let (one, other) = UnixStream::pair().unwrap();
     [&one, &other].iter().for_each(|socket| socket.set_nonblocking(true).unwrap());
     while client.handshake(&mut &other).and(server.handshake(&mut &one)).is_err() {}
+    [(server, one), (client, other)]
+}
+
+#[test]
+fn the_text_before_a_broken_record_is_not_lost() {
+    let [(mut server, one), (mut client, mut other)] = connected();
+    client.write(&mut other, &[io::IoSlice::new(b"the end of a snapshot")]).unwrap();
+    other.write_all(&[&[23, 3, 3, 0, 19][..], &[0; 19]].concat()).unwrap();
+    assert_eq!([(); 2].map(|()| server.read(&mut &one, &mut [0; 16]).unwrap()), [16, 5]);
+    assert_eq!(server.read(&mut &one, &mut [0; 16]).unwrap_err().kind(), io::ErrorKind::InvalidData);
+}
+
+#[test]
+fn the_end_is_noticed_when_it_arrives_together_with_the_last_bytes() {
+    let [(mut server, one), (mut client, other)] = connected();
     client.write(&mut &other, &[io::IoSlice::new(b"QUIT")]).unwrap();
     client.close(std::os::fd::AsFd::as_fd(&other));
     assert_eq!([(); 2].map(|()| server.read(&mut &one, &mut [0; 64]).unwrap()), [4, 0]);

@@ -113,6 +113,18 @@ fn refusal(text: impl Into<String>) -> CertificateError {
 }
 
 impl Verifier {
+    /// Checks a program's own `chain` as a member with the same authorities would, for the side or sides that it is used on.
+    pub fn try_own(
+        &self,
+        chain: &[CertificateDer<'_>],
+        serves: bool,
+        dials: bool,
+    ) -> Result<(), CertificateError> {
+        let sides =
+            [(serves, Side::Server), (dials, Side::Client)].into_iter().filter(|(is_used, _)| *is_used);
+        sides.into_iter().try_for_each(|(_, side)| self.verify(&chain[0], &chain[1..], side, UnixTime::now()))
+    }
+
     fn verify(
         &self,
         der: &CertificateDer<'_>,
