@@ -121,7 +121,9 @@ fn server(driver: &Driver) -> String {
 
 fn tls(driver: &Driver) -> String {
     let fields = driver.sockets.certificates.info().into_iter();
-    section("TLS", &[]) + &fields.map(|(name, value)| format!("{name}:{value}\r\n")).collect::<String>()
+    let (all, encrypted) = (driver.clients.all.len(), driver.clients.all.encrypted());
+    section("TLS", &[("tls_connections", &encrypted), ("plain_connections", &(all - encrypted))])
+        + &fields.map(|(name, value)| format!("{name}:{value}\r\n")).collect::<String>()
 }
 
 fn clients(driver: &Driver) -> String {

@@ -66,6 +66,7 @@ fn welcome(ids: &AtomicU64, accepted: Accepted, terms: &Arc<Terms>) -> io::Resul
         laddr: canonical(local).to_string(),
         fd: stream.tcp().as_raw_fd(),
         is_unix: false,
+        is_tls: stream.is_tls(),
         is_local: peer.ip().to_canonical().is_loopback(),
         certificate: stream.peer_certificate().map(Box::new),
     };
@@ -82,6 +83,7 @@ async fn accept_unix(listener: UnixListener, addr: String, ids: Arc<AtomicU64>, 
             laddr: addr.clone(),
             fd,
             is_unix: true,
+            is_tls: false,
             is_local: true,
             certificate: None,
         };

@@ -12,6 +12,8 @@ use crate::core::ClientId;
 #[derive(Debug, Default)]
 pub(crate) struct Roster {
     by_id: BTreeMap<ClientId, Client>,
+    /// The number of clients whose connection is encrypted.
+    encrypted: usize,
     /// The number of clients visited so far.
     #[cfg(test)]
     pub(super) visits: std::cell::Cell<usize>,
@@ -20,6 +22,10 @@ pub(crate) struct Roster {
 impl Roster {
     pub(crate) fn len(&self) -> usize {
         self.by_id.len()
+    }
+
+    pub(crate) fn encrypted(&self) -> usize {
+        self.encrypted
     }
 
     pub(crate) fn get(&self, id: &ClientId) -> Option<&Client> {
@@ -45,11 +51,12 @@ impl Roster {
     }
 
     pub(super) fn insert(&mut self, client: Client) {
+        self.encrypted += usize::from(client.remote.is_tls);
         self.by_id.insert(client.id, client);
     }
 
     pub(super) fn remove(&mut self, id: ClientId) -> Option<Client> {
-        self.by_id.remove(&id)
+        self.by_id.remove(&id).inspect(|client| self.encrypted -= usize::from(client.remote.is_tls))
     }
 
     fn visit(&self, _clients: usize) {

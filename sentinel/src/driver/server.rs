@@ -150,6 +150,7 @@ pub(crate) struct Remote {
     /// The socket's file descriptor.
     pub(crate) fd: i32,
     pub(crate) is_unix: bool,
+    pub(crate) is_tls: bool,
     /// Whether the client is on this machine.
     pub(crate) is_local: bool,
     /// The certificate that the client has shown, which has been verified.
