@@ -117,7 +117,7 @@ pub struct Globals {
     pub strict_trust: bool,
     /// The secret with which Sentinels prove themselves to each other.
     pub trust_secret: Option<String>,
-    /// Whether a certificate can be a proof: links use TLS, and `tls-expected-peer-name` is set.
+    /// Whether a certificate can be a proof: links use TLS, clients are asked for theirs, and `tls-expected-peer-name` is set.
     pub expects_peer_names: bool,
     /// Whether host names are accepted as addresses.
     pub resolve_hostnames: bool,
@@ -132,6 +132,11 @@ pub struct Globals {
 }
 
 impl Globals {
+    /// The port that our hellos name.
+    pub(super) fn announced_port(&self) -> u16 {
+        self.announce_port.unwrap_or(self.port)
+    }
+
     /// Checks that strict trust, if it is on, leaves peers a way to prove themselves.
     ///
     /// # Errors
@@ -140,7 +145,7 @@ impl Globals {
         if self.strict_trust && self.trust_secret.is_none() && !self.expects_peer_names {
             return Err(
                 "'sentinel strict-trust yes' needs 'sentinel trust-secret', or 'tls-replication yes' with \
-                'tls-expected-peer-name': without them no other Sentinel can prove itself.",
+                'tls-expected-peer-name' and 'tls-auth-clients' yes or optional: without them no other Sentinel can prove itself.",
             );
         }
         Ok(())

@@ -11,13 +11,15 @@
 use super::link::{LinkKey, Pending};
 use super::links::HELLO_CHANNEL;
 use super::model::{Addr, OwnHello, Target};
-use super::names::{Unresolved, Waiting};
+use super::names::{Unresolved, Waiting, is_ip};
 use super::timers::Ms;
 use super::vip::Entry;
 use super::{Core, Level};
 
 /// The maximum length of a hello, not counting the master's name.
 const MAX_LEN: usize = 1024;
+/// The most by which one hello raises our epoch, so that a forged one cannot use the epochs up.
+pub(super) const MAX_EPOCH_STEP: u64 = 1 << 32;
 /// The minimum interval between warnings about hellos that name an unknown master.
 const WARN_EVERY_MS: Ms = 60_000;
 
@@ -85,9 +87,9 @@ impl Core {
         }
     }
 
-    /// Our hello about a master, for a connection whose end has `local_ip`.
+    /// Our hello about a master, for a connection whose end has `local_ip`. There is none while we have no port.
     pub(super) fn own_hello(&mut self, m: usize, local_ip: Option<String>) -> Option<String> {
-        let (own, own_port) = self.own_address(local_ip)?;
+        let (own, own_port) = self.own_address(local_ip).filter(|(_, port)| *port != 0)?;
         let master = &self.masters[m];
         let addr = master.current_addr();
         Some(format!(
@@ -113,6 +115,7 @@ impl Core {
     /// Takes in a hello message that came through the node behind `key`.
     pub(super) fn relayed_hello(&mut self, key: LinkKey, text: &str, now: Ms) {
         if let Some(hello) = Hello::parse(text) {
+            // This holds for a hint too: it can only keep us from overwriting data of an unknown history.
             self.note_watcher(key, hello.master, hello.master_host, hello.master_port);
         }
         self.hello(text, false, now);
@@ -121,15 +124,21 @@ impl Core {
     /// Handles another Sentinel's hello message; `direct` if that Sentinel sent it to us itself.
     pub(super) fn hello(&mut self, text: &str, direct: bool, now: Ms) {
         let Some(hello) = Hello::parse(text) else { return };
-        if hello.run_id == self.id {
+        let is_hint = self.globals.strict_trust && !direct;
+        // A hint with our id and another address leads to an introduction, in which a real twin hears of us directly.
+        if hello.run_id == self.id && (!is_hint || self.has_announced(hello.host, hello.port)) {
             return self.hear_own_id(hello.host, hello.port, now);
         }
         let Some(m) = self.index_by_name(hello.master) else { return };
         let id = self.masters[m].id;
-        let is_hint = self.globals.strict_trust && !direct;
         let mut news = self.masters[m].guard.is_some();
         let known = self.masters[m].peers.get(hello.run_id).map(|p| p.me.addr.clone());
-        if !known.is_some_and(|a| a.is(hello.host, hello.port)) {
+        // A peer that has given up its host name no longer answers a challenge for it.
+        let is_outdated = |a: &Addr| self.asks_for_proof() && is_ip(hello.host) && !is_ip(&a.host);
+        if !known.is_some_and(|a| a.is(hello.host, hello.port) && !is_outdated(&a)) {
+            if is_hint && !self.admits_hinted_host(hello.host, now) {
+                return;
+            }
             let addr = match self.resolve(hello.host, hello.port) {
                 Ok(addr) => addr,
                 Err(Unresolved::Pending) => {
@@ -149,9 +158,14 @@ impl Core {
         if is_hint {
             return;
         }
+        let furthest = self.epoch.saturating_add(MAX_EPOCH_STEP);
         if hello.epoch > self.epoch {
-            self.adopt_epoch(m, hello.epoch, now);
+            self.adopt_epoch(m, hello.epoch.min(furthest), now);
             news = true;
+        }
+        if hello.epoch.max(hello.config_epoch) > furthest {
+            // A real Sentinel repeats its hello, so we catch up step by step.
+            return self.evaluate(id, now);
         }
         if self.masters[m].insync.in_force().is_some() {
             self.hear_config_epoch(m, hello.config_epoch, hello.run_id, now);

@@ -4,12 +4,15 @@
 //! hello. If it watches that master, it registers us and sends us its hello directly, and only that makes it our peer.
 //! So a hint changes nothing that we know or save, even if it names a real Sentinel.
 //!
+//! Our hello names the address that we announce on the nodes. The way to the hinted address must not choose it, or a
+//! hint could make a real Sentinel look for us on a loopback address or on another network.
+//!
 //! An introduction keeps its place for a fixed time, whatever comes of it. That bounds the memory, the connections and
 //! the log lines that forged hints can cause.
 
 use super::link::ConnId;
 use super::links::{HELLO_CHANNEL, words};
-use super::model::{Addr, MasterId};
+use super::model::{Addr, MasterId, Target};
 use super::timers::Ms;
 use super::trust::Handshake;
 use super::value::Value;
@@ -17,6 +20,8 @@ use super::{Core, Input, Level, Output};
 
 /// The number of introductions at a time. Further hints are dropped; a real Sentinel repeats its hello.
 pub(super) const MAX_INTRODUCTIONS: usize = 32;
+/// The number of host names in hints that are looked up at a time. It leaves threads of the resolver for known instances.
+pub(super) const MAX_LOOKUPS: usize = 8;
 /// How long an introduction lasts.
 pub(super) const INTRODUCTION_MS: Ms = 4000;
 /// The minimum interval between warnings about hints that led to no Sentinel of ours.
@@ -26,6 +31,8 @@ const WARN_EVERY_MS: Ms = 60_000;
 #[derive(Debug, Default)]
 pub(super) struct Introductions {
     all: Vec<Introduction>,
+    /// The host names that were looked up for hints, each with the time until which it keeps its place at least.
+    lookups: Vec<(String, Ms)>,
     warned_at: Option<Ms>,
 }
 
@@ -44,15 +51,27 @@ enum Stage {
     Connecting,
     Challenged(Handshake),
     /// The other end is a Sentinel of ours, and we have logged in.
-    Proven {
-        local_ip: Option<String>,
-    },
+    Proven,
     Closed,
 }
 
 impl Introductions {
     pub(super) fn due(&self) -> Ms {
         self.all.first().map_or(Ms::MAX, |oldest| oldest.ends_at)
+    }
+
+    /// Whether a host name is being looked up for a hint.
+    pub(super) fn looks_up(&self, host: &str) -> bool {
+        self.lookups.iter().any(|(name, _)| name == host)
+    }
+
+    /// Whether a warning about a hint may be logged now. If so, the next one has to wait.
+    pub(super) fn takes_warning(&mut self, now: Ms) -> bool {
+        let is_due = self.warned_at.is_none_or(|at| now >= at + WARN_EVERY_MS);
+        if is_due {
+            self.warned_at = Some(now);
+        }
+        is_due
     }
 
     /// The index of the introduction that an input concerns.
@@ -69,6 +88,26 @@ impl Introductions {
 }
 
 impl Core {
+    /// Whether a connection leads to an address that is known only from a hint.
+    pub fn is_introduction(&self, conn: ConnId) -> bool {
+        self.introductions.all.iter().any(|introduction| introduction.conn == conn)
+    }
+
+    /// Whether the host in a hint may be resolved. A name without an address takes a place, which it keeps for the time
+    /// of an introduction and until its lookup has ended.
+    pub(super) fn admits_hinted_host(&mut self, host: &str, now: Ms) -> bool {
+        if !self.needs_lookup(host) {
+            return true;
+        }
+        let (introductions, names) = (&mut self.introductions, &self.names);
+        introductions.lookups.retain(|(name, until)| now < *until || names.is_asked(name));
+        let has_place = introductions.lookups.len() < MAX_LOOKUPS && !introductions.looks_up(host);
+        if has_place {
+            introductions.lookups.push((host.to_string(), now + INTRODUCTION_MS));
+        }
+        has_place
+    }
+
     /// Introduces us to the Sentinel that is said to watch a master at `addr`, if there is one.
     pub(super) fn introduce(&mut self, m: usize, addr: Addr, now: Ms) {
         let id = self.master_id(m);
@@ -97,33 +136,31 @@ impl Core {
                 self.challenge(conn, &addr);
             }
             (Stage::Challenged(handshake), Input::Reply { value, .. }) => {
-                self.challenge_answered(at, handshake, &value, now);
+                self.challenge_answered(at, &handshake, &value, now);
             }
-            (stage @ Stage::Proven { .. }, Input::Reply { .. }) => introduction.stage = stage,
+            (Stage::Proven, Input::Reply { .. }) => introduction.stage = Stage::Proven,
             _ => {}
         }
     }
 
-    fn challenge_answered(&mut self, at: usize, handshake: Handshake, answer: &Value, now: Ms) {
+    fn challenge_answered(&mut self, at: usize, handshake: &Handshake, answer: &Value, now: Ms) {
         let Introduction { conn, ref addr, ref masters, .. } = self.introductions.all[at];
         let (name, masters) = (addr.name(false), masters.clone());
-        match self.judge_answer(conn, addr, None, &handshake, answer) {
+        match self.judge_answer(conn, addr, None, handshake, answer) {
             Ok(accepted) => {
                 let login = self.peer_credentials().map(|(user, pass)| {
                     let parts = ["AUTH"].into_iter().chain(user.as_deref()).chain([pass.as_str()]);
                     words(&parts.collect::<Vec<_>>())
                 });
-                let commands: Vec<_> = accepted.own_proof.into_iter().chain(login).collect();
-                if !commands.is_empty() {
-                    self.out.push_back(Output::Send { conn, commands });
-                }
-                self.introductions.all[at].stage = Stage::Proven { local_ip: handshake.local_ip };
+                let set_name = words(&["CLIENT", "SETNAME", &self.client_name("hello")]);
+                let commands = accepted.own_proof.into_iter().chain(login).chain([set_name]).collect();
+                self.out.push_back(Output::Send { conn, commands });
+                self.introductions.all[at].stage = Stage::Proven;
                 self.say_hello(at, &masters);
             }
             Err(why) => {
                 self.out.push_back(Output::Close { conn });
-                if self.introductions.warned_at.is_none_or(|at| now >= at + WARN_EVERY_MS) {
-                    self.introductions.warned_at = Some(now);
+                if self.introductions.takes_warning(now) {
                     let text =
                         format!("A hello names {name} as a Sentinel, but it does not prove itself: {why}");
                     self.log(Level::Warning, text);
@@ -134,18 +171,22 @@ impl Core {
 
     /// Sends our hellos about `masters`, if the other end has proved itself.
     fn say_hello(&mut self, at: usize, masters: &[MasterId]) {
-        let Introduction { conn, stage: Stage::Proven { local_ip }, .. } = &self.introductions.all[at] else {
-            return;
-        };
-        let (conn, local_ip) = (*conn, local_ip.clone());
+        let Introduction { conn, stage: Stage::Proven, .. } = self.introductions.all[at] else { return };
         for id in masters {
-            if let Some(text) = self.index(*id).and_then(|m| self.own_hello(m, local_ip.clone())) {
+            if let Some(text) = self.index(*id).and_then(|m| self.own_hello(m, self.ip_towards_nodes(m))) {
                 self.out.push_back(Output::Send {
                     conn,
                     commands: vec![words(&["PUBLISH", HELLO_CHANNEL, &text])],
                 });
             }
         }
+    }
+
+    /// Our end's IP address on a connection to one of a master's nodes.
+    fn ip_towards_nodes(&self, m: usize) -> Option<String> {
+        let nodes = self.masters[m].targets().into_iter().filter(|target| !matches!(target, Target::Peer(_)));
+        let mut links = nodes.filter_map(|target| self.link_of(m, &target));
+        links.find(|link| link.up().is_some())?.local_ip.clone()
     }
 
     /// Ends the introductions whose time is over.

@@ -75,6 +75,8 @@ pub enum Pending {
     Ignored(&'static str),
     /// PING.
     Ping,
+    /// SENTINEL MYID, to a peer that has shown a certificate.
+    Id,
     /// The message that tells a node that it is supervised.
     Watch,
     /// INFO; `full` when without a section.

@@ -193,10 +193,16 @@ impl Core {
         link.refused_since = None;
         link.local_ip = local_ip;
         link.knows_of_us = false;
-        if let Some(accepted) = accepted {
-            self.note_proof(key, accepted);
+        let proof = accepted.as_ref().map(|accepted| accepted.proof);
+        if let Some(command) = accepted.and_then(|accepted| accepted.own_proof) {
+            self.send(key, vec![(command, Pending::Ignored("TRUST"))]);
         }
         self.greet(key, "cmd");
+        match proof {
+            Some(Proof::Secret) => self.note_proof(key, Proof::Secret),
+            Some(Proof::Certificate) => self.send(key, vec![(words(&["SENTINEL", "MYID"]), Pending::Id)]),
+            None => {}
+        }
         self.ping(key, now);
         // A process's state may have changed while it was out of reach, so ask for INFO again.
         for (id, target) in self.links.get(&key).map(|l| l.users.clone()).unwrap_or_default() {
@@ -300,10 +306,15 @@ impl Core {
         }
     }
 
+    /// The name that we give a connection of that kind. A full Sentinel knows its peers by it.
+    pub(super) fn client_name(&self, kind: &str) -> String {
+        format!("sentinel-{}-{kind}", &self.id[..8])
+    }
+
     fn greet(&mut self, key: LinkKey, kind: &str) {
         let Some(link) = self.links.get(&key) else { return };
         let pubsub = link.pubsub.and_then(|s| s.id()).filter(|_| kind == "pubsub");
-        let name = format!("sentinel-{}-{kind}", &self.id[..8]);
+        let name = self.client_name(kind);
         let mut commands = Vec::new();
         if let Some((user, pass)) = self.credentials(key) {
             let auth = self.mapped(key, "AUTH");

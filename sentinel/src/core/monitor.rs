@@ -6,7 +6,6 @@ use super::model::{FailoverState, Instance, MasterId, Reconf, Replica, Role, Tar
 use super::names::{Unresolved, Waiting};
 use super::overtaken::RETURN_POLL_MS;
 use super::timers::{Due, INFO_PERIOD_FAST_MS, MAX_PENDING_COMMANDS, Ms, ROLE_POLL_MS};
-use super::trust::Proof;
 use super::value::Value;
 use super::{Core, Level};
 
@@ -145,11 +144,12 @@ impl Core {
             return self.end_handshake(key, conn, handshake, &value, now);
         }
         let Some(pending) = link.pending.pop_front() else { return };
-        let was_proven = link.proof == Some(Proof::Secret);
+        let was_proven = link.proof.is_some();
         match pending {
             // The common case: a PONG that changes nothing.
             Pending::Ping if !self.pong(key, &value, now) => return,
             Pending::Ping => return self.evaluate_users_alone(key, now),
+            Pending::Id => return self.id_answered(key, &value, now),
             Pending::Watch => return self.supervision_answered(key, &value, now),
             Pending::Order(name) => return self.order_answered(key, name, &value),
             Pending::Ignored(name) => {
@@ -160,7 +160,7 @@ impl Core {
                     // password alone takes no rights away: a server that needs none lets everybody in.
                     self.close_link(key, now + self.timers.ping_period);
                 } else if was_proven && text.starts_with(b"NOPROOF") {
-                    // The peer has got a new secret since we proved ourselves to it.
+                    // The peer has got a new secret, or asks for other certificates, since we connected.
                     self.close_link(key, now + self.timers.ping_period);
                 }
             }

@@ -83,6 +83,11 @@ impl Names {
         let by_host = known.into_iter().map(|(host, ip)| (host, name(ip))).collect();
         Names { by_host, ..Names::default() }
     }
+
+    /// Whether a lookup of `host` is under way.
+    pub(super) fn is_asked(&self, host: &str) -> bool {
+        self.by_host.get(host).is_some_and(|name| name.asked)
+    }
 }
 
 pub(super) fn is_ip(host: &str) -> bool {
@@ -110,6 +115,12 @@ impl Core {
     /// As [`Core::resolve`], but an address that is not known stays a name until it is.
     pub(super) fn resolve_or_keep(&mut self, host: &str, port: u16) -> Addr {
         self.resolve(host, port).unwrap_or_else(|_| Addr::of_ip(host, port))
+    }
+
+    /// Whether a host is a name that has to be looked up before it has an address.
+    pub(super) fn needs_lookup(&self, host: &str) -> bool {
+        let has_address = is_ip(host) || self.names.by_host.get(host).is_some_and(|name| name.ip.is_some());
+        self.globals.resolve_hostnames && !has_address && self.names.failed.as_deref() != Some(host)
     }
 
     /// Whether a host is a name that was found to have no address, or may not be looked up.
@@ -170,7 +181,9 @@ impl Core {
             Some(_) => {}
             None => {
                 self.names.failed = Some(host.to_string());
-                if !failed_before {
+                if !failed_before
+                    && (!self.introductions.looks_up(host) || self.introductions.takes_warning(now))
+                {
                     self.log(Level::Warning, format!("Failed to resolve hostname '{host}'"));
                 }
             }

@@ -240,8 +240,10 @@ impl Core {
             lines.of("known-replica", name, &[addr.announced(hostnames), &addr.port.to_string()]);
         }
         let peers = master.peers.iter().map(|(id, peer)| (id, &peer.me.addr));
+        // A peer that announces a host name answers a challenge only for that name.
+        let by_name = hostnames || (self.asks_for_proof() && self.globals.resolve_hostnames);
         for (id, addr) in peers.chain(&master.forgotten) {
-            lines.of("known-sentinel", name, &[addr.announced(hostnames), &addr.port.to_string(), id]);
+            lines.of("known-sentinel", name, &[addr.announced(by_name), &addr.port.to_string(), id]);
         }
         for ip in &cfg.vips {
             lines.of("vip", name, &[&ip.to_string()]);

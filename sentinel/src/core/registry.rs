@@ -106,6 +106,13 @@ impl Core {
         let shared = self.masters.iter().filter_map(|o| o.peers.get(run_id));
         let link = shared.filter(|p| p.me.addr.same(&addr)).map(|p| p.me.link).next();
         let link = link.unwrap_or_else(|| self.new_link(addr.clone(), false, now));
+        // The peer answers a challenge only for the host that it announces, so a shared link takes the newest.
+        if let Some(shared) = self.links.get_mut(&link).filter(|shared| shared.addr.host != addr.host) {
+            shared.addr = addr.clone();
+            if shared.proof.is_none() && self.asks_for_proof() {
+                self.close_link(link, now);
+            }
+        }
         let target = Target::Peer(run_id.to_string());
         self.attach(link, self.masters[m].id, target.clone());
         let mut me = Instance::new(addr, link, Role::Master, now);

@@ -13,6 +13,9 @@
 //! to a real Sentinel, or back to the caller, gets no answer for its own address. Nonces differ for each connection, so a
 //! recorded answer is useless. The two directions sign different words, and the caller signs only after it has checked.
 //!
+//! A certificate does not say which Sentinel holds it. So its holder is asked for SENTINEL MYID right after the login,
+//! and that answer comes before any other that could be counted.
+//!
 //! A connection to a peer counts as an attempt until the challenge is answered. Under `strict-trust` it ends there if the
 //! proof fails, so the rest of the core cannot send a password on it, or count an answer from it.
 
@@ -21,8 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
 
-use super::config::Globals;
-use super::link::{Channel, ConnId, ConnState, LinkKey, Pending};
+use super::link::{Channel, ConnId, ConnState, LinkKey};
 use super::links::words;
 use super::model::{Addr, Target};
 use super::refusals::as_one_line;
@@ -33,6 +35,11 @@ use super::{ClientId, Core, Output};
 /// The error for a client that speaks as a Sentinel and has not proved to be one.
 pub(super) const NO_PROOF: &str = "NOPROOF This Sentinel has 'strict-trust yes' and listens only to Sentinels that prove \
     themselves. Give all the same 'sentinel trust-secret', or certificates with a name in tls-expected-peer-name.";
+/// The error for a challenge that was meant for somebody else.
+const OTHER_ADDRESS: &str = "This Sentinel announces another address than the one that was called. If that one is \
+    right, set 'sentinel announce-ip' and 'sentinel announce-port'";
+/// Why an answer with the wrong id proves nothing.
+const OTHER_ID: &str = "it has another id than the Sentinel that is known there";
 /// The name under which a failed proof is recorded among a link's refusals.
 const TO_PROVE: &str = "to prove itself";
 
@@ -106,15 +113,7 @@ fn is_signed(secret: &str, parts: &[&str], given: &str) -> bool {
 }
 
 impl Core {
-    /// Checks that peers could still prove themselves if certificates were, or were not, a proof.
-    ///
-    /// # Errors
-    /// The settings that strict trust would lack.
-    pub fn check_peer_names(&self, expects_peer_names: bool) -> Result<(), &'static str> {
-        Globals { expects_peer_names, ..self.globals.clone() }.check_trust()
-    }
-
-    /// Handles a change of the names that make a certificate a proof: the proofs by certificate are made anew.
+    /// Handles a change of the settings that make a certificate a proof: the proofs by certificate are made anew.
     pub fn peer_names_changed(&mut self, expects_peer_names: bool, now: Ms) {
         self.globals.expects_peer_names = expects_peer_names;
         self.trust.clients.retain(|_, proof| *proof != Proof::Certificate);
@@ -153,14 +152,11 @@ impl Core {
         client: ClientId,
         [host, port, theirs]: [&str; 3],
     ) -> Result<[String; 3], &'static str> {
+        if !port.parse().is_ok_and(|port| self.announces(host, port)) {
+            return Err(OTHER_ADDRESS);
+        }
         let secret =
             self.globals.trust_secret.as_deref().ok_or("This Sentinel has no 'sentinel trust-secret'")?;
-        if !port.parse().is_ok_and(|port| self.announces(host, port)) {
-            return Err(
-                "This Sentinel announces another address than the one that was called. If that one is \
-                right, set 'sentinel announce-ip' and 'sentinel announce-port'",
-            );
-        }
         let ours = self.nonce("incoming", client.0);
         let signature = sign(secret, &["called", host, port, &self.id, theirs, &ours]);
         Ok([self.id.clone(), ours, signature])
@@ -182,7 +178,7 @@ impl Core {
         if let Some(text) = answer.error_text() {
             // A redis-sentinel lacks only the subcommand. A data node may have a good certificate too.
             let is_sentinel = !text.starts_with(b"ERR unknown command");
-            return if handshake.is_certified && is_sentinel {
+            return if handshake.is_certified && is_sentinel && !text.ends_with(OTHER_ADDRESS.as_bytes()) {
                 Ok(by_certificate)
             } else {
                 Err(as_one_line(text))
@@ -192,8 +188,8 @@ impl Core {
             return Err("its answer is not a Sentinel's".into());
         };
         let [id, theirs, signature] = [id, theirs, signature].map(|bytes| String::from_utf8_lossy(bytes));
-        if id == self.id || expected.is_some_and(|expected| id != expected) {
-            return Err("it has another id than the Sentinel that is known there".into());
+        if expected.is_some_and(|expected| id != expected) {
+            return Err(OTHER_ID.into());
         }
         let (port, ours) = (addr.port.to_string(), self.nonce("outgoing", conn.0));
         match self.globals.trust_secret.as_deref() {
@@ -220,7 +216,7 @@ impl Core {
         let is_peer = |target: &Target| matches!(target, Target::Peer(peer) if peer == id);
         self.drop_peer_links_where(now, |link| {
             link.up().is_some()
-                && link.proof.is_none()
+                && link.proof != Some(Proof::Secret)
                 && link.users.iter().any(|(_, target)| is_peer(target))
         });
         true
@@ -249,26 +245,43 @@ impl Core {
         };
         match self.judge_answer(conn, &link.addr, Some(&id), &handshake, answer) {
             Ok(accepted) => self.establish(key, conn, handshake.local_ip, Some(accepted), now),
-            Err(why) if self.globals.strict_trust => {
-                self.refused_us(key, TO_PROVE, "is not counted, since it does not prove itself", &why, now);
-                self.close_channel(key, Channel::Commands, now + self.timers.ping_period);
-                self.evaluate_users(key, now);
-            }
             Err(why) => {
-                self.refused_us(key, TO_PROVE, "would not count under strict-trust", &why, now);
-                self.establish(key, conn, handshake.local_ip, None, now);
+                self.proof_failed(key, &why, now);
+                if !self.globals.strict_trust {
+                    self.establish(key, conn, handshake.local_ip, None, now);
+                }
             }
         }
     }
 
-    /// Notes how the peer on a newly established connection has proved itself, and proves us to it.
-    pub(super) fn note_proof(&mut self, key: LinkKey, accepted: Accepted) {
-        let Some(link) = self.links.get_mut(&key) else { return };
-        link.proof = Some(accepted.proof);
-        link.refusals.lift(TO_PROVE);
-        if let Some(command) = accepted.own_proof {
-            self.send(key, vec![(command, Pending::Ignored("TRUST"))]);
+    /// Reports a peer that has not proved itself. Under `strict-trust` its connection ends.
+    fn proof_failed(&mut self, key: LinkKey, why: &str, now: Ms) {
+        if self.globals.strict_trust {
+            self.refused_us(key, TO_PROVE, "is not counted, since it does not prove itself", why, now);
+            self.close_channel(key, Channel::Commands, now + self.timers.ping_period);
+            self.evaluate_users(key, now);
+        } else {
+            self.refused_us(key, TO_PROVE, "would not count under strict-trust", why, now);
         }
+    }
+
+    /// Handles the answer to SENTINEL MYID, which completes a proof by certificate.
+    pub(super) fn id_answered(&mut self, key: LinkKey, answer: &Value, now: Ms) {
+        let Some((_, Target::Peer(id))) = self.sole_user(key) else { return };
+        match answer.error_text() {
+            Some(text) => {
+                self.proof_failed(key, &format!("it refuses SENTINEL MYID: {}", as_one_line(text)), now);
+            }
+            None if answer.as_bytes() == Some(id.as_bytes()) => self.note_proof(key, Proof::Certificate),
+            None => self.proof_failed(key, OTHER_ID, now),
+        }
+    }
+
+    /// Notes how the peer behind a link has proved itself.
+    pub(super) fn note_proof(&mut self, key: LinkKey, proof: Proof) {
+        let Some(link) = self.links.get_mut(&key) else { return };
+        link.proof = Some(proof);
+        link.refusals.lift(TO_PROVE);
     }
 
     /// Acts on new values of `strict-trust` and `trust-secret`: the proofs that no longer suffice are made anew.

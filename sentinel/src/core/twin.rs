@@ -23,7 +23,7 @@ pub(super) struct Twins {
 impl Core {
     /// The address that we announce on a connection whose end has `local_ip`. It is recorded as ours.
     pub(super) fn own_address(&mut self, local_ip: Option<String>) -> Option<(String, u16)> {
-        let address = (self.globals.announce_ip.clone().or(local_ip)?, self.announced_port());
+        let address = (self.globals.announce_ip.clone().or(local_ip)?, self.globals.announced_port());
         let own = &mut self.twins.own;
         if !own.contains(&address) {
             if own.len() == REMEMBERED {
@@ -34,17 +34,18 @@ impl Core {
         Some(address)
     }
 
-    fn announced_port(&self) -> u16 {
-        self.globals.announce_port.unwrap_or(self.globals.port)
-    }
-
     /// Whether we announce this address now, on any network.
     pub(super) fn announces(&self, host: &str, port: u16) -> bool {
-        let is_it = |own: &String| Addr::of_ip(own, self.announced_port()).is(host, port);
+        let is_it = |own: &String| Addr::of_ip(own, self.globals.announced_port()).is(host, port);
         match &self.globals.announce_ip {
             Some(own) => is_it(own),
             None => self.twins.own.iter().any(|(own, _)| is_it(own)),
         }
+    }
+
+    /// Whether we have announced this address, now or earlier.
+    pub(super) fn has_announced(&self, host: &str, port: u16) -> bool {
+        self.twins.own.iter().any(|(own, own_port)| own == host && *own_port == port)
     }
 
     /// Handles a hello message with our id. If we did not send it, warns once. Further addresses are
@@ -53,7 +54,7 @@ impl Core {
         let sender = (host.to_string(), port);
         let has_other =
             self.twins.other.as_ref().is_some_and(|(other, at)| *other != sender && now < at + PRESENT_MS);
-        if has_other || self.twins.own.contains(&sender) {
+        if has_other || self.has_announced(host, port) {
             return;
         }
         let known = self.twins.other.replace((sender.clone(), now)).is_some_and(|(known, _)| known == sender);

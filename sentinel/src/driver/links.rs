@@ -111,10 +111,11 @@ impl Links {
         }
     }
 
-    /// A trial of the instances that are in reach now.
-    pub(super) fn trial(&self) -> Trial {
-        let open = self.open.values().filter(|handle| !handle.task.is_finished());
-        let addresses = open.filter_map(|handle| handle.peer.get().copied()).collect();
+    /// A trial of the instances that are in reach now. `is_instance` picks the connections that lead to one.
+    pub(super) fn trial(&self, is_instance: impl Fn(ConnId) -> bool) -> Trial {
+        let open =
+            self.open.iter().filter(|(conn, handle)| is_instance(**conn) && !handle.task.is_finished());
+        let addresses = open.filter_map(|(_, handle)| handle.peer.get().copied()).collect();
         Trial { addresses, source: self.dialler.source }
     }
 

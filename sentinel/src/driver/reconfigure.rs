@@ -17,7 +17,7 @@ use super::settings::Network;
 use super::state_file::{self, StateFile};
 use super::{Driver, Event, listener};
 use crate::core::timers::Ms;
-use crate::core::{ClientId, Core, Input, StateLine};
+use crate::core::{ClientId, Input, StateLine};
 
 /// The changes that wait or are being tried, and those that were made.
 #[derive(Debug, Default)]
@@ -127,7 +127,7 @@ impl Driver {
             };
             self.changes.is_trying = true;
             let switches = network.tls_replication != self.settings.network.tls_replication;
-            let trial = switches.then(|| self.links.trial());
+            let trial = switches.then(|| self.links.trial(|conn| !self.core.is_introduction(conn)));
             let (file, events) = (self.state_file.clone(), self.events.clone());
             tokio::spawn(async move {
                 let outcome = async {
@@ -146,7 +146,6 @@ impl Driver {
 
     /// The settings that a request asks for, if all of its values are valid.
     fn changed_by(&self, request: &Request) -> Result<Network, String> {
-        Core::check_parameters(&texts(&request.others))?;
         let mut network = self.settings.network.clone();
         for (name, value) in &request.own {
             network.set(name, value).map_err(|why| {
@@ -154,21 +153,29 @@ impl Driver {
                 format!("Invalid value '{value}' to SENTINEL CONFIG SET '{name}': {why}")
             })?;
         }
-        self.core.check_peer_names(!network.peer_names().is_empty())?;
         let has_tcp = !network.bind.is_empty() && network.shown_port() != 0;
         if !has_tcp && self.settings.unixsocket.is_none() {
             return Err(
                 "Nobody could connect to this Sentinel any more. Keep bind, and port or tls-port".into()
             );
         }
+        self.check_with_core(request, &network)?;
         Ok(network)
+    }
+
+    /// Checks that the state machine will take its part of a request, once the settings are `network`.
+    fn check_with_core(&self, request: &Request, network: &Network) -> Result<(), String> {
+        self.core.check_change(&texts(&request.others), network.announced_port(), network.proves_peers())
     }
 
     /// Makes a change that has been tried, or tells the client why not.
     pub(super) fn change_tried(&mut self, Tried { request, network, outcome }: Tried, now: Ms) {
         let Request { client, protocol, .. } = request;
-        let made =
-            outcome.and_then(|files| self.make(&request, network, files, now).map_err(|e| e.to_string()));
+        // The state machine's parameters may have changed during the trial.
+        let made = self
+            .check_with_core(&request, &network)
+            .and(outcome)
+            .and_then(|files| self.make(&request, network, files, now).map_err(|e| e.to_string()));
         match made {
             Ok(()) => {
                 // The state machine sets its own parameters, and answers once the file holds all.
@@ -201,8 +208,9 @@ impl Driver {
         if network.tls_replication != self.settings.network.tls_replication {
             self.links.switch(self.sockets.for_links(&network));
         }
-        if network.peer_names() != self.settings.network.peer_names() {
-            self.core.peer_names_changed(!network.peer_names().is_empty(), now);
+        let old = &self.settings.network;
+        if network.peer_names() != old.peer_names() || network.proves_peers() != old.proves_peers() {
+            self.core.peer_names_changed(network.proves_peers(), now);
         }
         self.core.set_port(network.announced_port(), now);
         let names: Vec<&str> = request.own.iter().map(|(name, _)| *name).collect();

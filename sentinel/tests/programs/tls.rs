@@ -210,7 +210,9 @@ fn links_move_to_tls_only_when_every_instance_takes_it() {
     assert!(refusal.contains(&format!("127.0.0.1:{master} would seem down")), "{refusal}");
     assert_eq!(links(&mut at_master), plain);
 
-    assert_eq!(at_master.say(&format!("SENTINEL CONFIG SET tls-port {master} port 0")), "OK");
+    let only_tls = format!("SENTINEL CONFIG SET tls-port {master} port 0");
+    assert!(at_master.say(&only_tls).contains("no port to announce"));
+    assert_eq!(at_master.say(&format!("{only_tls} tls-replication yes")), "OK");
     assert_eq!(site.say(port, "SENTINEL CONFIG SET tls-replication yes"), "OK");
     wait_for("two new links", || {
         let now = links(&mut at_master);

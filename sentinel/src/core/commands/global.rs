@@ -4,7 +4,7 @@ use redoubt_wire::glob::glob_match;
 
 use super::change::{parse_u64, refuse};
 use super::{Answer, Call};
-use crate::core::config::{trust_secret, yes_no};
+use crate::core::config::{Globals, trust_secret, yes_no};
 use crate::core::timers::Ms;
 use crate::core::{Core, Output};
 
@@ -44,7 +44,7 @@ impl Core {
     ///
     /// # Errors
     /// The text of the refusal, without its code.
-    pub fn check_parameters(words: &[String]) -> Result<Vec<(String, String)>, String> {
+    fn check_parameters(words: &[String]) -> Result<Vec<(String, String)>, String> {
         let mut changes: Vec<(String, String)> = Vec::new();
         for pair in words.chunks(2) {
             let option = pair[0].to_ascii_lowercase();
@@ -66,6 +66,28 @@ impl Core {
             changes.push((option, value.clone()));
         }
         Ok(changes)
+    }
+
+    /// Checks the parameters in `words` together with the driver's part of the same change: the port at which other
+    /// Sentinels would reach this one, and whether certificates would be a proof.
+    ///
+    /// # Errors
+    /// The text of the refusal, without its code.
+    pub fn check_change(&self, words: &[String], port: u16, expects_peer_names: bool) -> Result<(), String> {
+        let changes = Core::check_parameters(words)?;
+        let mut new = Globals { port, expects_peer_names, ..self.with_trust(&changes) };
+        if let Some((_, value)) = changes.iter().find(|(option, _)| option == "announce-port") {
+            new.announce_port = announce_port(value);
+        }
+        new.check_trust()?;
+        if new.announced_port() == 0 && self.globals.announced_port() != 0 {
+            return Err(
+                "The other Sentinels could not reach this one any more, since it would have no port to \
+                announce. Keep a port, or use port 0 only with a tls-port and 'tls-replication yes'"
+                    .into(),
+            );
+        }
+        Ok(())
     }
 
     /// Sets the port at which other Sentinels reach this one, and announces a new one at once.
@@ -108,8 +130,8 @@ impl Core {
         self.ok_after_write(call)
     }
 
-    /// Applies the changes of `strict-trust` and `trust-secret`, which are valid only together.
-    fn set_trust(&mut self, changes: &[(String, String)], now: Ms) -> Result<(), &'static str> {
+    /// The settings as they would be with the changes of `strict-trust` and `trust-secret`.
+    fn with_trust(&self, changes: &[(String, String)]) -> Globals {
         let mut new = self.globals.clone();
         for (option, value) in changes {
             match option.as_str() {
@@ -118,6 +140,12 @@ impl Core {
                 _ => {}
             }
         }
+        new
+    }
+
+    /// Applies the changes of `strict-trust` and `trust-secret`, which are valid only together.
+    fn set_trust(&mut self, changes: &[(String, String)], now: Ms) -> Result<(), &'static str> {
+        let new = self.with_trust(changes);
         new.check_trust()?;
         let has_new_secret = new.trust_secret != self.globals.trust_secret;
         if has_new_secret || new.strict_trust != self.globals.strict_trust {
@@ -134,7 +162,7 @@ impl Core {
             "resolve-hostnames" => g.resolve_hostnames = yes_no(&value) == Some(true),
             "announce-hostnames" => g.announce_hostnames = yes_no(&value) == Some(true),
             "announce-ip" => g.announce_ip = text,
-            "announce-port" => g.announce_port = value.parse().ok().filter(|p| *p != 0),
+            "announce-port" => g.announce_port = announce_port(&value),
             "sentinel-user" => g.sentinel_user = text,
             "sentinel-pass" => g.sentinel_pass = text,
             STRICT_TRUST | TRUST_SECRET => {}
@@ -203,6 +231,10 @@ impl Core {
         call.reply.ok();
         Answer::Now
     }
+}
+
+fn announce_port(value: &str) -> Option<u16> {
+    value.parse().ok().filter(|port| *port != 0)
 }
 
 fn valid(option: &str, value: &str) -> bool {

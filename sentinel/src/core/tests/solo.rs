@@ -56,6 +56,8 @@ pub(super) struct Solo {
     pub(super) provers: BTreeMap<String, Solo>,
     /// The hosts that show a certificate with an expected name.
     pub(super) certified: BTreeSet<String>,
+    /// Our end's IP address on connections to these hosts; towards the others it is 10.0.2.1.
+    pub(super) local_ips: BTreeMap<String, String>,
     /// Whether writes of the state end at once.
     pub(super) disk_works: bool,
     /// Everything that was sent: when, to whom, what.
@@ -118,6 +120,7 @@ impl Solo {
             replies: BTreeMap::new(),
             provers: BTreeMap::new(),
             certified: BTreeSet::new(),
+            local_ips: BTreeMap::new(),
             disk_works: true,
             sent: Vec::new(),
             events: Vec::new(),
@@ -227,8 +230,9 @@ impl Solo {
             if self.certified.contains(&ip) {
                 self.core.handle(self.now, Input::Certified { conn });
             }
+            let local_ip = self.local_ips.get(&ip).map_or("10.0.2.1", String::as_str).to_string();
             self.conns.insert(conn, ip);
-            self.input(Input::Connected { conn, local_ip: Some("10.0.2.1".into()) });
+            self.input(Input::Connected { conn, local_ip: Some(local_ip) });
         } else {
             self.input(Input::Refused { conn });
         }
@@ -317,6 +321,9 @@ impl Solo {
                 Some(prover) => prover.ask_as(ClientId(1000 + conn.0), &words),
                 None => Some(Value::Error(b"ERR unknown subcommand 'TRUST'".to_vec())),
             },
+            "SENTINEL" if words.get(1) == Some(&"MYID") => {
+                Some(Value::Bulk(peer_id(ip.rsplit('.').next()?.parse().ok()?).into_bytes()))
+            }
             "SENTINEL" if words.get(1) == Some(&"EPOCHS") => {
                 let unknown = || Value::Error(b"ERR Unknown sentinel subcommand 'EPOCHS'".to_vec());
                 let known = |&(a, b)| Value::Array(vec![Value::Integer(a), Value::Integer(b)]);

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::solo::{OWN_ID, Solo, node, peer, peer_id, replica_info};
-use crate::core::introductions::{INTRODUCTION_MS, MAX_INTRODUCTIONS};
+use crate::core::hello::MAX_EPOCH_STEP;
+use crate::core::introductions::{INTRODUCTION_MS, MAX_INTRODUCTIONS, MAX_LOOKUPS};
 use crate::core::value::Value;
 use crate::core::{ClientId, Input};
 
@@ -121,7 +122,6 @@ fn a_challenge_that_is_passed_on_or_reflected_proves_nothing() {
     let answerers = [
         sentinel(&peer(0), &peer_id(0), &STRICT),
         sentinel("10.0.2.1", OWN_ID, &STRICT),
-        sentinel(IMPOSTOR, OWN_ID, &STRICT),
         sentinel(IMPOSTOR, &peer_id(0), &[OTHER_SECRET]),
     ];
     for answerer in answerers {
@@ -262,4 +262,151 @@ fn strict_trust_is_turned_on_without_dropping_a_proven_peer() {
     assert_eq!(set(&mut solo, OTHER_SECRET), "");
     solo.run(100);
     assert_eq!(proofs(&mut solo), ["none", "none"], "the old secret proves nothing any more");
+}
+
+#[test]
+fn a_certificate_proves_nothing_with_another_id_or_at_another_address() {
+    let mut solo = Solo::new(2, 2, &STRICT);
+    solo.certified.extend([peer(0), peer(1)]);
+    solo.replies.insert(format!("{} SENTINEL MYID", peer(0)), Value::Bulk(OWN_ID.into()));
+    solo.provers.insert(peer(1), sentinel(&peer(3), &peer_id(1), &[]));
+    solo.agree(2);
+    solo.kill(&node(0));
+    solo.run(10_000);
+    assert_eq!(proofs(&mut solo), ["none", "none"]);
+    assert_eq!(solo.count("+odown"), 0);
+    was_only_challenged(&solo, &peer(1));
+}
+
+#[test]
+fn an_introduction_names_us_as_a_sentinel_at_the_address_that_the_nodes_see() {
+    let mut solo = strict();
+    solo.certified.insert(IMPOSTOR.into());
+    solo.local_ips.insert(IMPOSTOR.into(), "127.0.0.1".into());
+    hint_at_impostor(&mut solo, &peer_id(4));
+    assert!(solo.last_to(IMPOSTOR, "PUBLISH").unwrap().contains(" 10.0.2.1,26379,"));
+    assert!(solo.last_to(IMPOSTOR, "CLIENT SETNAME sentinel-").is_some());
+}
+
+#[test]
+fn a_peer_of_two_masters_is_challenged_and_saved_under_the_host_that_it_announces() {
+    let known = format!("known-sentinel n {} 26379 {}", peer(0), peer_id(0));
+    let options = [&STRICT[..], &["resolve-hostnames yes", "monitor n 10.0.0.9 6379 2", &known]].concat();
+    let mut solo = Solo::new(2, 1, &options);
+    let client = ClientId(900);
+    solo.input(Input::ClientCertified { client });
+    for host in ["b.example", &peer(0)] {
+        solo.provers.insert(peer(0), sentinel(host, &peer_id(0), &STRICT));
+        solo.reset(&peer(0));
+        solo.run(1100);
+        assert_eq!(proofs(&mut solo), ["none"]);
+        solo.ask_as(client, &["PUBLISH", "__sentinel__:hello", &hello(host, &peer_id(0), &node(0), 0)]);
+        solo.input(Input::Resolved { host: "b.example".into(), ip: Some(peer(0)) });
+        solo.run(1100);
+        assert_eq!(proofs(&mut solo), ["secret"], "{host}");
+        let line = format!("sentinel known-sentinel m {host} 26379 {}", peer_id(0));
+        assert!(solo.lines.contains(&line), "{:?}", solo.lines);
+    }
+}
+
+#[test]
+fn a_link_by_certificate_is_made_anew_when_its_peer_gets_the_secret() {
+    let mut solo = Solo::new(2, 1, &[SECRET]);
+    solo.certified.insert(peer(0));
+    let_prove(&mut solo, 0, &[]);
+    assert_eq!(proofs(&mut solo), ["certificate"]);
+
+    // The peer, now with the secret, calls us.
+    solo.provers.insert(peer(0), sentinel(&peer(0), &peer_id(0), &[SECRET]));
+    let mut caller =
+        sentinel(&peer(0), &peer_id(0), &[SECRET, &format!("known-sentinel m 10.0.2.1 26379 {OWN_ID}")]);
+    caller.up.insert("10.0.2.1".into());
+    caller.provers.insert("10.0.2.1".into(), solo);
+    caller.run(100);
+    let mut solo = caller.provers.remove("10.0.2.1").unwrap();
+    solo.run(100);
+    assert_eq!(proofs(&mut solo), ["secret"]);
+}
+
+#[test]
+fn one_hello_cannot_use_the_epochs_up_and_a_far_epoch_is_reached_in_steps() {
+    let mut solo = Solo::new(2, 2, &[]);
+    let last = i64::MAX as u64 - 1;
+    solo.relayed_hello(&node(0), 0, last, 1, last);
+    assert_eq!((solo.core.epoch, solo.field("ip").unwrap()), (MAX_EPOCH_STEP, node(0)));
+    let far = 3 * MAX_EPOCH_STEP;
+    (0..2).for_each(|_| solo.hello(0, far, 1, far));
+    assert_eq!((solo.core.epoch, solo.field("ip").unwrap()), (far, node(1)));
+}
+
+/// Why the change of the driver's settings and of these parameters is refused, if it is.
+fn refusal(solo: &Solo, parameters: &str, port: u16, expects_peer_names: bool) -> String {
+    let words: Vec<String> = parameters.split_whitespace().map(str::to_string).collect();
+    solo.core.check_change(&words, port, expects_peer_names).err().unwrap_or_default()
+}
+
+#[test]
+fn a_change_of_tls_and_of_trust_is_checked_as_a_whole() {
+    let mut solo = Solo::new(2, 2, &[]);
+    assert!(refusal(&solo, "strict-trust yes", 26379, false).contains("needs 'sentinel trust-secret'"));
+    assert_eq!(refusal(&solo, "strict-trust yes", 26379, true), "");
+    solo.core.peer_names_changed(true, solo.now);
+    solo.ask(&["SENTINEL", "CONFIG", "SET", "strict-trust", "yes"]);
+    assert!(refusal(&solo, "", 26379, false).contains("needs 'sentinel trust-secret'"));
+    assert_eq!(refusal(&solo, "strict-trust no", 26379, false), "");
+}
+
+#[test]
+fn port_0_is_never_announced() {
+    let mut solo = Solo::new(2, 2, &[]);
+    assert!(refusal(&solo, "", 0, false).contains("'tls-replication yes'"));
+    assert_eq!(refusal(&solo, "announce-port 7", 0, false), "");
+    solo.sent.clear();
+    solo.core.set_port(0, solo.now);
+    solo.run(5000);
+    assert_eq!([node(0), peer(0)].map(|ip| solo.last_to(&ip, "PUBLISH __sentinel__:hello")), [None, None]);
+    assert_eq!(refusal(&solo, "", 0, false), "", "one that was started so takes other changes");
+}
+
+#[test]
+fn only_a_proven_sentinel_with_our_id_is_told_of_its_twin() {
+    let mut solo = strict();
+    hint_at_impostor(&mut solo, OWN_ID);
+    was_only_challenged(&solo, IMPOSTOR);
+    assert!(!solo.warnings.iter().any(|text| text.contains("has our id")));
+
+    solo.provers.insert(IMPOSTOR.into(), sentinel(IMPOSTOR, OWN_ID, &STRICT));
+    hint_at_impostor(&mut solo, OWN_ID);
+    let publish = solo.last_to(IMPOSTOR, "PUBLISH").unwrap();
+    let twin = solo.provers.get_mut(IMPOSTOR).unwrap();
+    let client = *twin.core.trust.clients.keys().next().unwrap();
+    twin.ask_as(client, &publish.split(' ').collect::<Vec<_>>());
+    assert!(twin.warnings.iter().any(|text| text.contains("has our id")));
+    is_unmoved(&mut solo);
+}
+
+#[test]
+fn host_names_in_hints_cause_few_lookups_and_one_warning() {
+    let mut solo = Solo::new(2, 0, &[&STRICT[..], &["resolve-hostnames yes"]].concat());
+    let flood = |solo: &mut Solo, round: &str| {
+        (0..100).for_each(|n| solo.relay(&node(0), &hello(&format!("{round}{n}"), "id", &node(0), 0)));
+        solo.run(INTRODUCTION_MS);
+    };
+    flood(&mut solo, "a");
+    flood(&mut solo, "b");
+    assert_eq!(solo.lookups.len(), MAX_LOOKUPS, "a slow lookup keeps its place");
+    for (_, host) in std::mem::take(&mut solo.lookups) {
+        solo.input(Input::Resolved { host, ip: None });
+    }
+    assert_eq!(solo.warnings.iter().filter(|text| text.contains("Failed to resolve")).count(), 1);
+    flood(&mut solo, "c");
+    assert_eq!(solo.lookups.len(), MAX_LOOKUPS);
+}
+
+#[test]
+fn the_connection_to_a_hinted_address_is_told_from_those_to_instances() {
+    let mut solo = strict();
+    solo.relay(&node(0), &hello(IMPOSTOR, &peer_id(4), IMPOSTOR, 9));
+    assert!(solo.core.is_introduction(crate::core::link::ConnId(solo.core.next_id)));
+    assert!(!solo.core.conns.keys().any(|conn| solo.core.is_introduction(*conn)));
 }

@@ -212,7 +212,7 @@ impl Settings {
         config.globals.port = settings.network.announced_port();
         config.globals.loglevel = settings.loglevel.name().to_string();
         errors.extend(config.load(&sentinel).err().into_iter().flatten());
-        config.globals.expects_peer_names = !settings.network.peer_names().is_empty();
+        config.globals.expects_peer_names = settings.network.proves_peers();
         if let Err(text) = config.globals.check_trust() {
             let line = sentinel.iter().rfind(|(_, args)| args[0].eq_ignore_ascii_case("strict-trust"));
             errors.extend(line.map(|(at, _)| (*at, text.to_string())));
@@ -245,7 +245,8 @@ impl Settings {
             }
             ("log-format", &[format]) => {
                 self.log_format = match format.to_ascii_lowercase().as_str() {
-                    "redis" => Format::Redis,
+                    // The second is Valkey's name for it.
+                    "redis" | "legacy" => Format::Redis,
                     "json" => Format::Json,
                     _ => return Err("argument(s) must be one of the following: redis, json".into()),
                 };
@@ -405,6 +406,28 @@ mod tests {
         assert!(found.iter().all(Option::is_some) && found.is_sorted(), "{error}");
         let (settings, _) = load("requirepass “secret”").unwrap();
         assert!(settings.suspicions[0].contains("typographic quote"), "{:?}", settings.suspicions);
+    }
+
+    #[test]
+    fn an_error_never_shows_the_trust_secret() {
+        for line in ["sentinel trust-secret hush", "sentinel TRUST-SECRET hush hush"] {
+            let error = load(line).unwrap_err();
+            assert!(error.contains("sentinel trust-secret ***") && !error.contains("hush"), "{error}");
+        }
+    }
+
+    #[test]
+    fn strict_trust_needs_a_secret_if_clients_show_no_certificates() {
+        let strict = "tls-replication yes\ntls-expected-peer-name db\nsentinel strict-trust yes";
+        assert!(load(strict).is_ok());
+        let error = load(&format!("{strict}\ntls-auth-clients no")).unwrap_err();
+        assert!(error.contains("needs 'sentinel trust-secret'"), "{error}");
+    }
+
+    #[test]
+    fn valkeys_name_for_the_log_format_is_taken() {
+        let (settings, _) = load("log-format json\nlog-format legacy").unwrap();
+        assert!(matches!(settings.log_format, Format::Redis));
     }
 
     #[test]

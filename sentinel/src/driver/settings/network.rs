@@ -54,6 +54,11 @@ impl Network {
         if self.tls_replication { &self.tls.expected_peer_name } else { &[] }
     }
 
+    /// Whether certificates suffice as a proof in both directions. A client shows one only if it is asked.
+    pub(crate) fn proves_peers(&self) -> bool {
+        !self.peer_names().is_empty() && self.tls.auth_clients != AuthClients::No
+    }
+
     /// Applies a line of the configuration. Returns whether it is one of these directives.
     pub(super) fn apply(&mut self, directive: &Directive) -> Result<bool, String> {
         let name = directive.name.as_str();
@@ -194,16 +199,15 @@ impl Network {
     }
 }
 
-/// An error about a line of the configuration, which shows no passphrase.
+/// An error about a line of the configuration, which shows no passphrase and no `trust-secret`.
 pub(super) fn blame(directive: &Directive, text: String) -> ConfigError {
-    if !directive.name.ends_with("-file-pass") {
-        return directive.error(text);
-    }
-    ConfigError::Line {
-        origin: directive.origin.clone(),
-        line_text: format!("{} ***", directive.name),
-        message: text,
-    }
+    let is_secret = |option: &Vec<u8>| option.eq_ignore_ascii_case(b"trust-secret");
+    let shown = match directive.name.as_str() {
+        name if name.ends_with("-file-pass") => name,
+        "sentinel" if directive.args.first().is_some_and(is_secret) => "sentinel trust-secret",
+        _ => return directive.error(text),
+    };
+    ConfigError::Line { origin: directive.origin.clone(), line_text: format!("{shown} ***"), message: text }
 }
 
 #[cfg(test)]
