@@ -227,6 +227,7 @@ fn yaml_takes_free_text_as_it_stands() {
         ("sentinel: {auth-pass: m secret}", "sentinel auth-pass m secret"),
         ("sentinel: {auth-user: [m watcher]}", "sentinel auth-user m watcher"),
         ("sentinel: {sentinel-pass: two words}", "sentinel sentinel-pass \"two words\""),
+        ("sentinel: {trust-secret: two words}", "sentinel trust-secret \"two words\""),
         ("sentinel: {Auth-Pass: {m: two words}}", "sentinel Auth-Pass m \"two words\""),
         ("save: []", "save \"\""),
     ] {

@@ -65,13 +65,14 @@ pub const TEXTS: [&str; 18] = [
 
 /// The options of `sentinel` that take one free text, each with the number of words before that text: options of one
 /// master name it first.
-const SENTINEL_TEXTS: [(&str, usize); 6] = [
+const SENTINEL_TEXTS: [(&str, usize); 7] = [
     ("auth-pass", 2),
     ("auth-user", 2),
     ("client-reconfig-script", 2),
     ("notification-script", 2),
     ("sentinel-pass", 1),
     ("sentinel-user", 1),
+    ("trust-secret", 1),
 ];
 
 /// What ends a line in YAML, apart from CR LF, as the YAML library counts lines.
