@@ -122,8 +122,9 @@ fn server(driver: &Driver) -> String {
 fn tls(driver: &Driver) -> String {
     let fields = driver.sockets.certificates.info().into_iter();
     let (all, encrypted) = (driver.clients.all.len(), driver.clients.all.encrypted());
-    section("TLS", &[("tls_connections", &encrypted), ("plain_connections", &(all - encrypted))])
+    section("TLS", &[])
         + &fields.map(|(name, value)| format!("{name}:{value}\r\n")).collect::<String>()
+        + &format!("tls_connections:{encrypted}\r\nplain_connections:{}\r\n", all - encrypted)
 }
 
 fn clients(driver: &Driver) -> String {

@@ -174,6 +174,9 @@ fn ports_and_files_change_all_or_nothing_and_outlast_a_restart() {
         let pairs = format!("tls-port {port} {files} announce-port 7 tls-key-file-pass it's:#secret");
         assert_eq!(admin.say(&format!("SENTINEL CONFIG SET {pairs}")), "OK");
         assert_eq!([site.say(port, "PING"), say_plainly(port, "PING")], ["PONG", "PONG"]);
+        wait_for("one client of each kind", || {
+            site.say(port, "INFO tls").contains("tls_connections:1\r\nplain_connections:1\r")
+        });
         let last =
             ["SENTINEL", "CONFIG", "SET", "port", "0", "bind", "127.0.0.1 127.0.0.2", "tls-ciphers", ""];
         assert_eq!(admin.ask(&last).unwrap().as_bytes(), Some(&b"OK"[..]));
