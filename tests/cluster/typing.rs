@@ -113,9 +113,13 @@ pub fn calm(masters: usize, replicas: usize) -> Shape {
     Shape { node_timeout_ms: 4000, ..Shape::of(&crate::node(), masters, replicas) }
 }
 
-/// Sends a command that must succeed.
+/// Sends a command that must succeed. SAVE waits for a snapshot that the node is making by itself.
 pub async fn tell(node: &Server, line: &str) {
-    node.ask(&line.split(' ').collect::<Vec<_>>()).await.unwrap()
+    let ask = async || match node.ask(&line.split(' ').collect::<Vec<_>>()).await {
+        Err(error) if error.to_string().contains("Background save already in progress") => Err(error),
+        answer => Ok(answer),
+    };
+    wait::until(line, LIMIT, ask).await.unwrap().unwrap()
 }
 
 /// Loads a library with one function of the same name, which returns `result`.

@@ -105,7 +105,7 @@ impl Command {
 const SENTINELS_CHANNELS: [&[u8]; 3] = [HELLO_CHANNEL, WATCH_CHANNEL, SENTINEL_CONFIRMS];
 
 /// Whether `user` may run SLAVEOF or REPLICAOF.
-fn may_change_role(user: &User) -> bool {
+pub(crate) fn may_change_role(user: &User) -> bool {
     [&b"slaveof"[..], b"replicaof"].into_iter().any(|name| {
         COMMANDS.find(name).is_some_and(|command| command.check(user, &[name, b"no", b"one"]).is_ok())
     })

@@ -5,8 +5,9 @@
 //! its commands that it is of those three kinds keeps its place. Any other gets Redis's error, only a moment later.
 
 use crate::Engine;
+use crate::acl::may_change_role;
+use crate::commands::Command;
 use crate::commands::spec::Flags;
-use crate::commands::{COMMANDS, Command};
 use crate::error::CommandError;
 use crate::request::Output;
 use crate::session::{Class, ClientId, Session};
@@ -126,12 +127,7 @@ impl Engine {
 
 /// Whether the command gives the client a Sentinel's name, and its user has the right that makes a Sentinel one.
 fn is_sentinel(session: &Session, command: &Command, args: &[&[u8]]) -> bool {
-    let may = |name: &[u8]| {
-        COMMANDS.find(name).is_some_and(|it| it.check(session.user(), &[name, b"no", b"one"]).is_ok())
-    };
-    command.full_name == "client|setname"
-        && args[2].starts_with(SENTINEL)
-        && (may(b"slaveof") || may(b"replicaof"))
+    command.full_name == "client|setname" && args[2].starts_with(SENTINEL) && may_change_role(session.user())
 }
 
 #[cfg(test)]
