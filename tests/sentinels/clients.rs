@@ -208,7 +208,8 @@ mod with_rust {
         follows(failovers, async |deployment: &Deployment| {
             let sentinels = deployment.sentinel_addrs().iter().map(|a| format!("redis://{a}/")).collect();
             let client =
-                SentinelClient::build(sentinels, MASTER_NAME, None, SentinelServerType::Master).unwrap();
+                SentinelClient::build(sentinels, MASTER_NAME.into(), None, SentinelServerType::Master)
+                    .unwrap();
             Task::start(|stop| write(client, stop))
         })
         .await;
