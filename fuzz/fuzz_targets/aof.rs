@@ -34,6 +34,6 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let found = scan(bytes, usize::from(size) + 1);
     assert_eq!(found, scan(bytes, bytes.len().max(1)));
     let whole = found.2 as usize;
-    // What is called whole is whole by itself.
+    // The prefix that the scanner reports as whole must also be whole when it is scanned alone.
     assert_eq!(scan(&bytes[..whole], 4096).1, Ok(Ending::Whole));
 });

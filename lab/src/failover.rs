@@ -242,7 +242,7 @@ pub async fn same_data(
     .await
 }
 
-/// When each Sentinel first published that event.
+/// The time at which each Sentinel first published an event on `channel`.
 fn first_of_each(events: &[Event], channel: &str, sentinels: usize) -> Vec<Option<Instant>> {
     (0..sentinels)
         .map(|sentinel| {

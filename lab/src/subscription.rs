@@ -21,7 +21,7 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 /// An event that a Sentinel published.
 #[derive(Debug, Clone)]
 pub struct Event {
-    /// When it reached us.
+    /// The time at which the event reached the lab.
     pub at: Instant,
     /// The Sentinel's index in the deployment.
     pub sentinel: usize,

@@ -165,7 +165,7 @@ fn open_log(settings: &Settings, directives: &[Directive]) -> Result<(), String>
         syslog: settings.syslog.clone(),
     })
     .map_err(|e| {
-        let why = format!("{e}. Make its folder, or mend the directive 'logfile'.");
+        let why = format!("{e}. Make its folder, or correct the directive 'logfile'.");
         match directives.iter().rfind(|directive| directive.name == "logfile") {
             Some(directive) => directive.error(why).to_string(),
             None => why,

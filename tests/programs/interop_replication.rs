@@ -172,8 +172,8 @@ async fn a_chain_survives_the_promotion_of_its_middle(first: PathBuf, middle: Pa
     assert!(count(&middle, "sync_partial_ok").await >= 1);
 }
 
-/// What tools from before PSYNC send: a bare SYNC, answered by the snapshot's size and the snapshot, which
-/// any server then loads as its dump.
+/// Tools from before PSYNC send a bare SYNC. The answer is the snapshot's size and the snapshot, which any server then
+/// loads as its dump.
 async fn sync_with_a_size(master: PathBuf, loader: PathBuf) {
     let scratch = scratch();
     let master = start(&scratch, "master", &master).await;

@@ -85,9 +85,9 @@ fn every_mixture_with_the_original_fails_over_and_agrees() {
     }
 }
 
-/// What was measured with redis-sentinel 7 on three Sentinels, a master and two replicas, down-after 1000 ms: mean 1043
-/// (1022 to 1064) to the first +sdown, 1242 (1180 to 1275) to +elected-leader, 2197 (2158 to 2253) to +promoted-slave,
-/// 2264 (2208 to 2321) to the observers' +switch-master, 3296 (3250 to 3347) to the leader's own.
+/// The reference times were measured with redis-sentinel 7 on three Sentinels, a master and two replicas, down-after
+/// 1000 ms: mean 1043 (1022 to 1064) to the first +sdown, 1242 (1180 to 1275) to +elected-leader, 2197 (2158 to 2253)
+/// to +promoted-slave, 2264 (2208 to 2321) to the observers' +switch-master, 3296 (3250 to 3347) to the leader's own.
 #[test]
 fn the_model_of_the_original_takes_as_long_as_the_original() {
     let (mut elected, mut promoted, mut observed, mut led, mut twice) = (0, 0, 0, 0, 0);

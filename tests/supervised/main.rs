@@ -301,7 +301,7 @@ async fn a_failover_and_a_shutdown_that_are_called_off_show_and_are_never_told_t
     replica.thaw().unwrap();
 }
 
-/// What a program does without a notification socket when `supervised` asks for systemd, and what `auto` makes of it.
+/// Checks a program without a notification socket, when `supervised` asks for systemd and when it is `auto`.
 #[tokio::test]
 async fn without_a_socket_nobody_supervises() {
     let scratch = scratch();

@@ -82,7 +82,7 @@ fn with_netns_an_address_with_a_networks_prefix_length_stands_beside_the_hosts_o
         };
         hold();
         assert!(a.ip(&["address", "show", "dev", INTERFACE]).unwrap().contains("fd00::100/64"));
-        // Nor does the virtual address block the host's own, should that be added later.
+        // The virtual address must not block the host's own address if that is added later.
         a.ip(&["address", "del", "10.0.0.1/24", "dev", INTERFACE]).unwrap();
         hold();
         a.ip(&["address", "add", "10.0.0.1/24", "dev", INTERFACE]).unwrap();

@@ -303,7 +303,7 @@ impl Repair<'_> {
                 let keys = Keys { replace: true, ..*self.keys };
                 Carrier::between(self.admin, &keys, keeper, target)?.empty(&[slot]).map_err(|error| {
                     format!(
-                        "{error}\nSlot {slot} stays open, and clients reach all its keys. Mend the cause and run this again, or \
+                        "{error}\nSlot {slot} stays open, and clients reach all its keys. Fix the cause and run this again, or \
                          take the slot back with `redoubt-node cluster fix --cluster-undo`."
                     )
                 })?;

@@ -188,7 +188,7 @@ fn flush(node: &Node, batch: &mut Batch) -> Result<u64> {
         } else {
             node.link
                 .accept(reply)
-                .map_err(|error| format!("{error}\nWhen that is mended, run this again to go on."))?;
+                .map_err(|error| format!("{error}\nWhen that is fixed, run this again to go on."))?;
         }
     }
     Ok(existed)

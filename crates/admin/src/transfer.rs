@@ -77,7 +77,7 @@ impl<'a> Plan<'a> {
         let (start, bar) = (Instant::now(), admin.out.progress(all.len() as u64, "slots"));
         for (step, is_atomic) in &self.moves {
             self.carry(admin, survey, step, *is_atomic, &bar).map_err(|error| {
-                format!("{error}\nWhen that is mended, run this again to go on, or `redoubt-node cluster fix` to stop here.")
+                format!("{error}\nWhen that is fixed, run this again to go on, or `redoubt-node cluster fix` to stop here.")
             })?;
         }
         drop(bar);

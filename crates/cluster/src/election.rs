@@ -37,8 +37,8 @@ const SIBLINGS_MS: std::ops::RangeInclusive<Ms> = 20..=500;
 const PER_FAILED_MASTER_MS: Ms = 20;
 /// The shortest time between two votes about the same master, and between two attempts of a candidate.
 const MIN_PAUSE_MS: Ms = 500;
-/// The maximum delay before a candidate retries after so many refusals that it cannot win: masters failed together, and
-/// voters gave their vote in this epoch to another master's replica.
+/// The maximum random delay before a candidate retries after refusals. A vote splits when masters fail together, and
+/// voters give their vote in this epoch to another master's replica.
 const SPLIT_VOTE_MS: Ms = 40;
 /// The delay before a candidate retries after refusals that still leave it a chance. A voter that has not answered by
 /// then may be dead as well.

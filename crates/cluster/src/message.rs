@@ -41,7 +41,7 @@ pub struct Header {
     pub ip: Text,
     /// The port for clients: with TLS if the bus uses TLS, else without.
     pub port: u16,
-    /// The other of the two ports for clients, 0 if there is none.
+    /// The second client port: the plain one if `port` has TLS, and the reverse. 0 if there is none.
     pub other_port: u16,
     /// The sender's bus port.
     pub bus_port: u16,

@@ -102,8 +102,8 @@ impl Cluster {
         self.foreign_slots(occupied)
     }
 
-    /// Those of the slots that another shard owns and that we do not import. Keys of them come from a file that is older than a
-    /// reshard, and their owner may have changed or deleted them since. A master sets them aside.
+    /// The subset of `slots` that another shard owns and that we do not import. Their keys come from a file that is
+    /// older than a reshard, and their owner may have changed or deleted them since. A master sets them aside.
     pub fn foreign_slots(&self, slots: &SlotSet) -> SlotSet {
         let shard = self.members[self.me].shard;
         let is_foreign = |slot: &u16| {

@@ -22,11 +22,11 @@ const SENTINEL: &[u8] = b"sentinel-";
 /// The kind of place that a client has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// One of `maxclients`.
+    /// One of the places that `maxclients` allows.
     Regular,
-    /// A reserved one, which the client has yet to claim.
+    /// A reserved place, which the client has yet to claim.
     OnTrial,
-    /// A reserved one, in which the client may do anything but use keys.
+    /// A reserved place, in which the client may do anything but use keys.
     Claimed,
 }
 

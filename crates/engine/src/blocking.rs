@@ -134,7 +134,7 @@ impl Engine {
         self.running.has_key_observers = true;
         self.running.has_begun_to_wait = true;
         if self.running.is_serving {
-            // It keeps its tickets and its deadline.
+            // A blocked command that is retried and must wait again keeps its tickets and its deadline.
             return;
         }
         let (db, client) = (session.db, session.id);

@@ -22,7 +22,7 @@ pub enum Reach {
     File,
     /// Replicas alone.
     Replicas,
-    /// Neither replicas nor the append-only file.
+    /// Effects go to neither replicas nor the append-only file.
     Nobody,
 }
 

@@ -78,14 +78,14 @@ errors! {
     OVERFLOW = "ERR increment or decrement would overflow";
     /// A string longer than `proto-max-bulk-len`.
     STRING_TOO_LONG = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
-    /// Commands before AUTH.
+    /// A command was sent before AUTH.
     NO_AUTH = "NOAUTH Authentication required.";
-    /// Writes on a replica.
+    /// A write command was sent to a read-only replica.
     READ_ONLY = "READONLY You can't write against a read only replica.";
-    /// Writes on a restarted master that is not yet confirmed (`master-rejoin-guard`). The code is the one that makes
-    /// clients look up the current master, which they have to do.
+    /// A write was sent to a restarted master that is not yet confirmed (`master-rejoin-guard`). The code is the one
+    /// that makes clients look up the current master, which they have to do.
     FORMER_MASTER = "READONLY You can't write against a former master that waits to be confirmed: a replica that continues with it, a Sentinel, or REPLICAOF NO ONE does that (master-rejoin-guard).";
-    /// Writes on a master that lost data in a restart, and that a replica therefore refuses to follow.
+    /// A write was sent to a master that lost data in a restart, and that a replica therefore refuses to follow.
     FORGETFUL_MASTER = "READONLY You can't write against a former master that has lost data in its restart: wait for the failover to the replica that has them (repl-hold-timeout).";
     /// `min-replicas-to-write` is not met.
     NO_REPLICAS = "NOREPLICAS Not enough good replicas to write.";

@@ -49,7 +49,7 @@ pub struct Progress {
     pub before_last: usize,
     /// The outcome of the last request.
     pub last: Executed,
-    /// Where its reply begins.
+    /// The position at which the last request's reply begins.
     pub last_reply: usize,
 }
 

@@ -71,7 +71,7 @@ pub struct Process {
 
 /// The driver's certificates, which may change without a command.
 pub trait TlsFacts: std::fmt::Debug + Send + Sync {
-    /// Their fields in INFO.
+    /// The INFO fields that describe the certificates.
     fn info(&self) -> Vec<(String, String)>;
 }
 

@@ -93,7 +93,7 @@ pub struct Stats {
     pub net_input_bytes: u64,
     /// Bytes written to clients.
     pub net_output_bytes: u64,
-    /// Reads from clients' sockets that returned data.
+    /// The number of reads from clients' sockets that returned data.
     pub reads_processed: u64,
     /// Writes to clients' sockets.
     pub writes_processed: u64,

@@ -38,7 +38,7 @@ impl Harness {
         Harness { engine, client, now_ms }
     }
 
-    /// One more client.
+    /// Connects another client to the engine.
     pub fn connect(&mut self) -> ClientId {
         self.engine.connect("127.0.0.1:50002", "127.0.0.1:6379", -1, self.now_ms)
     }

@@ -116,7 +116,7 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// Reads terms.
+    /// Parses `<epoch>/<T>/<settings>`.
     pub fn parse(word: &str) -> Option<Terms> {
         let mut parts = word.splitn(3, '/');
         Some(Terms {

@@ -43,7 +43,7 @@ const _: () = assert!(SLOT_COUNT == 1 << 14);
 /// Whether keys are kept apart by slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Layout {
-    /// One table per database.
+    /// Each database keeps all its keys in one table.
     #[default]
     Together,
     /// One table per hash slot, as a cluster node needs.

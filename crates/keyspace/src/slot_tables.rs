@@ -10,7 +10,7 @@ use super::table::Table;
 
 const GROUP: usize = 32;
 
-/// A table for each slot.
+/// A database's hash tables, one for each hash slot.
 #[derive(Debug)]
 pub(super) struct SlotTables(Box<[Option<Box<[Table; GROUP]>>]>);
 

@@ -15,7 +15,7 @@ use super::info::FailoverState;
 use super::link::Takeover;
 use super::role::Replication;
 
-/// What FAILOVER asks for.
+/// The arguments of a FAILOVER command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FailoverRequest {
     /// The target's address and port, as INFO shows them; if `None`, the first replica that catches up.

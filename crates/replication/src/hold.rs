@@ -102,7 +102,7 @@ impl Liveness {
     }
 }
 
-/// What a replica knows of its master and its supervisors.
+/// A replica's knowledge of its master and its supervisors.
 #[derive(Debug, Default)]
 pub(super) struct Custody {
     /// In a cluster, the id of the master.

@@ -32,7 +32,7 @@ pub enum LinkState {
     Handshake,
     /// Receiving or loading a snapshot.
     Sync,
-    /// Following the stream.
+    /// The replica follows its master's stream.
     Connected,
 }
 

@@ -30,7 +30,7 @@ pub struct Introduction {
     pub run: Option<ReplId>,
     /// Present while the node is the master only because it was started as one.
     pub started: Option<Started>,
-    /// How long ago it was promoted or confirmed, in ms.
+    /// The time since the master was promoted or confirmed, in ms.
     pub confirmed_age_ms: Option<u64>,
 }
 

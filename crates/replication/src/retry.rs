@@ -42,7 +42,7 @@ pub fn pause_ms(failures: u32) -> u64 {
     }
 }
 
-/// What a replica remembers of its attempts to follow one master.
+/// A replica's record of its attempts to follow one master.
 #[derive(Debug, Default)]
 pub(super) struct Retry {
     /// Full synchronisations that failed since the link was last up.

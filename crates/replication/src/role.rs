@@ -82,7 +82,7 @@ pub struct Replication {
     start: Start,
 }
 
-/// What the append-only file needs to know about the current unit.
+/// The facts about the current unit that the append-only file needs.
 #[derive(Debug, Default)]
 struct Unit {
     /// The unit may change data, or select the database that the next one changes. PING and PUBLISH are only for
@@ -120,7 +120,7 @@ enum Start {
     Told,
 }
 
-/// What INFO shows of a replica's configuration.
+/// The settings of a replica that INFO shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaSettings {
     /// `replica-priority`.

@@ -33,7 +33,7 @@ impl Routes {
         self.is_open(one, other) && self.is_open(other, one)
     }
 
-    /// Cuts one direction.
+    /// Cuts the link from `from` to `to`, in that direction only.
     pub fn cut(&mut self, from: Host, to: Host) {
         self.cut[from] |= 1 << to;
     }
@@ -46,7 +46,7 @@ impl Routes {
         }
     }
 
-    /// Opens one direction.
+    /// Restores the link from `from` to `to`, in that direction only.
     pub fn heal(&mut self, from: Host, to: Host) {
         self.cut[from] &= !(1 << to);
     }

@@ -44,7 +44,7 @@ impl Clock {
         self.micros(now) / MS
     }
 
-    /// The microseconds that the clock counts during a true span.
+    /// The microseconds that this drifting clock counts while `span` of the simulator's time passes.
     pub fn elapsed(&self, span: Us) -> u64 {
         span * self.rate / SECOND
     }

@@ -111,7 +111,7 @@ impl Hash {
         self.len() == 0
     }
 
-    /// What OBJECT ENCODING says: `listpack`, `listpackex` or `hashtable`.
+    /// The name that OBJECT ENCODING reports: `listpack`, `listpackex` or `hashtable`.
     pub fn encoding_name(&self) -> &'static str {
         match self.repr() {
             Repr::Packed(_) if self.times().is_some() => "listpackex",

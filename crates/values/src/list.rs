@@ -76,7 +76,7 @@ impl List {
         self.len() == 0
     }
 
-    /// What OBJECT ENCODING says: `listpack` or `quicklist`.
+    /// The name that OBJECT ENCODING reports: `listpack` or `quicklist`.
     pub fn encoding_name(&self) -> &'static str {
         match self.repr() {
             Repr::Small(_) => "listpack",

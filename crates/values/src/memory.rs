@@ -36,7 +36,7 @@ static USED: AtomicIsize = AtomicIsize::new(0);
 static PEAK: AtomicIsize = AtomicIsize::new(0);
 
 thread_local! {
-    /// What this thread has allocated, less what it has released, since it last published.
+    /// The bytes that this thread has allocated, less those released, since it last published its count.
     static UNPUBLISHED: Cell<isize> = const { Cell::new(0) };
     /// Whether [`ON_EXIT`] has been touched, which is what makes it run at the thread's end.
     static WILL_FLUSH: Cell<bool> = const { Cell::new(false) };

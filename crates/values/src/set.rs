@@ -118,7 +118,7 @@ impl Set {
         self.len() == 0
     }
 
-    /// What OBJECT ENCODING says: `intset`, `listpack` or `hashtable`.
+    /// The name that OBJECT ENCODING reports: `intset`, `listpack` or `hashtable`.
     pub fn encoding_name(&self) -> &'static str {
         match self.repr.get() {
             Ints(_) => "intset",

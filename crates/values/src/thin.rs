@@ -273,7 +273,7 @@ unsafe impl Word for Never {
     const TAG: usize = TAG_BITS;
 }
 
-/// What a [`OneOf`] holds.
+/// The contents of a [`OneOf`].
 #[derive(Debug)]
 pub enum Which<A, B, C> {
     /// A value of the first type.

@@ -200,7 +200,7 @@ fn serving_thread(pid: u32, mut turn: impl FnMut() -> Result<()>) -> Result<Thre
     })
 }
 
-/// A row for each phase.
+/// The results of `bench pauses` as a table, with a row for each phase.
 pub fn table(phases: &[Phase]) -> Table {
     let head = [
         "server",

@@ -74,7 +74,7 @@ async fn copy(master: &Server, replica: &Server, keys: u64) -> Result<Duration> 
     }
 }
 
-/// A row for each server.
+/// The times of full synchronisations as a table, with a row for each server.
 pub fn table(all: &[Syncs]) -> Table {
     let mut table = Table::new(&["server", "median ms", "best ms", "worst ms", "times the first"]);
     let first = all.first().and_then(|syncs| median(syncs.times_ms.clone()));

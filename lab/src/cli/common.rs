@@ -59,7 +59,7 @@ pub struct LoadArgs {
 }
 
 impl LoadArgs {
-    /// The same load for a cluster.
+    /// The load that these flags describe, as a profile with a fixed rate for a cluster.
     pub fn profile(&self) -> Result<Profile> {
         match (self.writers as u64 * 1_000).checked_div(self.pace_ms) {
             Some(rate @ 10..=100_000) => Ok(Profile { rate, closed_loop: None, ..self.pace().profile() }),

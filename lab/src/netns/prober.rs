@@ -15,7 +15,7 @@ use super::{Host, INTERFACE};
 
 /// An address counts as silent once this many questions in a row got no answer.
 const SILENT_QUESTIONS: usize = 20;
-/// How long the prober's own thread may take to ask them.
+/// The time that the prober's own thread may take to ask `SILENT_QUESTIONS` questions.
 const ASK_LIMIT: Duration = Duration::from_secs(60);
 
 /// An answer, or an announcement that came between two questions.
@@ -85,7 +85,7 @@ impl Prober {
         prober
     }
 
-    /// What was heard so far.
+    /// The answers and announcements heard so far.
     pub fn heard(&self) -> Vec<Heard> {
         self.record.lock().heard.clone()
     }

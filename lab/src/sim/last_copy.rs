@@ -27,7 +27,7 @@ use super::world::{Event, World};
 pub(super) struct Claim {
     /// The master that lacks the replica's writes.
     against: usize,
-    /// When that master was started.
+    /// The time at which the master `against` was started.
     since: Us,
 }
 

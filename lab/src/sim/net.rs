@@ -93,7 +93,7 @@ pub struct Conn {
     generation: u32,
     /// The Sentinel that made the connection.
     pub sentinel: usize,
-    /// That Sentinel's id for the connection.
+    /// The id by which the connecting Sentinel knows the connection.
     pub id: ConnId,
     /// The destination host.
     pub to: Host,

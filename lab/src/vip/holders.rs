@@ -64,7 +64,7 @@ impl Holders {
         dual
     }
 
-    /// When the last question was asked that this host answered.
+    /// The time of the last question that the host `by` answered.
     pub fn last_of(&self, by: Mac) -> Option<Instant> {
         self.0.iter().filter(|holding| holding.by == by).map(|holding| holding.last).max()
     }

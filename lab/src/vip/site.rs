@@ -282,7 +282,7 @@ impl Site {
         self.running[host].agent.as_mut().expect("the agent was started")
     }
 
-    /// What a host's Sentinel has logged.
+    /// The log of a host's Sentinel.
     pub fn sentinel_log(&self, host: usize) -> Result<String> {
         let path = self.dirs[host].join("sentinel.log");
         std::fs::read_to_string(&path).map_err(LabError::file("read", &path))

@@ -23,7 +23,7 @@ impl NodesFile {
     pub fn open(named: &Path, tls: bool) -> Result<(NodesFile, Option<NodesConf>), String> {
         let unreadable = |error: std::io::Error| {
             format!(
-                "Loading the cluster node config from {}: {error}. Mend the file, or the directive 'cluster-config-file'.",
+                "Loading the cluster node config from {}: {error}. Correct the file, or the directive 'cluster-config-file'.",
                 named.display()
             )
         };
@@ -42,7 +42,7 @@ impl NodesFile {
         let conf = (!text.is_empty()).then(|| NodesConf::parse(text.trim_start_matches('\u{feff}'), tls));
         let conf = conf.transpose().map_err(|error| {
             format!(
-                "{error}. Mend {}, or remove it to start as a new node that knows no cluster.",
+                "{error}. Correct {}, or remove it to start as a new node that knows no cluster.",
                 path.display()
             )
         })?;

@@ -52,7 +52,7 @@ impl Shared {
     }
 }
 
-/// What is known of a new connection.
+/// The facts known about a new connection.
 struct Newcomer {
     addr: String,
     laddr: String,

@@ -117,7 +117,7 @@ enum TurnEnd {
     Idle(usize),
     /// There is more to execute, after other clients have run.
     More,
-    /// These holes have to be filled first. Boxed, since every connection's task has room for a `Turn`.
+    /// The reply has holes that must be filled first. Boxed, since every connection's task has room for a `Turn`.
     Holes(Box<Holes>),
     /// A pause holds the next command back.
     Paused,

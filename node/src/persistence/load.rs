@@ -64,7 +64,7 @@ pub enum Dataset {
 pub enum LoadError {
     /// The RDB file is damaged.
     #[error(
-        "Fatal error loading the DB from {file}: {error}. Exiting. Mend the file or move it away; it was left as it is."
+        "Fatal error loading the DB from {file}: {error}. Exiting. Fix the file or move it away; it was left as it is."
     )]
     Snapshot {
         /// The path of the RDB file.

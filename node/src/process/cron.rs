@@ -106,7 +106,7 @@ async fn expire(shared: &Shared, now_ms: i64, hz: u64) {
     }
 }
 
-/// One time slice of the active expiry cycle on `db`; returns whether so many keys had expired that it is worth
+/// One time slice of the active expiry cycle on `db`; returns whether enough keys had expired that it is worth
 /// continuing.
 fn expire_turn(shared: &Shared, db: usize, now_ms: i64) -> bool {
     let mut core = shared.lock();

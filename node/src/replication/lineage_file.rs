@@ -32,7 +32,7 @@ pub fn exists(config: &Config) -> Result<bool, String> {
     path.try_exists().map_err(|error| {
         let path = path.display();
         format!(
-            "Can't tell whether {path} exists: {error}. It says whether this node took part in replication (master-rejoin-guard). Give this node the right to read its folder, or mend the disk."
+            "Can't tell whether {path} exists: {error}. It says whether this node took part in replication (master-rejoin-guard). Give this node the right to read its folder, or fix the disk."
         )
     })
 }

@@ -86,7 +86,7 @@ pub fn recall(engine: &mut Engine) {
         Err(error) => {
             let path = path.display();
             warning!(
-                "Can't read {path}: {error}. This node takes it that its data may differ from its master's. Mend or remove the file."
+                "Can't read {path}: {error}. This node takes it that its data may differ from its master's. Correct or remove the file."
             );
             Record { may_differ: true, ..Record::default() }
         }

@@ -135,14 +135,14 @@ pub enum Input {
     },
     /// A script has started.
     ScriptStarted {
-        /// The job.
+        /// The id of the script's job.
         job: JobId,
         /// The script's process id.
         pid: u32,
     },
     /// A script ended.
     ScriptEnded {
-        /// The job.
+        /// The id of the script's job.
         job: JobId,
         /// The way the script ended.
         end: ScriptEnd,
@@ -218,7 +218,7 @@ pub enum Output {
     },
     /// Run a script; answer with `ScriptStarted` and `ScriptEnded`.
     RunScript {
-        /// The job.
+        /// The id of the script's job.
         job: JobId,
         /// The master that the call is about.
         master: String,
@@ -229,7 +229,7 @@ pub enum Output {
     },
     /// Kill a script and all that it started; its end is awaited all the same.
     KillScript {
-        /// The job.
+        /// The id of the script's job.
         job: JobId,
     },
     /// Write the pending script calls to disk, replacing the previous ones; answer with `ScriptsPersisted`. One at a

@@ -53,13 +53,13 @@ impl Deployment {
 /// Why a process with an unknown history is taken for another deployment's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Evidence {
-    /// It is a replica of a node that is unknown here.
+    /// The process is a replica of a node that is unknown here.
     UnknownMaster,
-    /// It is a master with replicas that are unknown here.
+    /// The process is a master with replicas that are unknown here.
     UnknownReplicas,
-    /// Sentinels watch it under another name.
+    /// Sentinels watch the process under another name.
     OtherName,
-    /// It was already running while another process answered at its address.
+    /// The process was already running while another one answered at its address.
     RanBeside,
 }
 
@@ -78,22 +78,22 @@ impl Evidence {
 #[derive(Debug, Default)]
 pub struct Process {
     run_id: Option<String>,
-    /// Its `master_replid` and `master_replid2`.
+    /// The process's `master_replid` and `master_replid2`.
     replids: Vec<String>,
     has_keys: Option<bool>,
     is_master: bool,
     /// The master that it follows, if it is a replica.
     upstream: Option<(String, u16)>,
-    /// It is a replica with an offset to continue from.
+    /// The process is a replica with an offset to continue from.
     has_synchronised: bool,
-    /// It has been a replica in this deployment, so it is ours wherever it is pointed later.
+    /// The process has been a replica in this deployment, so it is ours wherever it is pointed later.
     is_ours: bool,
     evidence: Option<Evidence>,
-    /// When it was first seen, last seen loading, or lost its unknown replicas.
+    /// When the process was first seen, last seen loading, or lost its unknown replicas.
     ready_at: Ms,
-    /// When the INFO was asked for that it answered last.
+    /// When we sent the last INFO that the process answered.
     alive_at: Ms,
-    /// The log has said why it is passed over.
+    /// The log has said why the process is passed over.
     is_explained: bool,
     /// The address was the master's, and no replica of ours has answered there since.
     pub(super) is_at_former_master: bool,
@@ -160,7 +160,7 @@ impl Core {
         if !has_unknown_replicas
             && process.evidence.take_if(|evidence| *evidence == Evidence::UnknownReplicas).is_some()
         {
-            // They may only be restarting, so the grace begins anew.
+            // The unknown replicas may only be restarting, so the grace period begins anew.
             process.ready_at = now;
         }
         let found = match upstream {

@@ -107,7 +107,7 @@ impl Timers {
 pub struct Due(pub Ms);
 
 impl Due {
-    /// Nothing due yet.
+    /// A deadline that never comes.
     pub fn never() -> Self {
         Due(Ms::MAX)
     }

@@ -258,7 +258,8 @@ fn a_classic_sentinel_that_leads_promotes_nobody() {
     });
 }
 
-/// Reads from replicas are not promised, but the choice by offset keeps what the member in front has shown.
+/// Data read from a replica is not guaranteed to survive a failover. Here it does, because the member with the highest
+/// offset is promoted, although another has a better priority.
 #[test]
 fn what_was_read_from_a_replica_is_not_lost_to_a_better_priority() {
     tell(plan(3, 2), &[], |w| {

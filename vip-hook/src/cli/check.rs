@@ -25,11 +25,11 @@ use crate::platform::{self, capabilities, facts};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum Severity {
-    /// Worth knowing.
+    /// A finding that is only worth knowing.
     Note,
-    /// It works, but not in every case.
+    /// The setup works, but not in every case.
     Warning,
-    /// It does not work as configured.
+    /// The setup does not work as configured.
     Error,
 }
 

@@ -272,7 +272,7 @@ fn with_verb(mut args: Vec<OsString>) -> Vec<OsString> {
 fn notification_script(args: &[OsString]) -> Option<String> {
     let [program, event, description] = args else { return None };
     let (event, description) = (event.to_str()?, description.to_str()?);
-    // An option with its value may begin with a '-' as well.
+    // Both events and command-line options may begin with '-'. An event's description has a space in it.
     (event.starts_with('+') || event.starts_with('-') && description.contains(' ')).then(|| {
         format!(
             "{event}: so Sentinel calls a notification-script, of which this program makes nothing. It belongs into: \

@@ -10,7 +10,7 @@ use crate::config::{Config, Master};
 use crate::control::{self, CallError, Reply, Request};
 use crate::core::types::NodeRole;
 
-/// What would be done with one master's addresses.
+/// The plan for one master's addresses.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 struct Plan {

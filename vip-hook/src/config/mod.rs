@@ -45,7 +45,7 @@ pub struct Config {
     pub log_level: log::Level,
     /// The log file; standard output if `None`.
     pub logfile: Option<PathBuf>,
-    /// What `notify` does where no agent answers.
+    /// The behaviour of `notify` when no agent answers.
     pub without_agent: WithoutAgent,
     /// The section `tls`; without it, links are plain.
     pub tls: Option<redoubt_net::tls::Settings>,
@@ -76,9 +76,9 @@ pub struct Master {
     pub addresses: Vec<VirtualAddress>,
     /// How long a proof permits holding the addresses.
     pub lease: Duration,
-    /// What to do without a majority.
+    /// The policy for when no majority of the Sentinels can be reached.
     pub on_quorum_loss: OnQuorumLoss,
-    /// What to do when another host claims an address.
+    /// The policy for when another host claims an address.
     pub on_conflict: OnConflict,
     /// The period of announcements.
     pub announce_interval: Duration,
@@ -116,7 +116,7 @@ impl fmt::Debug for Login {
     }
 }
 
-/// What is wrong with a file, where, and what is allowed.
+/// An error in a configuration file: the problem, its location, and what is allowed.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {text}", file.display())]
 pub struct ConfigError {

@@ -235,7 +235,7 @@ impl Scalar for OnConflict {
     }
 }
 
-/// What `notify` does where no agent answers.
+/// The behaviour of `notify` when no agent answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WithoutAgent {
     /// Nothing: Sentinel is asked to call again.

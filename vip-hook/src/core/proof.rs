@@ -153,7 +153,7 @@ impl Holder {
         }
     }
 
-    /// Whether so many Sentinels name another host that no majority can name this one. A host that holds on without a
+    /// Whether enough Sentinels name another host that no majority can name this one. A host that holds on without a
     /// majority requires a majority for another.
     fn has_lost(&self, tally: &Tally) -> bool {
         match self.settings.on_quorum_loss {

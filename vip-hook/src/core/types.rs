@@ -23,9 +23,9 @@ pub struct Settings {
     /// How long a proof permits holding, from the sending of its first request. The same on all hosts of a master:
     /// each waits for the others' leases by its own figure.
     pub lease: Duration,
-    /// What to do without a majority of the Sentinels.
+    /// The policy for when no majority of the Sentinels can be reached.
     pub on_quorum_loss: OnQuorumLoss,
-    /// What to do when another host claims an address that is proven ours.
+    /// The policy for when another host claims an address that is proven ours.
     pub on_conflict: OnConflict,
     /// The period of announcements after the first five.
     pub announce_interval: Duration,
@@ -59,7 +59,7 @@ pub fn is_of_a_host(address: IpAddr, prefix_len: u8) -> bool {
     }
 }
 
-/// What a holder does when it can no longer reach a majority of the Sentinels.
+/// A holder's policy for when it can no longer reach a majority of the Sentinels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnQuorumLoss {
     /// Lets go before the lease ends. The only choice under which no two hosts hold the address.
@@ -68,7 +68,7 @@ pub enum OnQuorumLoss {
     Hold,
 }
 
-/// What to do when another host answers for an address.
+/// The policy for when another host answers for an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnConflict {
     /// The proof decides: log, take, and defend with an announcement, at most once in ten seconds (RFC 5227, 2.4 (c)).

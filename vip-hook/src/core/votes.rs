@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::epoch::ANSWER_SPEAKS;
 use super::types::{Answer, MARGIN, Now, Settings};
 
-/// What one answer counts for.
+/// The vote that one Sentinel's answer amounts to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Vote {
     /// A vote for this host.
@@ -199,7 +199,8 @@ impl Votes {
         tally
     }
 
-    /// What the last answer of each Sentinel counts for, whichever round it came in, and when it came.
+    /// The vote that each Sentinel's last answer amounts to, whichever round it came in, judged at the time when it
+    /// came.
     pub(super) fn last_votes(&self, settings: &Settings, highest: u64) -> impl Iterator<Item = Option<Vote>> {
         self.voters.iter().map(move |voter| {
             let (_, at, answer) = voter.last.as_ref()?;

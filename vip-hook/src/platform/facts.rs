@@ -11,9 +11,9 @@ use crate::core::types::{VirtualAddress, is_of_a_host};
 /// How bad a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// Worth knowing.
+    /// A finding that is only worth knowing.
     Note,
-    /// It may work, but not in every case.
+    /// The address may work, but not in every case.
     Warning,
     /// The address cannot work as configured.
     Error,

@@ -22,7 +22,7 @@ const OPEN_SLOT: u16 = 1;
 /// A slot that moved from the first shard to the second before the faults, but after the first snapshots.
 const MOVED_SLOT: u16 = 2;
 
-/// What a host has on its disk.
+/// The files on a host's disk: its cluster configuration and its data.
 #[derive(Debug, Default)]
 pub(super) struct Files {
     conf: String,

@@ -32,9 +32,9 @@ pub fn repeat(count: usize, start: usize, reply: &mut Reply, mut draw: impl FnMu
 /// The number of random elements that a command asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Draws {
-    /// This many distinct elements, or all if there are fewer.
+    /// The given number of distinct elements, or all if there are fewer.
     Distinct(usize),
-    /// This many independent draws, so elements may repeat.
+    /// The given number of independent draws, so elements may repeat.
     Repeated(usize),
 }
 

@@ -27,7 +27,7 @@ choices! {
         Verbose = "verbose",
         /// Messages that an operator wants to see.
         Notice = "notice",
-        /// Problems only.
+        /// Only messages about problems.
         Warning = "warning",
         /// No log output at all.
         Nothing = "nothing",
@@ -35,11 +35,11 @@ choices! {
 
     /// Whether a client on the TLS port needs a certificate.
     TlsAuthClients {
-        /// It is not asked for one.
+        /// A client is not asked for a certificate.
         No = "no",
-        /// It does.
+        /// A client needs a certificate.
         Yes = "yes",
-        /// It may do without, but one that it shows has to be valid.
+        /// A client needs no certificate, but one that it shows has to be valid.
         Optional = "optional",
     }
 
@@ -49,7 +49,7 @@ choices! {
         CommonName = "CN",
         /// A URI among the subject's alternative names.
         Uri = "URI",
-        /// None does.
+        /// Certificates name no user.
         Off = "off",
     }
 
@@ -101,7 +101,7 @@ choices! {
         PanicOnReplicas = "panic-on-replicas",
     }
 
-    /// What happens at `maxmemory`.
+    /// The eviction policy, which applies when `maxmemory` is reached.
     MaxmemoryPolicy {
         /// Evict the least recently used key among those with an expiry.
         VolatileLru = "volatile-lru",
@@ -125,7 +125,7 @@ choices! {
     SanitizeDumpPayload {
         /// No values: only the frame and its checksum are checked.
         No = "no",
-        /// All values, including the master's.
+        /// Every loaded value is validated, including those from the master.
         Yes = "yes",
         /// Values from clients, but not from the master or from files.
         Clients = "clients",
@@ -149,7 +149,7 @@ choices! {
         Local = "local",
     }
 
-    /// What happens when a replicated command fails, or a master sees its replica fail.
+    /// The reaction when a replicated command fails, or a master sees its replica fail.
     PropagationErrorBehavior {
         /// The failure is logged and counted.
         Ignore = "ignore",

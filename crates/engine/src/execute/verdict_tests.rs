@@ -96,8 +96,8 @@ fn encoded(lines: &[&str]) -> Vec<u8> {
     requests.buf
 }
 
-/// Executes the lines in one batch, until one has to wait: as a pipeline with so much `room` for replies, or else one by one.
-/// Returns the replies, and how many requests each call has tried.
+/// Executes the lines in one batch, until one has to wait: as a pipeline if `room` for replies is given, or else one by
+/// one. Returns the replies, and how many requests each call has tried.
 fn run(h: &mut Harness, lines: &[&str], room: Option<usize>) -> (String, Vec<usize>) {
     let (bytes, mut pipeline) = (encoded(lines), Pipeline::new());
     pipeline.fill(&bytes, &Limits::default(), lines.len()).unwrap();

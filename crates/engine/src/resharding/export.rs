@@ -53,7 +53,7 @@ pub struct Batch {
     /// Names and values of the next MSET, and how many pairs they are.
     pairs: Vec<u8>,
     pair_count: usize,
-    /// The other values, which are encoded outside of the lock.
+    /// The values other than short strings, which are encoded outside of the lock.
     frozen: Vec<Object>,
     frozen_bytes: usize,
     version: u32,

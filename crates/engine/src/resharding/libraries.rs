@@ -12,7 +12,7 @@ use redoubt_wire::resp::value::encode_command;
 use crate::Engine;
 use crate::scripts::functions::{Policy, library_name};
 
-/// What the target is to do with a library.
+/// The action that a migration's target is to take on a function library.
 #[derive(Clone, Copy, Debug)]
 pub enum Purpose {
     /// Refuse the migration if the target has different code under that name.

@@ -43,7 +43,8 @@ pub struct Run<'r> {
 }
 
 impl Engine {
-    /// Runs `code` for a call of EVAL or FCALL that names so many keys. The script has a name, and its command may ask for reads only.
+    /// Runs the script `name` for a call of EVAL or FCALL. `keys` is the number of keys that the call names, and
+    /// `asks_read_only` forbids writes.
     pub(crate) fn run_script(
         &mut self,
         session: &mut Session,

@@ -23,11 +23,11 @@ use crate::tls::{Audience, Certificate, Certificates};
 /// The kinds of connection that a port takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Takes {
-    /// Only plain ones.
+    /// Only plain connections.
     Plain,
-    /// Only encrypted ones.
+    /// Only TLS connections.
     Tls,
-    /// Both, told apart by their first byte.
+    /// Plain and TLS connections, told apart by their first byte.
     Both,
 }
 

@@ -63,18 +63,18 @@ pub struct SetupError {
     pub why: String,
 }
 
-/// What a program does with TLS, which decides the files that it needs.
+/// A program's role in TLS, which decides the files that it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// It only dials. It needs an authority, and a certificate only if the servers ask for one.
+    /// The program only dials. It needs an authority, and a certificate only if the servers ask for one.
     Client,
-    /// It only listens. It needs a certificate, and an authority if it asks clients for theirs.
+    /// The program only listens. It needs a certificate, and an authority if it asks clients for theirs.
     Server,
-    /// It listens and dials, and needs both.
+    /// The program listens and dials, and needs a certificate and an authority.
     Member,
 }
 
-/// Who may connect to a listener.
+/// The kind of peer that may connect to a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audience {
     /// Clients, whose certificates are subject to `tls-auth-clients`.

@@ -33,7 +33,7 @@ pub(super) fn watch(state: Weak<Mutex<State>>) {
     }
 }
 
-/// What the thread remembers from one second to the next.
+/// The state that the certificate renewal thread keeps from one second to the next.
 #[derive(Debug, Default)]
 pub(super) struct Watcher {
     secs_since_check: u32,

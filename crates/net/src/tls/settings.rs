@@ -9,18 +9,18 @@ use redoubt_wire::secret::Secret;
 /// `tls-auth-clients`: whether a client needs a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AuthClients {
-    /// It does.
+    /// A client needs a certificate.
     Yes,
-    /// It is not asked for one.
+    /// A client is not asked for a certificate.
     No,
-    /// It may do without, but one that it shows has to be valid.
+    /// A client needs no certificate, but one that it shows has to be valid.
     Optional,
 }
 
 /// `tls-auth-clients-user`: the part of a client's certificate that names its user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientUser {
-    /// None does.
+    /// Certificates name no user.
     Off,
     /// The subject's common name.
     CommonName,

@@ -32,7 +32,7 @@ pub enum FolderError {
     /// A file operation failed.
     #[error("{doing} {}: {source}", path.display())]
     Io {
-        /// What was attempted, as the start of a sentence.
+        /// The operation that failed, worded as the start of a sentence.
         doing: &'static str,
         /// The file on which the operation failed.
         path: PathBuf,

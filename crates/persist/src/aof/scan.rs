@@ -38,7 +38,7 @@ const KEPT_SPANS: usize = 4096;
 /// The arguments of a command, its name first.
 pub type Args<'a> = SmallVec<[&'a [u8]; 8]>;
 
-/// What [`Scanner::next`] found.
+/// The result of [`Scanner::next`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// A command, whose arguments [`Scanner::args`] gives.

@@ -12,7 +12,7 @@ pub enum RdbError {
     #[error("Wrong signature trying to load DB from file")]
     Signature,
     /// Loading the code of a function library failed, with this error.
-    #[error("Failed loading library, {0}. Delete or mend the library at the source, and save again.")]
+    #[error("Failed loading library, {0}. Delete or fix the library at the source, and save again.")]
     Library(String),
     /// A version this reader does not know.
     #[error(
@@ -70,7 +70,7 @@ pub enum RdbError {
     /// A file operation failed.
     #[error("{doing} {}: {source}", path.display())]
     Io {
-        /// What was attempted, as the start of a sentence.
+        /// The operation that failed, worded as the start of a sentence.
         doing: &'static str,
         /// The file on which the operation failed.
         path: PathBuf,

@@ -124,7 +124,7 @@ pub enum Checksum {
     NotChecked,
 }
 
-/// What [`RdbReader::next`] found.
+/// The result of [`RdbReader::next`].
 #[derive(Debug)]
 pub enum Step {
     /// The next item.

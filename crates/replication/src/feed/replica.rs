@@ -21,7 +21,7 @@ pub(crate) enum State {
     WaitSecond,
     /// The replica receives the stream while its second connection receives the snapshot.
     Beside,
-    /// Takes the stream.
+    /// The replica receives the stream.
     Online,
 }
 
@@ -74,7 +74,7 @@ impl Replica {
         }
     }
 
-    /// How log lines call it.
+    /// The replica's name in log lines: its address and port.
     pub(crate) fn name(&self) -> String {
         match (self.ip(), self.options.listening_port) {
             (ip, 0) => format!("{ip}:<unknown-replica-port>"),

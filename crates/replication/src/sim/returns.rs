@@ -8,7 +8,7 @@ use crate::role::Input;
 const SUCCESSOR: Standing = Standing { has_data: true, may_be_promoted: true, master_answered: true };
 const HOLD_MS: u64 = 60_000;
 
-/// What a node's files hold.
+/// The contents of a node's files.
 #[derive(Clone, Copy, Default)]
 struct Files {
     data: DataSet,

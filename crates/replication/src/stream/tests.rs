@@ -81,7 +81,8 @@ fn a_reader_that_came_before_the_first_byte_misses_none() {
 }
 
 proptest! {
-    /// Whatever the order of units and readers' steps, replicas and the file each get all that is for them, once.
+    /// In any order of appended units and readers' steps, each replica and the append-only file receive every unit that
+    /// is meant for them exactly once.
     #[test]
     fn readers_agree_with_plain_texts(steps in prop::collection::vec((0u8..5, 0u32..3, 1usize..20_000), 1..80)) {
         let stream = Arc::new(Stream::default());

@@ -10,7 +10,7 @@ use super::{KeyHasher, Layout};
 /// The leaves under a child, in hash order.
 #[derive(Debug, Clone)]
 pub(super) struct Leaves<'a> {
-    /// What is left of each branch on the path to the next leaf.
+    /// The unvisited children of each branch on the path to the next leaf.
     path: Vec<std::slice::Iter<'a, Child>>,
 }
 

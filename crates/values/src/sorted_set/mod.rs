@@ -145,7 +145,7 @@ impl SortedSet {
         self.len() == 0
     }
 
-    /// What OBJECT ENCODING says: `listpack` or `skiplist`.
+    /// The name that OBJECT ENCODING reports: `listpack` or `skiplist`.
     pub fn encoding_name(&self) -> &'static str {
         match self.repr() {
             Repr::Packed(_) => "listpack",

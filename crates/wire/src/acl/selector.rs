@@ -22,7 +22,7 @@ bits! {
 }
 
 impl Access {
-    /// Reading and writing.
+    /// Both read and write access.
     pub const BOTH: Access = Access::READ.with(Access::WRITE);
 }
 

@@ -9,7 +9,7 @@ use super::spec::CommandSpec;
 use crate::bits;
 
 bits! {
-    /// What a command does with a key.
+    /// The ways in which a command uses a key.
     pub struct KeyFlags(u16) {
         /// Reads the value without changing it.
         RO = 0,
@@ -81,7 +81,7 @@ pub enum FindKeys {
 /// The positions of a command's keys, and what it does with them.
 #[derive(Clone, Copy, Debug)]
 pub struct KeySpec {
-    /// What the command does with the keys.
+    /// The ways in which the command uses the keys.
     pub flags: KeyFlags,
     /// Where the keys begin.
     pub begin: BeginSearch,
@@ -116,7 +116,7 @@ pub const fn keys_unknown(flags: KeyFlags) -> KeySpec {
 pub struct KeyRef {
     /// The key's argument index, the command's name being 0.
     pub position: usize,
-    /// What the command does with the key.
+    /// The ways in which the command uses the key.
     pub flags: KeyFlags,
 }
 

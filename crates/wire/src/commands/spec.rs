@@ -147,7 +147,7 @@ pub struct Deprecation {
 /// A command's documentation, as COMMAND DOCS reports it.
 #[derive(Clone, Copy, Debug)]
 pub struct Docs {
-    /// What the command does, in one sentence.
+    /// A description of the command in one sentence.
     pub summary: &'static str,
     /// The version of Redis that introduced the command.
     pub since: &'static str,
@@ -186,7 +186,7 @@ pub struct CommandSpec {
     pub parent: Option<&'static str>,
     /// The number of arguments of a call, names included; negative for a minimum.
     pub arity: i16,
-    /// What the command may do, and when it may run.
+    /// The flags that say what the command may do, and when it may run.
     pub flags: Flags,
     /// The command's ACL categories besides those that follow from its flags; see [`Self::categories`].
     pub own_categories: Categories,
@@ -364,7 +364,7 @@ pub enum ArgumentType {
     PureToken,
     /// One of these arguments.
     OneOf(&'static [Argument]),
-    /// These arguments together.
+    /// A group of arguments that appear together.
     Block(&'static [Argument]),
 }
 

@@ -25,7 +25,7 @@ pub enum ConfigError {
         origin: Origin,
         /// The line, without the blanks around it.
         line_text: String,
-        /// What is wrong with the line.
+        /// A description of the line's error.
         message: String,
     },
     /// Several lines, each with its own error.

@@ -93,7 +93,7 @@ fn unit(directive: &Directive) -> Option<String> {
         .then(|| format!("Units are b, kb, mb and gb, of 1024 each: write '{binary}'"))
 }
 
-/// The one of `known` that a mistyped name most probably means.
+/// The name in `known` that the mistyped `name` most probably means.
 pub fn meant<'k>(name: &str, known: impl IntoIterator<Item = &'k str>) -> Option<&'k str> {
     // Allow fewer edits for a short name, which would soon resemble any other.
     let most = (name.chars().count() / 3).min(3);

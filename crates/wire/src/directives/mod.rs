@@ -42,7 +42,7 @@ pub struct Origin {
 pub struct Directive {
     /// The first word, in lower case.
     pub name: String,
-    /// The other words, unquoted.
+    /// The words after the directive's name, unquoted.
     pub args: Vec<Vec<u8>>,
     /// The file and line of the directive.
     pub origin: Origin,

@@ -75,7 +75,7 @@ const SENTINEL_TEXTS: [(&str, usize); 7] = [
     ("trust-secret", 1),
 ];
 
-/// What ends a line in YAML, apart from CR LF, as the YAML library counts lines.
+/// The characters that the YAML library counts as line breaks, apart from CR LF.
 const LINE_BREAKS: [char; 5] = ['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'];
 
 /// Reads directives from the text of a YAML file.

@@ -14,7 +14,7 @@ pub fn now_s() -> f64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }
 
-/// What one client noticed of one failover.
+/// The effects of one failover on one client.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Noticed {
     /// The longest time between two acknowledged writes; `None` if the client did not come back in time.

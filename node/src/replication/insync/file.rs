@@ -235,7 +235,7 @@ impl Writer {
         let before = std::mem::replace(&mut *written, result.is_ok().then_some(wanted));
         let Err(error) = result else { return true };
         warning!(
-            "Can't write {}: {error}. After a restart this node may not know its in-sync set. Mend the disk, and keep target-sync-replicas in the configuration.",
+            "Can't write {}: {error}. After a restart this node may not know its in-sync set. Fix the disk, and keep target-sync-replicas in the configuration.",
             self.path.display()
         );
         let is_harmless = before.is_some_and(|before| before.claim.is_none() || before.claim == wanted.claim);

@@ -51,7 +51,7 @@ pub struct Record {
     pub ack_timeout_ms: Ms,
     /// The master.
     pub master: Holder,
-    /// The other members.
+    /// The members of the in-sync set other than the master.
     pub replicas: Vec<Holder>,
     /// The Sentinels that count for a majority.
     pub seats: BTreeSet<Seat>,

@@ -39,7 +39,7 @@ struct Syslog {
     config: syslog::Config,
 }
 
-/// Where to listen, what to log, who may connect.
+/// The Sentinel's settings for listening, logging and access.
 #[derive(Debug)]
 pub struct Settings {
     /// The ports, and TLS.

@@ -27,7 +27,7 @@ pub(super) struct Host {
     /// The number of the agent's current run; events of an earlier one are lost.
     pub(super) boot: u64,
     pub(super) inbox: VecDeque<Input>,
-    /// The one timer of the agent that counts.
+    /// The number of the agent's latest timer; earlier timers are ignored when they fire.
     pub(super) timer: u64,
     pub(super) stored_epoch: Option<u64>,
     /// The connection to each Sentinel.

@@ -73,7 +73,7 @@ pub fn probe(address: Ipv4Addr, mac: Mac) -> Frame {
     Frame { to: BROADCAST, bytes: request.to_bytes() }
 }
 
-/// What a message claims: any that has the address as its sender's does (RFC 5227, 2.4).
+/// The claim in an ARP message: any request or reply claims its sender's address (RFC 5227, 2.4).
 pub fn claim(bytes: &[u8]) -> Option<Claim> {
     let arp = Arp::parse(bytes)?;
     let of_somebody = !arp.sender.is_unspecified() && matches!(arp.operation, REQUEST | REPLY);

@@ -47,7 +47,8 @@ fn option(kind: u8, mac: Mac) -> [u8; OPTION_BYTES] {
     option
 }
 
-/// What an advertisement claims. One without the target's link-layer address claims for `sender`, who sent the frame.
+/// The claim in a neighbour advertisement. One without the target's link-layer address claims for `sender`, who sent
+/// the frame.
 pub fn claim(bytes: &[u8], sender: Mac) -> Option<Claim> {
     let header = bytes.first_chunk::<HEADER_BYTES>()?;
     let length = usize::from(u16::from_be_bytes([header[4], header[5]]));

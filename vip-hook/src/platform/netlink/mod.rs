@@ -28,7 +28,7 @@ const BUFFER_BYTES: usize = 32 * 1024;
 /// Which part of the kernel a socket talks to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Family {
-    /// Links, addresses, routes.
+    /// The routing subsystem: links, addresses and routes.
     Route,
     /// nf_tables.
     Netfilter,

@@ -170,7 +170,7 @@ impl Cx<'_> {
         )
     }
 
-    /// Has another thread free `what`, which counts as so many objects.
+    /// Hands `what` to another thread to be freed. `objects` is the number of objects that it counts as.
     pub(crate) fn free_later(&mut self, objects: usize, what: impl Send + 'static) {
         self.engine.dataset.keyspace.free_later(objects, what);
     }

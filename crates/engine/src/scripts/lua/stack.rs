@@ -183,7 +183,7 @@ impl<'l> Stack<'l> {
     }
 }
 
-/// Reading values.
+/// Methods that read values on the Lua stack.
 impl<'l> Stack<'l> {
     #[inline]
     pub fn kind(&self, at: usize) -> Kind {
@@ -238,7 +238,7 @@ impl<'l> Stack<'l> {
     }
 }
 
-/// Making values.
+/// Methods that make values on the Lua stack.
 impl Stack<'_> {
     pub fn push_nil(&mut self) -> usize {
         self.grow();

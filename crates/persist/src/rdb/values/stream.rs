@@ -119,7 +119,7 @@ impl Reader {
     }
 }
 
-/// What has been read of a stream.
+/// A stream value that is partly read.
 struct Loading {
     kind: u8,
     stream: Stream,

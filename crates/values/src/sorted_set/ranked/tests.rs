@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// What a set should hold: members with their scores, in order.
+/// The expected contents of a set: members with their scores, in order.
 type Model = Vec<(f64, Vec<u8>)>;
 
 fn order(a: &(f64, Vec<u8>), b: &(f64, Vec<u8>)) -> std::cmp::Ordering {
