@@ -66,8 +66,8 @@ async fn a_replica_that_is_told_to_end_during_a_full_synchronisation_saves_and_e
     assert_eq!(replica.ask::<u64>(&["DBSIZE"]).await.unwrap(), 2001, "the dataset that it had");
 }
 
-/// Mocks a master that sends every replica `payload`, and reports when each asked for it.
-fn play_master(payload: &'static [u8]) -> (SocketAddr, Receiver<Instant>) {
+/// Mocks a master that sends every replica `payload`, and reports when each asked for it. Only Redoubt introduces itself.
+fn play_master(is_redoubt: bool, payload: &'static [u8]) -> (SocketAddr, Receiver<Instant>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap();
     let (asked, asks) = channel();
@@ -77,6 +77,7 @@ fn play_master(payload: &'static [u8]) -> (SocketAddr, Receiver<Instant>) {
             for line in lines.map_while(Result::ok) {
                 let reply = match line.as_str() {
                     "PING" => b"+PONG\r\n".to_vec(),
+                    "REPLCONF" if is_redoubt => format!("+OK replid={}:0\r\n", "a".repeat(40)).into_bytes(),
                     "REPLCONF" => b"+OK\r\n".to_vec(),
                     "PSYNC" => {
                         if asked.send(Instant::now()).is_err() {
@@ -102,7 +103,7 @@ async fn a_snapshot_of_an_unknown_version_costs_a_replica_nothing_and_is_asked_f
     let file = replica.dir().join("dump.rdb");
     let saved = std::fs::read(&file).unwrap();
 
-    let (master, asks) = play_master(b"REDIS0099 and so on, in a form that is yet to come");
+    let (master, asks) = play_master(false, b"REDIS0099 and so on, in a form that is yet to come");
     let () = replica.ask(&["REPLICAOF", "127.0.0.1", &master.port().to_string()]).await.unwrap();
     let asked: Vec<Instant> = tokio::task::spawn_blocking(move || {
         (0..3).map(|_| asks.recv_timeout(LIMIT).expect("the replica asks again")).collect()
@@ -119,11 +120,23 @@ async fn a_snapshot_of_an_unknown_version_costs_a_replica_nothing_and_is_asked_f
     assert_eq!(replica.ask::<String>(&["GET", "kept"]).await.unwrap(), "1");
 }
 
+const DAMAGED: &[u8] = b"REDIS0010\xfa\x04note\x04text\xc8 is no type of a value";
+
+#[tokio::test]
+async fn a_damaged_snapshot_of_another_server_costs_a_replica_nothing() {
+    let scratch = scratch();
+    let replica = start_with_a_saved_key(&scratch).await;
+    let (master, _asks) = play_master(false, DAMAGED);
+    let () = replica.ask(&["REPLICAOF", "127.0.0.1", &master.port().to_string()]).await.unwrap();
+    logged(&replica, "This node keeps the data that it has").await;
+    assert_eq!(replica.ask::<u64>(&["DBSIZE"]).await.unwrap(), 1);
+}
+
 #[tokio::test]
 async fn a_damaged_snapshot_leaves_a_replica_the_file_that_it_had() {
     let scratch = scratch();
     let mut replica = start_with_a_saved_key(&scratch).await;
-    let (master, _asks) = play_master(b"REDIS0010\xfa\x04note\x04text\xc8 is no type of a value");
+    let (master, _asks) = play_master(true, DAMAGED);
     let () = replica.ask(&["REPLICAOF", "127.0.0.1", &master.port().to_string()]).await.unwrap();
     logged(&replica, "Failed trying to load the MASTER synchronization DB").await;
     assert_eq!(replica.ask::<u64>(&["DBSIZE"]).await.unwrap(), 0, "it gave its data up for the snapshot");

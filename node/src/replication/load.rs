@@ -4,8 +4,9 @@
 //! The task that reads the socket passes the payload's parts on without waiting, and stops reading while too much of it
 //! is pending here. The old dataset is removed when nothing but the new one itself can be wrong any more: for a payload
 //! that is parsed as it arrives that is when its beginning was checked, and for one that goes through a file when the
-//! file is on disk. A file from Redis or Valkey is read once before that, since it may have types that this node lacks. From then on until the thread ends, `loading` keeps clients away. If the snapshot may lack changes
-//! that the old dataset has, that is set aside (`persistence/aside.rs`).
+//! file is on disk. A file from Redis or Valkey is read once before that, since it may have types that this node lacks.
+//! From then on until the thread ends, `loading` keeps clients away. If the snapshot may lack changes that the old
+//! dataset has, that is set aside (`persistence/aside.rs`).
 
 use std::fs::File;
 use std::io::{self, Read, Write};
