@@ -35,6 +35,16 @@ async fn promote(server: &Server) {
 }
 
 #[tokio::test]
+async fn the_format_of_the_log_changes_while_the_node_runs() {
+    let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let program = Binaries::locate(None, None).unwrap().node;
+    let node = ServerSpec::with_file("node", &program, &[]).start(&scratch).await.unwrap();
+    node.ask::<()>(&["CONFIG", "SET", "log-format", "json"]).await.unwrap();
+    node.ask::<()>(&["CONFIG", "REWRITE"]).await.unwrap();
+    assert!(node.log().lines().any(|line| line.starts_with('{') && line.contains("CONFIG REWRITE executed")));
+}
+
+#[tokio::test]
 async fn a_promotion_outlives_the_master_and_the_users_of_an_included_file() {
     let scratch = scratch();
     let common = scratch.path().join("common.conf");

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use redoubt_engine::acl::{CATALOG, all_channels, requirepass};
-use redoubt_engine::config::{Config, LogLevel, UserLines, is_of_network, set_aside};
+use redoubt_engine::config::{Config, LogFormat, LogLevel, UserLines, is_of_network, set_aside};
 use redoubt_wire::acl::Users;
 use redoubt_wire::directives::reread;
 use redoubt_wire::replace::replace;
@@ -81,6 +81,7 @@ impl Shared {
             self.move_file(&mut self.lock());
         }
         super::crash::set_enabled(config.crash_log_enabled);
+        log::set_format(log_format(config.log_format));
         if changed.contains(&"loglevel") {
             log::set_level(log_level(config.loglevel));
         }
@@ -125,6 +126,14 @@ fn rewrite_file(file: &Path, config: &Config, in_force: Vec<Vec<u8>>) -> Result<
         return Ok(());
     }
     replace(file, &new).map(drop).map_err(|error| error.to_string())
+}
+
+/// The log's name of a format.
+pub fn log_format(format: LogFormat) -> log::Format {
+    match format {
+        LogFormat::Redis => log::Format::Redis,
+        LogFormat::Json => log::Format::Json,
+    }
 }
 
 /// The log's name of a level.

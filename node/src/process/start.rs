@@ -12,7 +12,7 @@ use std::sync::Arc;
 use redoubt_engine::Engine;
 use redoubt_engine::acl::CATALOG;
 use redoubt_engine::commands::COMMANDS;
-use redoubt_engine::config::{Config, LogFormat};
+use redoubt_engine::config::Config;
 use redoubt_engine::load::Loading;
 use redoubt_net::tls::Certificates;
 use redoubt_wire::acl::Users;
@@ -21,7 +21,7 @@ use redoubt_wire::replace::{Recovered, recover};
 use redoubt_wire::service::{LOADING, PidFile, Service, daemonize};
 use redoubt_wire::{log, notice, warning};
 
-use super::config::log_level;
+use super::config::{log_format, log_level};
 use super::{acl, cron, facts, network, shutdown};
 use crate::clock;
 use crate::connection::busy_script::ScriptHost;
@@ -203,10 +203,7 @@ fn enter(dir: &Path, directives: &[Directive]) -> Result<(), String> {
 
 fn open_log(config: &Config, directives: &[Directive]) -> Result<(), String> {
     let level = log_level(config.loglevel);
-    let format = match config.log_format {
-        LogFormat::Redis => log::Format::Redis,
-        LogFormat::Json => log::Format::Json,
-    };
+    let format = log_format(config.log_format);
     let role = if config.replicaof.is_some() { log::Role::Replica } else { log::Role::Master };
     let file = (!config.logfile.as_os_str().is_empty()).then(|| config.logfile.clone());
     log::init(log::Config { level, role, format, file, syslog: config.syslog() }).map_err(|e| {

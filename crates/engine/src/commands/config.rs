@@ -93,6 +93,7 @@ fn needs_the_outside(name: &str) -> bool {
             | "client-output-buffer-limit"
             | "crash-log-enabled"
             | "dir"
+            | "log-format"
             | "loglevel"
             | "master-rejoin-guard"
             | "maxclients"
@@ -196,6 +197,6 @@ mod tests {
     #[test]
     fn every_name_that_needs_the_outside_is_a_directive() {
         let count = crate::config::rows().filter(|row| needs_the_outside(row.name)).count();
-        assert_eq!(count, 25);
+        assert_eq!(count, 26);
     }
 }

@@ -186,7 +186,7 @@ directives! {
     /// Whether a signal that ends the process leaves a line in the log.
     "crash-log-enabled" crash_log_enabled: bool = true, YesNo;
     /// Format of log lines: `redis`, or `json` for one object per line. Redoubt's own.
-    "log-format" [IMMUTABLE] log_format: LogFormat = LogFormat::Redis, OneOf;
+    "log-format" log_format: LogFormat = LogFormat::Redis, OneOf;
     /// Seconds that a shutdown waits for replicas that lack writes; 0 does not wait.
     "shutdown-timeout" shutdown_timeout_secs: u32 = 10, int(0, INT_MAX);
     /// How SIGINT shuts down: default, or of save, nosave, now, force, failover.

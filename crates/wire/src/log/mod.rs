@@ -173,6 +173,7 @@ pub enum InitError {
 }
 
 static LEVEL: AtomicU8 = AtomicU8::new(Level::Notice as u8);
+static IS_JSON: AtomicBool = AtomicBool::new(false);
 static ROLE: AtomicU8 = AtomicU8::new(Role::Master as u8);
 static TO_STDOUT: AtomicBool = AtomicBool::new(false);
 
@@ -185,10 +186,11 @@ pub fn init(config: Config) -> Result<(), InitError> {
         open(file)?;
     }
     set_role(config.role);
+    set_format(config.format);
     LEVEL.store(config.level as u8, Ordering::Relaxed);
     TO_STDOUT.store(config.file.is_none(), Ordering::Relaxed);
     let syslog = config.syslog.map(syslog::Syslog::new);
-    let output = Output { format: config.format, file: config.file, syslog };
+    let output = Output { format, file: config.file, syslog };
     let subscriber = tracing_subscriber::registry().with(output);
     tracing::subscriber::set_global_default(subscriber).map_err(|_| InitError::Twice)
 }
@@ -215,6 +217,15 @@ pub fn set_level(level: Level) {
     LEVEL.store(level as u8, Ordering::Relaxed);
     // Each call site caches whether it is enabled.
     tracing::callsite::rebuild_interest_cache();
+}
+
+/// Changes the format of the lines that follow.
+pub fn set_format(format: Format) {
+    IS_JSON.store(matches!(format, Format::Json), Ordering::Relaxed);
+}
+
+fn format() -> Format {
+    if IS_JSON.load(Ordering::Relaxed) { Format::Json } else { Format::Redis }
 }
 
 /// The current log level.
@@ -255,7 +266,7 @@ pub fn set_role(role: Role) {
 
 /// Writes each event as a line.
 struct Output {
-    format: Format,
+    format: fn() -> Format,
     file: Option<PathBuf>,
     syslog: Option<syslog::Syslog>,
 }
@@ -284,7 +295,7 @@ impl<S: Subscriber> Layer<S> for Output {
         if let Some(syslog) = &self.syslog {
             syslog.send(level, &content.text());
         }
-        let line = match self.format {
+        let line = match (self.format)() {
             Format::Redis => content.redis_line(level),
             Format::Json => content.json_line(level),
         };
@@ -384,8 +395,8 @@ mod tests {
     fn lines_levels_roles_and_rotation() {
         let directory = tempfile::tempdir().unwrap();
         let (file, moved) = (directory.path().join("redis.log"), directory.path().join("redis.log.1"));
-        let output = Output { format: Format::Redis, file: Some(file.clone()), syslog: None };
-        let json = Output { format: Format::Json, file: Some(file.clone()), syslog: None };
+        let output = Output { format: || Format::Redis, file: Some(file.clone()), syslog: None };
+        let json = Output { format: || Format::Json, file: Some(file.clone()), syslog: None };
         let lines = |path: &Path| -> Vec<String> {
             fs::read_to_string(path).unwrap_or_default().lines().map(String::from).collect()
         };
