@@ -56,11 +56,13 @@ impl Loaded {
         let versions = ciphers::versions(&settings.protocols)?;
         let cipher_suites =
             [ciphers::tls13(&settings.ciphersuites)?, ciphers::tls12(&settings.ciphers)?].concat();
+        // rustls would put P-384 first, which makes a handshake ten times as dear.
+        let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1, ring::kx_group::SECP384R1];
         #[allow(
             deprecated,
             reason = "ring lacks post-quantum key exchange, but the other provider takes minutes to build"
         )]
-        let provider = Arc::new(CryptoProvider { cipher_suites, ..ring::default_provider() });
+        let provider = Arc::new(CryptoProvider { cipher_suites, kx_groups, ..ring::default_provider() });
         let mut own = Identity::read(
             ("tls-cert-file", &settings.cert_file),
             ("tls-key-file", &settings.key_file),

@@ -321,6 +321,14 @@ fn the_end_is_noticed_when_it_arrives_together_with_the_last_bytes() {
 }
 
 #[test]
+fn members_exchange_keys_in_the_cheapest_group() {
+    let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca").unwrap());
+    let loaded =
+        Checked::read(&authority.equip(folder.path(), "node", &[]).unwrap(), Purpose::Member).unwrap().0;
+    assert_eq!(loaded.outgoing.crypto_provider().kx_groups[0].name(), rustls::NamedGroup::X25519);
+}
+
+#[test]
 fn expected_names_hold_between_members_and_not_for_clients() {
     let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca").unwrap());
     let expected_peer_name = vec!["db.example.org".to_owned()];
