@@ -281,7 +281,10 @@ impl Offer<'_> {
         verifier: Option<Verifier>,
         resumes: bool,
     ) -> Result<Arc<ServerConfig>, SetupError> {
-        let builder = ServerConfig::builder_with_provider(self.provider.clone());
+        // A server of rustls insists on P-384 if it has that group and the client does, whatever their order.
+        let mut provider = CryptoProvider::clone(&self.provider);
+        provider.kx_groups.retain(|group| group.name() != rustls::NamedGroup::secp384r1);
+        let builder = ServerConfig::builder_with_provider(Arc::new(provider));
         let builder = builder.with_protocol_versions(&self.versions).map_err(refused)?;
         let builder = match verifier {
             Some(verifier) => builder.with_client_cert_verifier(Arc::new(verifier)),

@@ -23,7 +23,7 @@ thread_local! {
 
 #[derive(Debug)]
 pub(crate) struct Session {
-    connection: rustls::Connection,
+    pub(super) connection: rustls::Connection,
     /// Bytes from the socket for whose text the last read had no room.
     undecrypted: Vec<u8>,
     /// A read may yield something although the socket is empty.

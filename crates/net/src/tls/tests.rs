@@ -321,11 +321,10 @@ fn the_end_is_noticed_when_it_arrives_together_with_the_last_bytes() {
 }
 
 #[test]
-fn members_exchange_keys_in_the_cheapest_group() {
-    let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca").unwrap());
-    let loaded =
-        Checked::read(&authority.equip(folder.path(), "node", &[]).unwrap(), Purpose::Member).unwrap().0;
-    assert_eq!(loaded.outgoing.crypto_provider().kx_groups[0].name(), rustls::NamedGroup::X25519);
+fn members_do_not_exchange_keys_in_the_dearest_group() {
+    let [(server, _), _] = connected();
+    let group = server.connection.negotiated_key_exchange_group().unwrap().name();
+    assert_ne!(group, rustls::NamedGroup::secp384r1);
 }
 
 #[test]
