@@ -314,12 +314,16 @@ fn a_chain_learns_of_a_failover_without_full_synchronization() {
 
 #[test]
 fn replicas_that_arrive_together_share_one_snapshot() {
-    for diskless_sync in [true, false] {
+    // Valkey gets a snapshot of its own, since that may need a version which the others do not load.
+    for (diskless_sync, third, snapshots) in
+        [(true, None, 1), (false, None, 1), (true, Some(super::Dialect::Valkey), 2)]
+    {
         let mut world = World::new(6, 4, &FeedConfig { diskless_sync, ..config() });
+        world.dialects[1..].copy_from_slice(&[Some(super::Dialect::Redis), third, None]);
         (1..4).for_each(|who| world.follow(who, 0));
         world.run_until_in_sync_with(0);
         let starts = world.nodes[0].log.iter().filter(|line| line.starts_with("Starting BGSAVE for SYNC"));
-        assert_eq!(starts.count(), 1, "diskless_sync {diskless_sync}");
+        assert_eq!(starts.count(), snapshots, "diskless_sync {diskless_sync}");
         assert_eq!(world.full_syncs(0), 3);
     }
 }
