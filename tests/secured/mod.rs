@@ -1,4 +1,4 @@
-//! What the tests of TLS share in both modes: a process of their own, the manual's procedures, and clients with and without a valid
+//! Shared parts of the TLS tests of both modes: a process of their own, the manual's procedures, and clients with and without a valid
 //! certificate.
 
 use std::io::{ErrorKind, Read, Write};
@@ -231,7 +231,7 @@ pub fn libraries_count(tls: &Tls, mode: &str, guide: &Server) {
     }
 }
 
-/// What redis-cli prints for a line.
+/// The output of redis-cli for one command line.
 pub fn redis_cli(server: &Server, line: &str) -> String {
     let mut command = Command::new("redis-cli");
     output_of(
@@ -242,7 +242,7 @@ pub fn redis_cli(server: &Server, line: &str) -> String {
     )
 }
 
-/// What a program prints. It has to succeed within two minutes.
+/// The output of a program, which has to succeed within two minutes.
 pub fn output_of(command: &mut Command) -> String {
     let mut limited = Command::new("timeout");
     limited.arg("120").arg(command.get_program()).args(command.get_args());

@@ -19,7 +19,7 @@ const ARG_BYTES: usize = 128;
 /// The most bytes that RESP puts around one argument, or in front of all.
 const MOST_FRAMING: usize = 16;
 
-/// What a log measures.
+/// The quantity that a command log measures.
 #[derive(Clone, Copy, Debug)]
 pub enum Measure {
     /// The time of the execution, in µs.
@@ -52,7 +52,7 @@ pub struct Entry {
     pub id: u64,
     /// Unix time of the command, in seconds.
     pub time_secs: i64,
-    /// What the log measures: µs or bytes.
+    /// The measured quantity, in µs or bytes.
     pub value: u64,
     /// The command, shortened and without secrets.
     pub args: Vec<Vec<u8>>,

@@ -73,7 +73,7 @@ pub struct IdleCost {
     pub resident_bytes: f64,
 }
 
-/// What happened during one storm.
+/// The figures of one storm of handshakes.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Storm {
     /// `sentinel` or `cluster`.

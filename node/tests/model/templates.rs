@@ -184,7 +184,7 @@ pub const EXPIRING: &[Type] = &[Type {
     ],
 }];
 
-/// What Redis 8.8 has added for strings and sorted sets. The digests are those of `x` and of no string.
+/// The commands that Redis 8.8 has added for strings and sorted sets. The digests are those of `x` and of no string.
 pub const OF_REDIS_8: &[Type] = &[
     Type {
         name: "string",
@@ -216,7 +216,7 @@ pub const OF_REDIS_8: &[Type] = &[
     },
 ];
 
-/// What Redis 8.8 has added for streams. Commands that `;` joins run one after the other.
+/// The commands that Redis 8.8 has added for streams. Commands that `;` joins run one after the other.
 pub const GROUPS: &[Type] = &[Type {
     name: "groups",
     commands: &[
@@ -244,7 +244,7 @@ pub const GROUPS: &[Type] = &[Type {
     ],
 }];
 
-/// What Valkey 9.1 has added.
+/// The commands that Valkey 9.1 has added.
 pub const OF_VALKEY_9: &[Type] = &[
     Type {
         name: "string",

@@ -101,7 +101,7 @@ pub(crate) struct Clients {
     over_limit: BTreeSet<ClientId>,
     /// The clients that have a reserved place.
     reserved: BTreeSet<ClientId>,
-    /// Those of them that have yet to claim it.
+    /// The clients that have yet to claim their reserved place.
     on_trial: Deadlines,
     /// The clients that had to authenticate when they connected.
     unauthenticated: Deadlines,

@@ -1,4 +1,4 @@
-//! Who gets a place and keeps it: the places beyond `maxclients`, and the deadline for authentication.
+//! Tests of a Sentinel's admission: the places beyond `maxclients`, and the deadline for authentication.
 
 use crate::program::start;
 use crate::support::{Client, wait_for};

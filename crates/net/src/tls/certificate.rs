@@ -1,4 +1,4 @@
-//! What a certificate says about its holder, and whether its key and signature are strong enough.
+//! A certificate's names and dates, and the check that its key and signature are strong enough.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

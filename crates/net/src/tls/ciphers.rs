@@ -1,6 +1,6 @@
 //! `tls-protocols`, `tls-ciphers` and `tls-ciphersuites`, in OpenSSL's notation, applied to the ciphers that rustls has.
 //!
-//! Those are AES-GCM and ChaCha20 with forward secrecy. As in OpenSSL, a name that matches nothing is skipped, and a list of which
+//! rustls has AES-GCM and ChaCha20 with forward secrecy. As in OpenSSL, a name that matches nothing is skipped, and a list of which
 //! nothing remains is refused.
 
 use rustls::crypto::ring::cipher_suite::*;

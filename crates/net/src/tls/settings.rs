@@ -130,7 +130,7 @@ impl Settings {
     /// Sets one of [`Settings::DIRECTIVES`]. Files and cipher lists are checked later, when they are loaded.
     ///
     /// # Errors
-    /// What the value should have been, in the words of Redis's CONFIG SET.
+    /// A description of the valid values, in the words of Redis's CONFIG SET.
     pub fn set(&mut self, directive: &str, value: &[u8]) -> Result<(), String> {
         let path = || (!value.is_empty()).then(|| PathBuf::from(OsStr::from_bytes(value)));
         let secret = || (!value.is_empty()).then(|| Secret(value.to_vec()));

@@ -25,7 +25,7 @@ const MOST_INTERMEDIATES: usize = 8;
 #[derive(Debug, Default)]
 pub(super) struct Trusted {
     all: Vec<CertificateDer<'static>>,
-    /// Those that may sign others.
+    /// The trusted certificates that may sign others.
     issuers: Vec<Issuer>,
 }
 

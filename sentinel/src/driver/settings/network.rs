@@ -75,7 +75,7 @@ impl Network {
     /// Sets one of [`Network::names`].
     ///
     /// # Errors
-    /// What the value should have been.
+    /// A description of the valid values.
     pub(crate) fn set(&mut self, name: &str, value: &[u8]) -> Result<(), String> {
         let text = String::from_utf8_lossy(value);
         match name {
@@ -178,7 +178,7 @@ impl Network {
         })
     }
 
-    /// What is allowed in these settings, and probably not meant.
+    /// Warnings about settings that are allowed and probably not meant.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = &'static str> + use<> {
         let warnings = [
             (

@@ -14,7 +14,7 @@ use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled, SYNTAX};
 use crate::typed::as_stream_mut;
 
-/// What a removal does about the groups that have an entry pending, or have not read it.
+/// The treatment, in a removal, of the groups that have an entry pending, or have not read it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum References {
     /// KEEPREF: the entry goes, and stays pending.
@@ -34,7 +34,7 @@ impl References {
     }
 }
 
-/// What a command has removed from a stream.
+/// The outcome of a command that removes entries from a stream.
 #[derive(Debug, Default)]
 pub struct Removal {
     /// The entries that are no longer pending, by group.

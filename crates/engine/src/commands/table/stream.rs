@@ -31,7 +31,7 @@ const TRIM: Argument = block(
     ],
 );
 
-/// What becomes of an entry that consumer groups refer to.
+/// The option for removing an entry that consumer groups refer to.
 const REFERENCES: Argument =
     one_of("condition", &[flag("keepref", "KEEPREF"), flag("delref", "DELREF"), flag("acked", "ACKED")])
         .optional();
