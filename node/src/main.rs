@@ -7,6 +7,6 @@ static ALLOCATOR: redoubt_values::memory::CountingAllocator = redoubt_values::me
 
 fn main() -> ExitCode {
     redoubt_node::check::run(std::env::args_os())
-        .or_else(|| redoubt_admin::run(std::env::args_os()))
+        .or_else(|| redoubt_admin::cluster::run(std::env::args_os()))
         .unwrap_or_else(|| redoubt_node::process::start::main(std::env::args_os().skip(1)))
 }

@@ -30,7 +30,7 @@ async fn create_add_node_and_del_node_go_on_where_they_stopped() {
     let mut cluster = Cluster::unjoined(&calm(4, 0), crate::scratch()).await.unwrap();
     Verbs.run(&cluster, "create @0 @1").await.fails(&["requires at least 3 master nodes"]);
     Verbs.run(&cluster, "create @0 @1 @0").await.fails(&["have the same id"]);
-    Verbs.run(&cluster, "create @0 @1 @2").await.fails(&["pass --cluster-yes"]);
+    Verbs.run(&cluster, "create @0 @1 @2").await.fails(&["pass --yes"]);
     Verbs.answering(&cluster, "create @0 @1 @2", "no\n").await.fails(&["Aborting"]);
     let plan = Verbs.run(&cluster, "create @0 @1 @2 --dry-run --json").await.has(&[]).json();
     assert_eq!(plan["nodes"][1]["slots"], json!([[5461, 10922]]));

@@ -1,6 +1,7 @@
 //! A blocking connection to one server. Every error names the server.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, ErrorKind, Write};
 use std::net::{IpAddr, ToSocketAddrs};
@@ -12,7 +13,7 @@ use redoubt_net::tls::Certificates;
 use redoubt_net::values::Limits;
 use redoubt_wire::resp::value::{Value, encode_command};
 
-use super::{Result, tls};
+use crate::{Result, tls};
 
 /// A short timeout, so that a dead host does not hold up the survey of the others for long.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,9 +23,11 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const GRACE: Duration = Duration::from_millis(500);
 
 /// The address at which a server listens for clients.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Address {
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Address {
+    /// An IP address without brackets, or a host name.
     pub host: String,
+    /// The port, or 0 if the server has none of the wanted kind.
     pub port: u16,
 }
 
@@ -52,9 +55,11 @@ impl fmt::Display for Address {
 }
 
 /// Credentials for AUTH. A user name needs a password; a password alone is the default user's.
-#[derive(Default)]
-pub(super) struct Login {
+#[derive(Clone, Default)]
+pub struct Login {
+    /// The user, if it is not the default one.
     pub user: Option<String>,
+    /// The password. Without one, AUTH is not sent.
     pub password: Option<String>,
 }
 
@@ -63,16 +68,23 @@ impl Login {
     pub fn words(&self) -> impl Iterator<Item = &[u8]> {
         self.user.iter().chain(&self.password).map(String::as_bytes)
     }
+
+    fn command(&self) -> Vec<&[u8]> {
+        [&b"AUTH"[..]].into_iter().chain(self.words()).collect()
+    }
 }
 
 /// A pipeline of commands that are sent together.
 #[derive(Default)]
-pub(super) struct Batch {
+pub struct Batch {
+    /// The encoded commands.
     pub bytes: Vec<u8>,
+    /// The number of commands.
     pub count: usize,
 }
 
 impl Batch {
+    /// Appends a command.
     pub fn push(&mut self, command: &[&[u8]]) {
         encode_command(&mut self.bytes, command);
         self.count += 1;
@@ -88,7 +100,9 @@ impl<S: AsRef<str>> FromIterator<S> for Batch {
     }
 }
 
-pub(super) struct Link {
+/// A connection that is logged in.
+pub struct Link {
+    /// The address that was dialled.
     pub address: Address,
     /// The IP address to which the host name resolved.
     pub ip: IpAddr,
@@ -99,6 +113,32 @@ pub(super) struct Link {
 }
 
 impl Link {
+    /// Connects to a server whose password is not known for certain, and logs in with the first of `logins` that it
+    /// accepts. A server that asks for no password is accepted too.
+    pub fn open_if_allowed(
+        address: &Address,
+        logins: &[&Login],
+        tls: Option<&Certificates>,
+        timeout: Duration,
+    ) -> Result<Link> {
+        let link = Link::open(address, &Login::default(), tls, timeout)?;
+        let mut refusal = None;
+        for login in logins.iter().filter(|login| login.password.is_some()) {
+            let reply = link.try_words(&login.command())?;
+            if reply.error_text().is_none() {
+                return Ok(link);
+            }
+            refusal.get_or_insert(reply);
+        }
+        match refusal {
+            Some(refusal) if is_error(&link.try_call("PING")?, "NOAUTH") => {
+                link.accept(refusal).map(|_| link)
+            }
+            _ => Ok(link),
+        }
+    }
+
+    /// Connects and logs in. `timeout` limits the wait for each reply.
     pub fn open(
         address: &Address,
         login: &Login,
@@ -115,7 +155,7 @@ impl Link {
         let may_want_tls = Cell::new(tls.is_none());
         let link = Link { address: address.clone(), ip, stream: RefCell::new(Some(stream)), may_want_tls };
         if login.password.is_some() {
-            link.call_words(&[&b"AUTH"[..]].into_iter().chain(login.words()).collect::<Vec<_>>())?;
+            link.call_words(&login.command())?;
         }
         Ok(link)
     }
@@ -125,6 +165,7 @@ impl Link {
         self.call_words(&words(line.as_ref()))
     }
 
+    /// Runs a command whose arguments may hold any bytes. An error reply becomes an `Err`.
     pub fn call_words(&self, command: &[&[u8]]) -> Result<Value> {
         self.accept(self.try_words(command)?)
     }
@@ -134,6 +175,7 @@ impl Link {
         self.try_words(&words(line.as_ref()))
     }
 
+    /// Runs a command whose arguments may hold any bytes. An error reply is returned as a value.
     pub fn try_words(&self, command: &[&[u8]]) -> Result<Value> {
         let mut batch = Batch::default();
         batch.push(command);
@@ -145,6 +187,7 @@ impl Link {
         self.try_all(batch)?.into_iter().map(|reply| self.accept(reply)).collect()
     }
 
+    /// Runs all commands. Error replies are returned as values.
     pub fn try_all(&self, batch: &Batch) -> Result<Vec<Value>> {
         let receive = |stream: &mut Connection| (0..batch.count).map(|_| Ok(stream.receive()?)).collect();
         let replies: Result<Vec<Value>> = self.send(batch).and_then(|()| self.with_stream(receive));
@@ -169,6 +212,7 @@ impl Link {
         self.with_stream(|stream| stream.write_all(&batch.bytes))
     }
 
+    /// Lends the connection to `work`. After a failure the link cannot be used again.
     pub fn with_stream<T>(&self, work: impl FnOnce(&mut Connection) -> io::Result<T>) -> Result<T> {
         let address = &self.address;
         let mut stream =
@@ -176,7 +220,9 @@ impl Link {
         let is_tls = stream.stream().is_tls();
         let done = work(&mut stream).map_err(|error| match error.kind() {
             ErrorKind::TimedOut => {
-                format!("Node {address} does not answer in time (--cluster-timeout).")
+                // A port for TLS closes a plain connection at once.
+                self.may_want_tls.set(false);
+                format!("Node {address} does not answer in time (--timeout).")
             }
             ErrorKind::UnexpectedEof => format!("Node {address} closed the connection."),
             _ => format!("The connection to {address} failed: {error}{}", flags_for(&error, is_tls)),
@@ -194,10 +240,12 @@ impl Link {
         Err(format!("Node {} replied with error: {}{hint}", self.address, text(&reply)))
     }
 
+    /// Runs a command whose reply is a number that is not negative.
     pub fn count(&self, line: impl AsRef<str>) -> Result<u64> {
         self.number(&self.call(line)?)
     }
 
+    /// Reads a reply that has to be a number that is not negative.
     pub fn number(&self, reply: &Value) -> Result<u64> {
         let number = reply.as_integer().and_then(|number| number.try_into().ok());
         number.ok_or_else(|| format!("Node {} replied {reply:?} where a number is due.", self.address))
@@ -210,12 +258,23 @@ impl Link {
 }
 
 /// An INFO reply: lines of the form `name:value`.
-pub(super) struct Info(String);
+#[derive(Clone, Debug, Default)]
+pub struct Info(pub String);
 
 impl Info {
     /// The value of a field; empty if there is none.
     pub fn get(&self, name: &str) -> &str {
         self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap_or_default()
+    }
+
+    /// The value of a field that is a number.
+    pub fn number(&self, name: &str) -> Option<u64> {
+        self.get(name).parse().ok()
+    }
+
+    /// All fields, each as its name and its value.
+    pub fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.lines().filter_map(|line| line.split_once(':'))
     }
 
     /// Whether the value of any field contains `part`.
@@ -232,21 +291,35 @@ impl Info {
 }
 
 /// A reply as redis-cli prints it into a pipe.
-pub(super) fn text(reply: &Value) -> String {
+pub fn text(reply: &Value) -> String {
     match reply {
         Value::Integer(number) => number.to_string(),
-        Value::Array(items) => super::terminal::joined(items.iter().map(text), "\n"),
+        Value::Array(items) => crate::terminal::joined(items.iter().map(text), "\n"),
         other => String::from_utf8_lossy(other.as_bytes().unwrap_or_default()).into_owned(),
     }
 }
 
+/// Names with their values.
+pub type Fields = BTreeMap<String, String>;
+
+/// Reads a reply in which names and values alternate, such as that of CONFIG GET.
+pub fn fields(reply: &Value) -> Fields {
+    let pairs = reply.as_slice().unwrap_or_default().chunks_exact(2);
+    pairs.map(|pair| (text(&pair[0]), text(&pair[1]))).collect()
+}
+
+/// One part of an INFO value of the form `name=value,name=value`; empty if there is none.
+pub fn part<'a>(value: &'a str, name: &str) -> &'a str {
+    value.split(',').find_map(|part| part.strip_prefix(name)?.strip_prefix('=')).unwrap_or_default()
+}
+
 /// The strings of an array.
-pub(super) fn strings(reply: &Value) -> Vec<&[u8]> {
+pub fn strings(reply: &Value) -> Vec<&[u8]> {
     reply.as_slice().unwrap_or_default().iter().filter_map(Value::as_bytes).collect()
 }
 
 /// Whether the reply is an error that contains `part`.
-pub(super) fn is_error(reply: &Value, part: &str) -> bool {
+pub fn is_error(reply: &Value, part: &str) -> bool {
     reply.error_text().is_some() && text(reply).contains(part)
 }
 

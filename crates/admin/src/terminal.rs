@@ -13,11 +13,11 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle, WeakProgressBar};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::Result;
-use super::args::Common;
-use super::link::Login;
+use crate::Result;
+use crate::link::Login;
 
-pub(super) struct Terminal {
+/// Where a verb prints and asks.
+pub struct Terminal {
     json: bool,
     yes: bool,
     detailed: bool,
@@ -25,24 +25,30 @@ pub(super) struct Terminal {
     bar: RefCell<WeakProgressBar>,
 }
 
+/// Warns if a password came from the command line, where other users of the machine can read it.
+pub fn warn_of_visible_password(password: Option<&str>) {
+    if password.is_some() && password != std::env::var("REDISCLI_AUTH").ok().as_deref() {
+        let warning =
+            "Warning: other users can see a password on the command line. Use REDISCLI_AUTH or --askpass.";
+        let _ = writeln!(io::stderr(), "{warning}");
+    }
+}
+
 impl Terminal {
-    pub fn new(common: &Common) -> Terminal {
-        if common.pass.is_some()
-            && common.pass != std::env::var("REDISCLI_AUTH").ok()
-            && !common.no_auth_warning
-        {
-            let warning = "Warning: other users can see a password on the command line. Use REDISCLI_AUTH or --askpass.";
-            let _ = writeln!(io::stderr(), "{warning}");
-        }
-        let terminal = Terminal {
-            json: common.json,
-            yes: common.yes,
-            detailed: common.verbose || !(common.json || io::stdout().is_terminal()),
+    /// A terminal for the flags `--json`, `--yes` and `--verbose`.
+    pub fn new(json: bool, yes: bool, verbose: bool) -> Terminal {
+        Terminal {
+            json,
+            yes,
+            detailed: verbose || !(json || io::stdout().is_terminal()),
             result: RefCell::default(),
             bar: RefCell::default(),
-        };
-        terminal.record("dry_run", common.dry_run);
-        terminal
+        }
+    }
+
+    /// Whether standard output is kept for the object of `--json`.
+    pub fn is_json(&self) -> bool {
+        self.json
     }
 
     /// Prints a line. Its first word chooses the colour.
@@ -99,7 +105,7 @@ impl Terminal {
 
     /// Fails unless the user answers `yes`.
     pub fn confirm(&self, question: &str) -> Result {
-        match self.yes || self.ask(question, "--cluster-yes")? == "yes" {
+        match self.yes || self.ask(question, "--yes")? == "yes" {
             true => Ok(()),
             false => Err("*** Aborting: the answer was not 'yes'.".into()),
         }
@@ -140,6 +146,7 @@ impl Terminal {
         self.result.borrow_mut().insert(name.to_owned(), serde_json::to_value(value).unwrap_or_default());
     }
 
+    /// Prints the error and the object of `--json`, if there are such, and returns the exit code.
     pub fn finish(self, result: Result) -> ExitCode {
         self.record("ok", result.is_ok());
         if let Err(error) = &result {
@@ -157,7 +164,14 @@ impl Terminal {
     }
 }
 
+/// Makes a member's text safe for a terminal: control characters become their escapes.
+pub fn printable(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    text.chars().for_each(|c| if c.is_control() { shown.extend(c.escape_default()) } else { shown.push(c) });
+    shown
+}
+
 /// Joins the items with `separator`.
-pub(super) fn joined(items: impl IntoIterator<Item = impl Display>, separator: &str) -> String {
+pub fn joined(items: impl IntoIterator<Item = impl Display>, separator: &str) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(separator)
 }

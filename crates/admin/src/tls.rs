@@ -7,7 +7,7 @@ use clap::Args;
 use redoubt_net::tls::{Certificates, Purpose, Settings, SetupError};
 use redoubt_wire::secret::Secret;
 
-use super::Result;
+use crate::Result;
 
 /// The variable with the passphrase of `--key`. A flag would show it to other users.
 const PASSPHRASE: &str = "REDOUBT_TLS_KEY_PASS";
@@ -22,30 +22,32 @@ const FLAGS: [(&str, &str); 6] = [
     ("tls-protocols", "--tls"),
 ];
 
-#[derive(Debug, Args)]
+// A doc comment would become the help text of every command that has these flags.
+#[allow(missing_docs)]
+#[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "TLS")]
-pub(super) struct TlsFlags {
+pub struct TlsFlags {
     /// Connect with TLS
     #[arg(long, global = true)]
-    tls: bool,
+    pub tls: bool,
     /// The PEM file of the authorities that sign the nodes' certificates
     #[arg(long, global = true, value_name = "FILE")]
-    cacert: Option<PathBuf>,
+    pub cacert: Option<PathBuf>,
     /// A directory of such files
     #[arg(long, global = true, value_name = "DIR")]
-    cacertdir: Option<PathBuf>,
+    pub cacertdir: Option<PathBuf>,
     /// The certificate to show to the nodes
     #[arg(long, global = true, value_name = "FILE")]
-    cert: Option<PathBuf>,
+    pub cert: Option<PathBuf>,
     /// Its key; a passphrase comes from REDOUBT_TLS_KEY_PASS
     #[arg(long, global = true, value_name = "FILE")]
-    key: Option<PathBuf>,
+    pub key: Option<PathBuf>,
     /// The host name to ask the nodes for
     #[arg(long, global = true, value_name = "HOST")]
-    sni: Option<String>,
+    pub sni: Option<String>,
     /// Accept any certificate
     #[arg(long, global = true)]
-    insecure: bool,
+    pub insecure: bool,
     /// The ciphers of TLS 1.2, in OpenSSL's notation
     #[arg(long, global = true, value_name = "LIST")]
     tls_ciphers: Option<String>,
@@ -55,6 +57,23 @@ pub(super) struct TlsFlags {
 }
 
 impl TlsFlags {
+    /// Fills what these flags leave open from `defaults`, which count only if TLS is on in either.
+    #[must_use]
+    pub fn or(self, defaults: TlsFlags) -> TlsFlags {
+        if !self.tls && !defaults.tls {
+            return self;
+        }
+        TlsFlags {
+            tls: true,
+            cacert: self.cacert.or(defaults.cacert),
+            cacertdir: self.cacertdir.or(defaults.cacertdir),
+            cert: self.cert.or(defaults.cert),
+            key: self.key.or(defaults.key),
+            sni: self.sni.or(defaults.sni),
+            ..self
+        }
+    }
+
     /// Reads the files that the flags name. Without `--tls` there are none.
     pub fn load(self) -> Result<Option<Certificates>> {
         let settings = Settings {
@@ -84,7 +103,7 @@ impl TlsFlags {
 }
 
 /// Certificates that accept every server, to find out whether a port speaks TLS. Nothing may be sent with them.
-pub(super) fn for_probing() -> Option<Certificates> {
+pub fn for_probing() -> Option<Certificates> {
     Certificates::load(&Settings { insecure: true, ..Settings::default() }, Purpose::Client).ok()
 }
 
@@ -97,7 +116,7 @@ fn in_flags(SetupError { directive, why }: SetupError) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::args::parse;
+    use crate::cluster::args::parse;
 
     #[test]
     fn errors_name_flags_and_no_directives() {

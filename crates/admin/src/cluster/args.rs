@@ -1,0 +1,404 @@
+//! The command line. Each flag has two spellings: redis-cli's (`--cluster-replicas`) and redis-trib.rb's (`--replicas`).
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use clap::builder::FalseyValueParser;
+use clap::{Args, Parser, Subcommand, value_parser};
+
+use crate::Result;
+use crate::link::Address;
+use crate::tls::TlsFlags;
+
+const AFTER_HELP: &str = "\
+HOST:PORT is any working node of the cluster. Every flag may be written without `cluster-`, as for redis-trib.rb.
+The exit code is 0 if all is well, 1 if not, and 2 for a wrong command line.
+
+Examples:
+  redoubt-node cluster create 10.0.0.{1,2,3}:{7000,7001} --cluster-replicas 1
+  redoubt-node cluster add-node 10.0.0.4:7000 10.0.0.1:7000
+  redoubt-node cluster rebalance 10.0.0.1:7000 --cluster-use-empty-masters
+
+The manual: /usr/local/share/doc/redoubt/docs/cluster-admin.md";
+
+/// Parses the command line (program name first), if it names a cluster verb.
+pub(crate) fn parse(args: Vec<OsString>) -> Option<std::result::Result<Cli, clap::Error>> {
+    let program = Path::new(args.first()?).file_name()?.to_string_lossy();
+    let (name, rest) = match args.get(1).and_then(|word| word.to_str()) {
+        _ if program.starts_with("redis-trib") => (program.into_owned(), &args[1..]),
+        Some(word @ ("cluster" | "--cluster" | "redis-trib" | "redis-trib.rb")) => (
+            format!("{} {word}", if program == "redoubtctl" { "redoubtctl" } else { "redoubt-node" }),
+            &args[2..],
+        ),
+        _ => return None,
+    };
+    // A list of weights ends at the first word without `=`. clap cannot know that, so each weight gets a flag of its own.
+    let is_weight_flag = |word: &OsString| word == "--cluster-weight" || word == "--weight";
+    let mut words = vec![OsString::from(name)];
+    for word in rest {
+        let text = word.to_string_lossy();
+        if text.contains('=')
+            && !text.starts_with('-')
+            && words.iter().nth_back(1).is_some_and(is_weight_flag)
+        {
+            words.push("--weight".into());
+        }
+        words.push(word.clone());
+    }
+    Some(Cli::try_parse_from(words))
+}
+
+/// Makes, checks, fixes and reshapes a cluster of Redoubt, Redis or Valkey nodes, as redis-cli --cluster does.
+#[derive(Debug, Parser)]
+#[command(version, after_help = AFTER_HELP)]
+pub(crate) struct Cli {
+    #[command(subcommand)]
+    pub verb: Verb,
+    #[command(flatten)]
+    pub common: Common,
+    #[command(flatten)]
+    pub tls: TlsFlags,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Options of all verbs")]
+pub(crate) struct Common {
+    /// The nodes' password
+    #[arg(short = 'a', long, global = true, env = "REDISCLI_AUTH", hide_env_values = true)]
+    pub pass: Option<String>,
+    /// The user to log in as
+    #[arg(long, global = true)]
+    pub user: Option<String>,
+    /// Ask for the password
+    #[arg(long, global = true)]
+    pub askpass: bool,
+    /// Do not warn of a password on the command line
+    #[arg(long, global = true)]
+    pub no_auth_warning: bool,
+    /// Answer yes to every question for consent
+    #[arg(long = "cluster-yes", alias = "yes", global = true, env = "REDISCLI_CLUSTER_YES")]
+    #[arg(value_parser = FalseyValueParser::new(), hide_env_values = true)]
+    pub yes: bool,
+    /// Show the plan and change nothing
+    #[arg(long, visible_alias = "cluster-simulate", alias = "simulate", global = true)]
+    pub dry_run: bool,
+    /// Print the result as one JSON object; all other text goes to standard error
+    #[arg(long, global = true)]
+    pub json: bool,
+    /// Print a line for each slot or key in the place of the progress bar
+    #[arg(long, global = true)]
+    pub verbose: bool,
+    /// The longest wait for a reply, for MIGRATE, and for anything that makes no progress
+    #[arg(long = "cluster-timeout", alias = "timeout", global = true, value_name = "MS")]
+    #[arg(default_value_t = 60_000, value_parser = value_parser!(u64).range(1..=i32::MAX as u64))]
+    pub timeout_ms: u64,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Verb {
+    /// Make a cluster of empty nodes, with masters and replicas on different hosts
+    Create(Create),
+    /// Check that the nodes agree, every slot is served and the replicas are attached; name what the cluster cannot lose
+    Check(Check),
+    /// Show keys, slots and replicas of each master
+    Info(Entry),
+    /// Finish or undo moves that were interrupted, and give every slot one owner
+    Fix(Fix),
+    /// Add an empty node, as a master without slots or as a replica
+    AddNode(AddNode),
+    /// Remove a replica, or a master without slots, alive or not
+    DelNode(DelNode),
+    /// Move a number of slots to one master; asks for what the flags leave open
+    Reshard(Reshard),
+    /// Even out the slots among the masters
+    Rebalance(Rebalance),
+    /// Run a command on every node
+    Call(Call),
+    /// Set cluster-node-timeout on every node, and in its file
+    SetTimeout(SetTimeout),
+    /// Move the keys of a stand-alone server into the cluster, or copy them, with its functions
+    Import(Import),
+    /// Save all shards at one moment, with the slot table, into a directory
+    Backup(Backup),
+    /// Load a backup into a cluster of any shape
+    Restore(Restore),
+    /// Run clusters on virtual time: the traffic on the bus, and the time to agree on a failure
+    Simulate(Simulate),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Entry {
+    /// Any node of the cluster
+    #[arg(value_name = "HOST:PORT")]
+    node: String,
+    /// Its port, if the first word is the host alone
+    port: Option<u16>,
+}
+
+impl Entry {
+    pub fn address(&self) -> Result<Address> {
+        self.port.map_or_else(|| self.node.parse(), |port| format!("{}:{port}", self.node).parse())
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Keys {
+    /// How many keys one MIGRATE carries
+    #[arg(long = "cluster-pipeline", alias = "pipeline", value_name = "KEYS")]
+    #[arg(default_value_t = 10, value_parser = value_parser!(u32).range(1..))]
+    pub pipeline: u32,
+    /// Overwrite keys that the receiving node holds with another value; for `import`, function libraries too
+    #[arg(long = "cluster-replace", alias = "replace")]
+    pub replace: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Moving {
+    #[command(flatten)]
+    pub keys: Keys,
+    /// Move with MIGRATE, even where both nodes can move slots atomically
+    #[arg(long = "cluster-key-by-key", alias = "key-by-key")]
+    pub key_by_key: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Create {
+    /// The nodes, at addresses where they reach each other
+    #[arg(value_name = "HOST:PORT", required = true)]
+    pub nodes: Vec<Address>,
+    /// Replicas for each master
+    #[arg(long = "cluster-replicas", alias = "replicas", default_value_t = 0)]
+    pub replicas: u16,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Check {
+    #[command(flatten)]
+    pub entry: Entry,
+    /// Look for keys on masters that do not own their slot
+    #[arg(long = "cluster-search-multiple-owners", alias = "search-multiple-owners")]
+    pub search_owners: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Fix {
+    #[command(flatten)]
+    pub check: Check,
+    /// Give the slots of masters that do not answer to others; their keys are lost
+    #[arg(long = "cluster-fix-with-unreachable-masters", alias = "fix-with-unreachable-masters")]
+    pub with_unreachable: bool,
+    /// Take half-moved slots back to their sources; stop their clients first
+    #[arg(long = "cluster-undo", alias = "undo")]
+    pub undo: bool,
+    /// Give a slot's owner the keys that other masters hold of it, also if they may be old; this can bring deleted keys back
+    #[arg(long = "cluster-merge-stray-keys", alias = "merge-stray-keys")]
+    pub merge_strays: bool,
+    #[command(flatten)]
+    pub keys: Keys,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AddNode {
+    /// The new node
+    #[arg(value_name = "NEW_HOST:PORT")]
+    pub new: Address,
+    /// Any node of the cluster, at an address where the new node reaches it
+    #[arg(value_name = "HOST:PORT")]
+    pub entry: Address,
+    /// Make it a replica
+    #[arg(long = "cluster-slave", visible_alias = "cluster-replica", aliases = ["slave", "replica"])]
+    pub replica: bool,
+    /// Its master; without this, one with the fewest replicas, on another host if possible
+    #[arg(long = "cluster-master-id", aliases = ["master-id", "cluster-primary-id"])]
+    #[arg(value_name = "ID", requires = "replica")]
+    pub master: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DelNode {
+    /// Any node of the cluster
+    #[arg(value_name = "HOST:PORT")]
+    pub entry: Address,
+    /// The id of the node to remove
+    pub id: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Reshard {
+    #[command(flatten)]
+    pub entry: Entry,
+    /// The masters that give: ids with commas between them, or `all`
+    #[arg(long = "cluster-from", alias = "from", value_name = "IDS", value_delimiter = ',')]
+    pub from: Vec<String>,
+    /// The master that receives
+    #[arg(long = "cluster-to", alias = "to", value_name = "ID")]
+    pub to: Option<String>,
+    /// How many slots to move
+    #[arg(long = "cluster-slots", alias = "slots", value_parser = value_parser!(u16).range(1..=16384))]
+    pub slots: Option<u16>,
+    #[command(flatten)]
+    pub moving: Moving,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Rebalance {
+    #[command(flatten)]
+    pub entry: Entry,
+    /// Shares of masters, one word each; the default is 1, and 0 empties a master
+    #[arg(long = "cluster-weight", alias = "weight", value_name = "ID=WEIGHT", value_parser = weight)]
+    pub weights: Vec<(String, f64)>,
+    /// Give slots to masters that have none
+    #[arg(long = "cluster-use-empty-masters", aliases = ["use-empty-masters", "cluster-use-empty-primaries"])]
+    pub use_empty: bool,
+    /// Move nothing while every master is this close to its share
+    #[arg(long = "cluster-threshold", alias = "threshold", value_name = "PERCENT")]
+    #[arg(default_value_t = 2.0, value_parser = amount)]
+    pub threshold: f64,
+    /// Also spread masters and replicas over the hosts, by failovers and by giving replicas other masters
+    #[arg(long = "cluster-spread", alias = "spread")]
+    pub spread: bool,
+    #[command(flatten)]
+    pub moving: Moving,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Call {
+    /// Any node of the cluster
+    #[arg(value_name = "HOST:PORT")]
+    pub entry: Address,
+    /// The command and its arguments; put `--` in front if one looks like a flag
+    #[arg(required = true, allow_negative_numbers = true)]
+    pub command: Vec<OsString>,
+    /// Leave out the replicas
+    #[arg(long = "cluster-only-masters", aliases = ["only-masters", "cluster-only-primaries"])]
+    pub only_masters: bool,
+    /// Leave out the masters
+    #[arg(long = "cluster-only-replicas", alias = "only-replicas", conflicts_with = "only_masters")]
+    pub only_replicas: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SetTimeout {
+    /// Any node of the cluster
+    #[arg(value_name = "HOST:PORT")]
+    pub entry: Address,
+    /// The new timeout, at least 100
+    pub milliseconds: u64,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Import {
+    #[command(flatten)]
+    pub entry: Entry,
+    /// The stand-alone server
+    #[arg(long = "cluster-from", alias = "from", value_name = "HOST:PORT")]
+    pub from: Address,
+    /// The user on that server
+    #[arg(long = "cluster-from-user", alias = "from-user", value_name = "USER")]
+    pub from_user: Option<String>,
+    /// The password on that server
+    #[arg(long = "cluster-from-pass", alias = "from-pass", value_name = "PASS")]
+    pub from_pass: Option<String>,
+    /// Ask for that password
+    #[arg(long = "cluster-from-askpass", alias = "from-askpass")]
+    pub from_askpass: bool,
+    /// Connect to that server without TLS, although the cluster needs it
+    #[arg(long = "cluster-from-plain", alias = "from-plain")]
+    pub from_plain: bool,
+    /// Leave the keys on that server too; without this they are deleted there
+    #[arg(long = "cluster-copy", alias = "copy")]
+    pub copy: bool,
+    #[command(flatten)]
+    pub keys: Keys,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Backup {
+    /// Any node of the cluster
+    #[arg(value_name = "HOST:PORT")]
+    pub entry: Address,
+    /// Where to put the files; made if it is missing
+    pub directory: PathBuf,
+    /// The longest time for which writes wait until every master has begun its snapshot; with 0 each shard is of its own moment
+    #[arg(long = "cluster-pause", alias = "pause", value_name = "MS", default_value_t = 5000)]
+    pub pause_ms: u32,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Restore {
+    /// Any node of the cluster
+    #[arg(value_name = "HOST:PORT")]
+    pub entry: Address,
+    /// What `backup` or `redis-cli --cluster backup` wrote
+    pub directory: PathBuf,
+    /// Overwrite keys and function libraries that exist; without this they stay as they are
+    #[arg(long = "cluster-replace", alias = "replace")]
+    pub replace: bool,
+    /// Also restore keys of slots that a master was importing although their owner was not moving them
+    #[arg(long = "cluster-merge-stray-keys", alias = "merge-stray-keys")]
+    pub merge_strays: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Simulate {
+    /// The sizes to run; time and memory grow at least with the square of the size
+    #[arg(default_values_t = [10, 100], value_parser = value_parser!(u16).range(6..=2000))]
+    pub nodes: Vec<u16>,
+    /// Their cluster-node-timeout
+    #[arg(long = "cluster-node-timeout", alias = "node-timeout", value_name = "MS")]
+    #[arg(default_value_t = 15_000, value_parser = value_parser!(u64).range(1000..=600_000))]
+    pub node_timeout_ms: u64,
+}
+
+fn weight(word: &str) -> Result<(String, f64)> {
+    let (id, weight) = word.split_once('=').ok_or("write it as ID=WEIGHT")?;
+    Ok((id.to_owned(), amount(weight)?))
+}
+
+fn amount(word: &str) -> Result<f64> {
+    let number = word.parse().ok().filter(|number| (0.0..=1e15).contains(number));
+    number.ok_or_else(|| format!("'{word}' is not a number from 0 to 1e15"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(line: &str) -> Option<Result<String>> {
+        let cli = parse(line.split(' ').map(OsString::from).collect())?;
+        Some(cli.map(|cli| format!("{cli:?}")).map_err(|error| error.to_string()))
+    }
+
+    #[test]
+    fn the_spellings_of_redis_cli_and_redis_trib_mean_the_same() {
+        <Cli as clap::CommandFactory>::command().debug_assert();
+        for (cli, trib) in [
+            ("create a:1 b:2 --cluster-replicas 1", "create --replicas 1 a:1 b:2"),
+            (
+                "add-node a:1 b:2 --cluster-slave --cluster-master-id f",
+                "add-node --slave --master-id f a:1 b:2",
+            ),
+            ("reshard a:1 --cluster-from e,f --cluster-yes", "reshard --from e,f --yes a:1"),
+            (
+                "rebalance --cluster-weight e=1 f=0 a:1 --dry-run",
+                "rebalance --weight e=1 --weight f=0 --simulate a:1",
+            ),
+            ("call a:1 lrange k 0 -1 --cluster-only-masters", "call --only-masters a:1 lrange k 0 -1"),
+        ] {
+            let expected = read(&format!("redoubt-node cluster {cli}")).unwrap().unwrap();
+            for program in ["redoubt-node redis-trib", "/bin/redis-trib.rb"] {
+                assert_eq!(read(&format!("{program} {trib}")), Some(Ok(expected.clone())));
+            }
+        }
+    }
+
+    #[test]
+    fn directives_are_left_to_the_server_and_bad_values_are_named() {
+        assert_eq!(read("redoubt-node --cluster-enabled yes"), None);
+        for (line, named) in
+            [("create a", "HOST:PORT"), ("rebalance a:1 --weight e=nan", "'nan' is not a number")]
+        {
+            assert!(read(&format!("n cluster {line}")).unwrap().unwrap_err().contains(named));
+        }
+    }
+}

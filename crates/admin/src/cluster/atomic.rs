@@ -1,0 +1,203 @@
+//! Moves slots with CLUSTER MIGRATESLOTS. The two nodes do the work, and go on if this program ends.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use redoubt_wire::slot_set::SlotSet;
+
+use super::survey::{Node, Survey};
+use crate::link::Link;
+use crate::link::{is_error, text};
+use crate::terminal::joined;
+use crate::{Admin, Result};
+
+/// An entry of CLUSTER GETSLOTMIGRATIONS.
+pub(super) struct Job(BTreeMap<String, String>);
+
+impl Job {
+    fn get(&self, field: &str) -> &str {
+        self.0.get(field).map_or("", String::as_str)
+    }
+
+    pub fn target(&self) -> &str {
+        self.get("target_node")
+    }
+
+    fn has_ended(&self) -> bool {
+        matches!(self.get("state"), "success" | "failed" | "cancelled")
+    }
+
+    fn has_sent_all_keys(&self) -> bool {
+        self.get("state") == "snapshotting"
+            && !self.get("keys_done").is_empty()
+            && self.get("keys_done") == self.get("keys_total")
+    }
+
+    /// Whether the handover was interrupted, so that no node serves the slots.
+    fn is_in_doubt(&self) -> bool {
+        self.get("state") == "in-doubt"
+    }
+
+    /// Advice to the operator for a job that makes no progress.
+    fn advice(&self) -> String {
+        match self.get("state") {
+            "in-doubt" | "failover-paused" | "failover-granted" => format!(
+                "The handover waits for a master of each shard. Start the missing node, or send CLUSTER FAILOVER FORCE to its \
+                 replica. If the target's shard is gone for good, send CLUSTER FORGET {} to the source.",
+                self.target()
+            ),
+            _ => "CLUSTER CANCELSLOTMIGRATIONS there undoes it.".into(),
+        }
+    }
+
+    /// The completed fraction of the job, from 0 to 1. Valkey does not report it.
+    pub fn fraction(&self) -> f64 {
+        let number = |field| self.get(field).parse().unwrap_or(0.0f64);
+        (number("keys_done") / number("keys_total").max(1.0)).min(1.0)
+    }
+
+    /// A value that changes while the job makes progress. Valkey reports only signs of life.
+    fn progress(&self) -> String {
+        match self.get("bytes_done") {
+            "" => format!("last acknowledged at {}", self.get("last_ack_time")),
+            bytes => format!("{bytes} bytes sent"),
+        }
+    }
+}
+
+impl fmt::Display for Job {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "slots {} to {:.8} ({})",
+            self.get("slot_ranges"),
+            self.get("target_node"),
+            self.get("state")
+        )
+    }
+}
+
+/// Whether both nodes support the command and run the same server software. Implementations share the command, but not
+/// the protocol between the nodes.
+pub(super) fn is_possible(source: &Node, target: &Node) -> Result<bool> {
+    let is_redoubt =
+        |node: &Node| node.link.info("INFO server").map(|info| !info.get("redoubt_version").is_empty());
+    Ok(exports(source)?.is_some() && exports(target)?.is_some() && is_redoubt(source)? == is_redoubt(target)?)
+}
+
+/// Moves slots, and shows the job to `watch` while it runs.
+pub(super) fn move_slots(
+    admin: &Admin,
+    (source, target): (&Node, &Node),
+    slots: &SlotSet,
+    watch: impl Fn(&Job),
+) -> Result {
+    let earlier = exports(source)?.unwrap_or_default();
+    let ranges = joined(slots.ranges().into_iter().flat_map(<[u16; 2]>::from), " ");
+    begin(admin, source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {ranges} NODE {}", target.me.id))?;
+    let is_new = |job: &Job| earlier.iter().all(|old| old.get("name") != job.get("name"));
+    match follow(admin, source, Some(target), is_new, watch)? {
+        Some(job) if job.get("state") != "success" => {
+            Err(format!("{source} did not move {job}: {}", job.get("message")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Starts the migration, passing on the user's login as for MIGRATE. A source that does not accept a login uses its
+/// `masterauth`.
+fn begin(admin: &Admin, source: &Node, line: &str) -> Result {
+    if let Some(password) = &admin.login.password {
+        let login = ["AUTH", admin.login.user.as_deref().unwrap_or("default"), password];
+        let reply =
+            source.link.try_words(&line.split(' ').chain(login).map(str::as_bytes).collect::<Vec<_>>())?;
+        if !is_error(&reply, "syntax error") {
+            return source.link.accept(reply).map(drop);
+        }
+    }
+    source.link.call(line).map(drop)
+}
+
+/// The running jobs that move slots away from the node.
+pub(super) fn running(node: &Node) -> Result<Vec<Job>> {
+    Ok(exports(node)?.into_iter().flatten().filter(|job| !job.has_ended()).collect())
+}
+
+/// A sentence for each job of the node that keeps slots from being served.
+pub(super) fn interrupted(survey: &Survey, node: &Node) -> Result<Vec<String>> {
+    let lacks_target = |job: &Job| {
+        matches!(job.get("state"), "failover-paused" | "failover-granted")
+            && survey.named(job.target()).is_none()
+    };
+    let jobs = list(&node.link)?.into_iter().flatten().filter(|job| job.is_in_doubt() || lacks_target(job));
+    Ok(jobs.map(|job| refusal(&node.link, &job)).collect())
+}
+
+/// Like [`interrupted`], for the jobs that the node itself knows to be in doubt.
+pub(crate) fn in_doubt(link: &Link) -> Result<Vec<String>> {
+    Ok(list(link)?.into_iter().flatten().filter(Job::is_in_doubt).map(|job| refusal(link, &job)).collect())
+}
+
+fn refusal(link: &Link, job: &Job) -> String {
+    format!("Node {} does not serve the {job}. {}", link.address, job.advice())
+}
+
+/// Waits until the node's jobs have succeeded or failed. Returns whether there were any.
+pub(super) fn wait_for_all(admin: &Admin, survey: &Survey, node: &Node) -> Result<bool> {
+    let jobs = running(node)?;
+    for job in &jobs {
+        admin.out.say(format_args!(">>> Waiting for {node}, which is moving {job}"));
+        follow(
+            admin,
+            node,
+            survey.named(job.target()),
+            |other| other.get("name") == job.get("name"),
+            |_| {},
+        )?;
+    }
+    Ok(!jobs.is_empty())
+}
+
+/// Waits for the end of a job, and returns it unless the node has dropped it from its list.
+fn follow(
+    admin: &Admin,
+    node: &Node,
+    target: Option<&Node>,
+    is_meant: impl Fn(&Job) -> bool,
+    watch: impl Fn(&Job),
+) -> Result<Option<Job>> {
+    let mut job = None;
+    admin.wait_for_work(|| {
+        job = exports(node)?.into_iter().flatten().find(&is_meant);
+        Ok(job.as_ref().filter(|job| !job.has_ended()).map(|job| {
+            watch(job);
+            // No bytes move while the target saves its snapshot before the handover, so the save counts as progress.
+            let info = target
+                .filter(|_| job.has_sent_all_keys())
+                .and_then(|target| target.link.info("INFO persistence").ok());
+            let saved = match info.as_ref().map(|info| info.get("current_save_keys_processed")) {
+                None | Some("" | "0") => String::new(),
+                Some(keys) => format!(", {keys} keys saved by the target"),
+            };
+            format!("{node} is still moving {job}, {}{saved}. {}", job.progress(), job.advice())
+        }))
+    })?;
+    Ok(job)
+}
+
+/// The jobs in which the node is the source, ended or not.
+fn exports(node: &Node) -> Result<Option<Vec<Job>>> {
+    Ok(list(&node.link)?
+        .map(|jobs| jobs.into_iter().filter(|job| job.get("operation") == "EXPORT").collect()))
+}
+
+/// The node's migration jobs, or `None` if it refuses the command.
+fn list(link: &Link) -> Result<Option<Vec<Job>>> {
+    let reply = link.try_call("CLUSTER GETSLOTMIGRATIONS")?;
+    Ok(reply.as_slice().map(|entries| {
+        let fields = entries.iter().map(|entry| entry.as_slice().unwrap_or_default().as_chunks().0);
+        fields
+            .map(|pairs| Job(pairs.iter().map(|[name, value]| (text(name), text(value))).collect()))
+            .collect()
+    }))
+}

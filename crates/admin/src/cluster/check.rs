@@ -1,0 +1,251 @@
+//! `info` and `check`. The other verbs run the same check before they change anything.
+
+use std::collections::BTreeMap;
+
+use redoubt_wire::slot_set::SlotSet;
+use redoubt_wire::slots::SLOT_COUNT;
+use serde_json::json;
+
+use super::args::Check;
+use super::atomic;
+use super::hosts::Layout;
+use super::replicas::{self, Finding};
+use super::survey::{Node, Survey, ranges_text};
+use crate::deployment::replica::Flaw;
+use crate::terminal::joined;
+use crate::{Admin, Result};
+
+/// The level of cluster health that a verb requires. Each level includes those before it.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+pub(super) enum Demand {
+    /// All nodes agree on one owner for each slot, and no slot is open. Verbs that need service wait for it afterwards.
+    Slots,
+    /// No node refuses a slot.
+    Service,
+    /// Every replica that answers is attached to its master.
+    Replicas,
+}
+
+pub(super) fn run(admin: &Admin, args: &Check) -> Result {
+    let survey = admin.survey(&args.entry.address()?)?;
+    info(admin, &survey)?;
+    match first_unmet(admin, &survey, Demand::Replicas, args.search_owners)? {
+        None => Ok(()),
+        Some(Demand::Slots) => Err(please_fix("with `redoubt-node cluster fix`")),
+        Some(_) => Err(please_fix("as the lines above say")),
+    }
+}
+
+pub(super) fn info(admin: &Admin, survey: &Survey) -> Result {
+    let (mut total, mut masters) = (0, Vec::new());
+    for node in survey.masters() {
+        let (id, keys, slots) = (node.me.id.as_str(), node.link.count("DBSIZE")?, node.me.slots.len());
+        let replicas = survey.replicas_of(node.me.id).count();
+        admin
+            .out
+            .say(format_args!("{node} ({id:.8}...) -> {keys} keys | {slots} slots | {replicas} slaves."));
+        masters.push(json!({"id": id, "address": node.to_string(), "keys": keys, "slots": slots, "replicas": replicas}));
+        total += keys;
+    }
+    admin.out.say(format_args!("[OK] {total} keys in {} masters.", masters.len()));
+    admin.out.say(format_args!("{:.2} keys per slot on average.", total as f64 / f64::from(SLOT_COUNT)));
+    admin.out.record("keys", total);
+    admin.out.record("masters", masters);
+    Ok(())
+}
+
+/// Checks the cluster, and fails if its slots have a problem. `when` is the end of the error message.
+pub(super) fn demand_health(admin: &Admin, survey: &Survey, when: &str) -> Result {
+    first_unmet(admin, survey, Demand::Slots, false)?.map_or(Ok(()), |_| Err(please_fix(when)))
+}
+
+pub(super) fn please_fix(when: &str) -> String {
+    format!("*** Please fix your cluster problems {when}")
+}
+
+/// Prints the check, and returns the lowest level up to `demand` that the cluster does not meet. A host or master that
+/// the cluster cannot afford to lose is only a risk, not a failure: every trial on one machine has one.
+pub(super) fn first_unmet(
+    admin: &Admin,
+    survey: &Survey,
+    demand: Demand,
+    search_owners: bool,
+) -> Result<Option<Demand>> {
+    let out = &admin.out;
+    let findings = replicas::examine(admin, survey);
+    out.say(format_args!(">>> Performing Cluster Check (using node {})", survey.nodes[0]));
+    show_nodes(admin, survey, &findings);
+    let mut problems = check_slots(admin, survey, search_owners)?;
+    let mut unmet = (!problems.is_empty()).then_some(Demand::Slots);
+    let mut problem = |level: Demand, what: String| {
+        out.say(format_args!("[ERR] {what}"));
+        problems.push(what);
+        unmet.get_or_insert(level);
+    };
+    if demand >= Demand::Service {
+        refusals(survey)?.into_iter().for_each(|what| problem(Demand::Service, what));
+    }
+    for Finding { flaw, text, .. } in findings {
+        match flaw {
+            Flaw::Detached | Flaw::HoldsBack if demand == Demand::Replicas => problem(Demand::Replicas, text),
+            _ => out.say(format_args!("*** {text}")),
+        }
+    }
+    out.record("problems", &problems);
+    Ok(unmet)
+}
+
+/// One message for each reason why clients are refused, regardless of the slot table.
+fn refusals(survey: &Survey) -> Result<Vec<String>> {
+    let (mut refusals, mut down) = (Vec::new(), Vec::new());
+    for node in &survey.nodes {
+        down.extend(node.is_down()?.then_some(node));
+    }
+    if !down.is_empty() {
+        refusals.push(format!(
+            "The cluster is down for {}. A node serves when it reaches most masters and knows a working owner of every slot, and a \
+             master not in its first seconds.",
+            joined(down, ", ")
+        ));
+    }
+    for node in survey.masters() {
+        refusals.extend(atomic::interrupted(survey, node)?);
+        if !node.me.slots.is_empty()
+            && node.link.info("INFO replication")?.get("master_rejoin_guard") == "waiting"
+        {
+            refusals.push(format!(
+                "Master {node} refuses writes: it was restarted, and a replica may hold more. See its log."
+            ));
+        }
+    }
+    Ok(refusals)
+}
+
+/// Runs the same slot check as redis-cli. Returns the problems.
+fn check_slots(admin: &Admin, survey: &Survey, search_owners: bool) -> Result<Vec<String>> {
+    let out = &admin.out;
+    let mut problems = Vec::new();
+    let mut problem = |level: &str, what: String| {
+        out.say(format_args!("[{level}] {what}"));
+        problems.push(what);
+    };
+    match survey.agrees_on_slots() {
+        true => out.say("[OK] All nodes agree about slots configuration."),
+        false => problem("ERR", "Nodes don't agree about configuration!".into()),
+    }
+    out.say(">>> Check for open slots...");
+    for node in survey.masters() {
+        for (state, open) in [("migrating", &node.me.migrating), ("importing", &node.me.importing)] {
+            if !open.is_empty() {
+                let slots = joined(open.iter().map(|open| open.0), ",");
+                out.say(format_args!("[WARNING] Node {node} has slots in {state} state {slots}."));
+            }
+        }
+        atomic::running(node)?
+            .iter()
+            .for_each(|job| out.say(format_args!("*** Node {node} is moving {job}.")));
+    }
+    let open = survey.open_slots();
+    if !open.is_empty() {
+        problem("WARNING", format!("The following slots are open: {}.", joined(open.iter(), ",")));
+    }
+    out.say(">>> Check slots coverage...");
+    match survey.uncovered_slots().is_empty() {
+        true => out.say(format_args!("[OK] All {SLOT_COUNT} slots covered.")),
+        false => problem("ERR", format!("Not all {SLOT_COUNT} slots are covered by nodes.")),
+    }
+    if search_owners {
+        out.say(">>> Check for multiple slot owners...");
+        let shared = shared_slots(survey)?;
+        for (slot, nodes) in &shared {
+            problem(
+                "WARNING",
+                format!("Slot {slot} has {} owners:\n    {}", nodes.len(), joined(nodes, "\n    ")),
+            );
+        }
+        if shared.is_empty() {
+            out.say("[OK] No multiple owners found.");
+        }
+    }
+    Ok(problems)
+}
+
+/// The slots that several masters claim or hold keys of, with those masters.
+pub(super) fn shared_slots(survey: &Survey) -> Result<BTreeMap<u16, Vec<&Node>>> {
+    let mut holders = BTreeMap::<u16, Vec<&Node>>::new();
+    for node in survey.masters() {
+        let foreign = node.count_keys(&SlotSet::full().without(&node.me.slots))?;
+        let strays = foreign.into_iter().filter(|(_, keys)| *keys > 0).map(|(slot, _)| slot);
+        strays.chain(node.me.slots.iter()).for_each(|slot| holders.entry(slot).or_default().push(node));
+    }
+    holders.retain(|_, nodes| nodes.len() > 1);
+    Ok(holders)
+}
+
+/// Prints every node, and the hosts and masters that the cluster cannot lose.
+pub(super) fn show_nodes(admin: &Admin, survey: &Survey, findings: &[Finding]) {
+    survey.nodes.iter().for_each(|node| admin.out.say(describe(survey, node, "")));
+    let risks = record_with(admin, survey, findings);
+    risks.iter().for_each(|risk| admin.out.say(format_args!("*** {risk}")));
+    let mut layout = layout(survey);
+    if !layout.risks(|_| String::new()).is_empty()
+        && (layout.part_replicas().is_some() || layout.part_masters().is_some())
+    {
+        admin.out.say("*** `redoubt-node cluster rebalance --cluster-spread` places the nodes better.");
+    }
+}
+
+/// Puts nodes and risks into the result for `--json`.
+pub(super) fn record_nodes(admin: &Admin, survey: &Survey) {
+    record_with(admin, survey, &replicas::examine(admin, survey));
+}
+
+/// Like `record_nodes`, but with existing findings about the replicas. Returns the losses that the cluster would not
+/// survive.
+fn record_with(admin: &Admin, survey: &Survey, findings: &[Finding]) -> Vec<String> {
+    let entry = |node: &Node| {
+        let (id, master) = (node.me.id.as_str(), node.me.master.map(|id| id.to_string()));
+        json!({"id": id, "address": node.to_string(), "master": master, "slots": node.me.slots.ranges()})
+    };
+    admin.out.record("nodes", survey.nodes.iter().map(entry).collect::<Vec<_>>());
+    let is_useless = |node: usize| {
+        let mut flaws = findings.iter().filter(|found| found.id == survey.nodes[node].me.id);
+        flaws.any(|found| matches!(found.flaw, Flaw::NeverStands | Flaw::Detached | Flaw::HoldsBack))
+    };
+    let mut layout = layout(survey);
+    layout.shards.iter_mut().for_each(|shard| shard.retain(|node| !is_useless(*node)));
+    let mut losses = layout.risks(|node| survey.nodes[node].to_string());
+    losses.extend(replicas::unprotected(survey, findings));
+    admin
+        .out
+        .record("risks", losses.iter().chain(findings.iter().map(|found| &found.text)).collect::<Vec<_>>());
+    losses
+}
+
+/// The layout of the shards that have slots: which host each of their nodes runs on.
+pub(super) fn layout(survey: &Survey) -> Layout {
+    let (nodes, all) = (&survey.nodes, || 0..survey.nodes.len());
+    let shard = |master: usize| {
+        let replicas = all().filter(|node| nodes[*node].me.master == Some(nodes[master].me.id));
+        [master].into_iter().chain(replicas).collect()
+    };
+    let shards = all()
+        .filter(|node| nodes[*node].is_master() && !nodes[*node].me.slots.is_empty())
+        .map(shard)
+        .collect();
+    Layout { hosts: nodes.iter().map(Node::host).collect(), shards }
+}
+
+pub(super) fn describe(survey: &Survey, node: &Node, indent: &str) -> String {
+    let (letter, role) = if node.is_master() { ('M', "master") } else { ('S', "slave") };
+    let mut lines = vec![
+        format!("{indent}{letter}: {} {node}", node.me.id),
+        format!("slots:{} ({} slots) {role}", ranges_text(&node.me.slots), node.me.slots.len()),
+    ];
+    match (node.me.master, survey.replicas_of(node.me.id).count()) {
+        (Some(master), _) => lines.push(format!("replicates {master}")),
+        (None, 0) => {}
+        (None, replicas) => lines.push(format!("{replicas} additional replica(s)")),
+    }
+    lines.join(&format!("\n{indent}   "))
+}

@@ -1,0 +1,131 @@
+//! `create`: a cluster out of empty nodes.
+//!
+//! The plan follows from the command line alone. So a second run makes the same plan, and accepts nodes on which part
+//! of it is already done.
+
+use redoubt_cluster::id::NodeId;
+use redoubt_cluster::message::Flags;
+use redoubt_wire::slot_set::SlotSet;
+use redoubt_wire::slots::SLOT_COUNT;
+
+use super::args::Create;
+use super::hosts::Layout;
+use super::survey::{Node, Survey};
+use super::{check, shares};
+use crate::terminal::joined;
+use crate::{Admin, Result};
+
+/// With fewer masters, the survivors of a failure are not a majority.
+const MIN_MASTERS: usize = 3;
+
+/// A node's planned role and slots.
+#[derive(Clone, Default)]
+struct Part {
+    slots: SlotSet,
+    master: Option<NodeId>,
+}
+
+pub(super) fn run(admin: &Admin, args: &Create) -> Result {
+    let masters = count_masters(args.nodes.len(), args.replicas.into())?;
+    let mut survey = Survey { nodes: Vec::new(), absent: Vec::new() };
+    for address in &args.nodes {
+        let node = Node::open(admin, address)?;
+        if let Some(twin) = survey.get(node.me.id) {
+            return Err(format!(
+                "{twin} and {node} have the same id. Name each node once, and give each its own nodes.conf."
+            ));
+        }
+        survey.nodes.push(node);
+    }
+    let layout = Layout::new(survey.nodes.iter().map(|node| node.link.ip.to_string()).collect(), masters);
+    let parts = parts(&survey, &layout);
+    for (node, part) in survey.nodes.iter().zip(&parts) {
+        let fits = node.view.keys().all(|id| survey.get(*id).is_some())
+            && node.me.slots.without(&part.slots).is_empty()
+            && (node.is_master() || node.me.master == part.master);
+        if !fits || node.link.count("DBSIZE")? > 0 {
+            return Err(node.not_empty());
+        }
+    }
+    show_plan(admin, &mut survey, &layout, &parts)?;
+    if admin.stops_here() {
+        return Ok(());
+    }
+    admin.out.confirm("Can I set the above configuration? (type 'yes' to accept): ")?;
+    build(admin, &mut survey, &parts)?;
+    check::demand_health(admin, &survey, "before you use it")
+}
+
+fn count_masters(nodes: usize, replicas: usize) -> Result<usize> {
+    match nodes / (replicas + 1) {
+        ..MIN_MASTERS => Err(format!(
+            "*** ERROR: Invalid configuration for cluster creation.\n\
+             *** Redis Cluster requires at least {MIN_MASTERS} master nodes.\n\
+             *** This is not possible with {nodes} nodes and {replicas} replicas per node.\n\
+             *** At least {} nodes are required.",
+            MIN_MASTERS * (replicas + 1)
+        )),
+        masters if masters > SLOT_COUNT.into() => {
+            Err(format!("{SLOT_COUNT} slots are too few for {masters} masters."))
+        }
+        masters => Ok(masters),
+    }
+}
+
+fn parts(survey: &Survey, layout: &Layout) -> Vec<Part> {
+    let mut parts = vec![Part::default(); survey.nodes.len()];
+    for (at, shard) in layout.shards.iter().enumerate() {
+        let (first, last) = shares::first_range(at, layout.shards.len());
+        parts[shard[0]].slots = (first..=last).collect();
+        shard[1..].iter().for_each(|replica| parts[*replica].master = Some(survey.nodes[shard[0]].me.id));
+    }
+    parts
+}
+
+fn show_plan(admin: &Admin, survey: &mut Survey, layout: &Layout, parts: &[Part]) -> Result {
+    let out = &admin.out;
+    out.say(format_args!(">>> Performing hash slots allocation on {} nodes...", parts.len()));
+    for at in 0..layout.shards.len() {
+        let (first, last) = shares::first_range(at, layout.shards.len());
+        out.say(format_args!("Master[{at}] -> Slots {first} - {last}"));
+    }
+    for shard in &layout.shards {
+        for replica in &shard[1..] {
+            out.say(format_args!("Adding replica {} to {}", survey.nodes[*replica], survey.nodes[shard[0]]));
+        }
+    }
+    if layout.has_replica_beside_master() {
+        out.say(">>> Trying to optimize slaves allocation for anti-affinity");
+        out.say("[WARNING] Some slaves are in the same host as their master");
+    }
+    // Print the nodes as planned, then reload their actual state.
+    for (node, part) in survey.nodes.iter_mut().zip(parts) {
+        (node.me.slots, node.me.master) = (part.slots.clone(), part.master);
+        node.me.flags |= Flags::when(Flags::REPLICA, part.master.is_some());
+    }
+    check::show_nodes(admin, survey, &[]);
+    survey.refresh()
+}
+
+fn build(admin: &Admin, survey: &mut Survey, parts: &[Part]) -> Result {
+    for (node, part) in survey.nodes.iter().zip(parts) {
+        let missing = part.slots.without(&node.me.slots);
+        if !missing.is_empty() {
+            node.link.call(format!("CLUSTER ADDSLOTS {}", joined(missing.iter(), " ")))?;
+        }
+    }
+    admin.out.say(">>> Nodes configuration updated");
+    admin.out.say(">>> Assign a different config epoch to each node");
+    for (at, node) in survey.nodes.iter().enumerate() {
+        // A node that already has an epoch refuses this command. That is harmless: nodes resolve epoch collisions
+        // themselves.
+        node.link.try_call(format!("CLUSTER SET-CONFIG-EPOCH {}", at + 1))?;
+    }
+    admin.out.say(">>> Sending CLUSTER MEET messages to join the cluster");
+    admin.join(survey)?;
+    for (node, part) in survey.nodes.iter().zip(parts) {
+        part.master.map_or(Ok(()), |master| node.replicate(master))?;
+    }
+    admin.settle(survey)?;
+    admin.until_up(survey)
+}

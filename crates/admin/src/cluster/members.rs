@@ -1,0 +1,162 @@
+//! `add-node` and `del-node`.
+
+use redoubt_cluster::id::NodeId;
+
+use super::args::{AddNode, DelNode};
+use super::functions::Delivery;
+use super::survey::{Node, Survey, name_of};
+use super::{atomic, check};
+use crate::link::is_error;
+use crate::{Admin, Result};
+
+pub(super) fn add(admin: &Admin, args: &AddNode) -> Result {
+    let out = &admin.out;
+    out.say(format_args!(">>> Adding node {} to cluster {}", args.new, args.entry));
+    let new = Node::open(admin, &args.new)?;
+    let mut survey = admin.survey(&args.entry)?;
+    if new == survey.nodes[0] {
+        return Err(format!("{new} is named twice. Name the new node first, then a node of the cluster."));
+    }
+    // An earlier run may have brought the node in already.
+    survey.nodes.retain(|node| *node != new);
+    check::demand_health(admin, &survey, "before adding a node")?;
+    let master =
+        args.replica.then(|| choose_master(admin, &survey, &new, args.master.as_deref())).transpose()?;
+    let knows_strangers =
+        new.view.keys().any(|id| *id != new.me.id && !survey.nodes[0].view.contains_key(id));
+    let fits = match new.is_master() {
+        true => new.me.slots.is_empty() && new.link.count("DBSIZE")? == 0,
+        false => new.me.master == master,
+    };
+    if knows_strangers || !fits {
+        return Err(new.not_empty());
+    }
+    let functions = master.is_none().then(|| plan_functions(admin, &survey, &new)).transpose()?;
+    out.record("added", new.me.id.as_str());
+    if admin.stops_here() {
+        return Ok(());
+    }
+    functions.map_or(Ok(()), |functions| functions.carry_out(admin))?;
+    out.say(format_args!(">>> Send CLUSTER MEET to node {new} to make it join the cluster."));
+    let place = survey.nodes.len();
+    survey.nodes.push(new);
+    admin.join(&mut survey)?;
+    if let Some(master) = master.and_then(|id| survey.get(id)) {
+        out.say(format_args!(">>> Configure node as replica of {master}."));
+        survey.nodes[place].replicate(master.me.id)?;
+        admin.settle(&mut survey)?;
+    }
+    admin.until_up(&survey)?;
+    check::record_nodes(admin, &survey);
+    out.say("[OK] New node added correctly.");
+    Ok(())
+}
+
+fn choose_master(admin: &Admin, survey: &Survey, new: &Node, name: Option<&str>) -> Result<NodeId> {
+    if let Some(name) = name {
+        let master = survey.named(name).filter(|node| node.is_master());
+        return master.map(|node| node.me.id).ok_or_else(|| format!("No such master ID {name}"));
+    }
+    let master =
+        new.me.master.and_then(|id| survey.get(id)).map_or_else(|| neediest_master(survey, new, None), Ok)?;
+    admin.out.say(format_args!("Automatically selected master {master}"));
+    Ok(master.me.id)
+}
+
+/// The master with the fewest replicas; of those, one on another host than `replica`.
+fn neediest_master<'a>(survey: &'a Survey, replica: &Node, except: Option<NodeId>) -> Result<&'a Node> {
+    let need = |node: &&Node| (survey.replicas_of(node.me.id).count(), node.host() == replica.host());
+    let masters = survey.masters().filter(|node| Some(node.me.id) != except);
+    masters
+        .min_by_key(need)
+        .ok_or_else(|| format!("No master is left for {replica}. Remove that node first."))
+}
+
+/// The libraries of all shards, which a new master gets before any slot.
+fn plan_functions<'a>(admin: &Admin, survey: &'a Survey, new: &'a Node) -> Result<Delivery<'a>> {
+    admin.out.say(">>> Getting functions from cluster");
+    let owners = survey.masters().filter(|node| !node.me.slots.is_empty());
+    let delivery = Delivery::plan(admin, owners.map(|node| &node.link), &new.link, true)?;
+    match delivery.target_has_others {
+        true => Err("New node already contains functions and can not be added to the cluster. Use FUNCTION FLUSH and try again.".into()),
+        false => Ok(delivery),
+    }
+}
+
+pub(super) fn delete(admin: &Admin, args: &DelNode) -> Result {
+    let out = &admin.out;
+    out.say(format_args!(">>> Removing node {} from cluster {}", args.id, args.entry));
+    let mut survey = admin.survey(&args.entry)?;
+    let id = removable(&survey, &args.id)?;
+    refuse_to_lose_keys(&survey, id)?;
+    out.record("removed", id.as_str());
+    if admin.stops_here() {
+        return Ok(());
+    }
+    out.say(">>> Sending CLUSTER FORGET messages to the cluster...");
+    for at in 0..survey.nodes.len() {
+        let node = &survey.nodes[at];
+        if node.me.master == Some(id) {
+            let master = neediest_master(&survey, node, Some(id))?;
+            out.say(format_args!(">>> {node} as replica of {master}"));
+            node.replicate(master.me.id)?;
+            survey.nodes[at].refresh()?;
+        }
+    }
+    // A second run must be able to find what is left to do. So the node that the user named is handled last, and
+    // otherwise the leaving node first: once it is forgotten, no node knows its address.
+    let mut order: Vec<&Node> = survey.nodes.iter().collect();
+    order.sort_by_key(|node| (**node == survey.nodes[0], node.me.id != id));
+    for node in order {
+        if node.me.id == id {
+            out.say(">>> Sending CLUSTER RESET SOFT to the deleted node.");
+            node.link.call("CLUSTER RESET SOFT")?;
+            continue;
+        }
+        let reply = node.link.try_call(format!("CLUSTER FORGET {id}"))?;
+        if !is_error(&reply, "Unknown node") {
+            node.link.accept(reply)?;
+        }
+    }
+    for node in survey.absent.iter().filter(|node| node.id != id) {
+        out.say(format_args!("[WARNING] {node} was not told. Run this again when it is back."));
+    }
+    Ok(())
+}
+
+/// The id of the named node, if a member knows it and it has no slots.
+fn removable(survey: &Survey, name: &str) -> Result<NodeId> {
+    let unknown = || format!("No such node ID {name}");
+    let id =
+        survey.named(name).map(|node| node.me.id).or(NodeId::parse(name.as_bytes())).ok_or_else(unknown)?;
+    let seen = survey
+        .get(id)
+        .into_iter()
+        .chain(&survey.nodes)
+        .find_map(|node| node.view.get(&id))
+        .ok_or_else(unknown)?;
+    match seen.ranges.is_empty() {
+        true => Ok(id),
+        false => {
+            Err(format!("Node {} is not empty! Reshard data away and try again.", name_of(id, &seen.address)))
+        }
+    }
+}
+
+/// Fails if removing the node would lose keys: a master without slots holds keys while it imports its first slot.
+fn refuse_to_lose_keys(survey: &Survey, id: NodeId) -> Result {
+    let mut holds_keys = survey.is_target(id);
+    for node in survey.masters() {
+        holds_keys |= match node.me.id == id {
+            true => !node.me.importing.is_empty() || node.link.count("DBSIZE")? > 0,
+            false => atomic::running(node)?.iter().any(|job| job.target() == id.as_str()),
+        };
+    }
+    match holds_keys {
+        true => Err(format!(
+            "Node {id} is not empty! It holds keys, or slots are moving to it. Run `redoubt-node cluster fix \
+             --cluster-search-multiple-owners` first."
+        )),
+        false => Ok(()),
+    }
+}

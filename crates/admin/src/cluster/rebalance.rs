@@ -1,0 +1,126 @@
+//! `rebalance`: each master gets its share of the slots, and with `--cluster-spread` each host its share of the masters.
+
+use redoubt_wire::slot_set::SlotSet;
+use redoubt_wire::slots::SLOT_COUNT;
+
+use super::args::Rebalance;
+use super::survey::{Node, Survey};
+use super::transfer::{self, Plan};
+use super::{check, shares};
+use crate::{Admin, Result};
+
+const REQUEST: &str = "rebalance";
+
+pub(super) fn run(admin: &Admin, args: &Rebalance) -> Result {
+    let (mut survey, note) = transfer::prepare(admin, &args.entry, &args.moving, "before rebalancing")?;
+    let weights = weights(&survey, args)?;
+    let owned: Vec<&SlotSet> = survey.nodes.iter().map(|node| &node.me.slots).collect();
+    let has: Vec<usize> = owned.iter().map(|slots| slots.len()).collect();
+    let wanted = shares::divide(SLOT_COUNT.into(), &weights, &has);
+    let pairs = || has.iter().zip(&wanted);
+    let is_off =
+        pairs().any(|(has, wants)| has.abs_diff(*wants) as f64 * 100.0 > args.threshold * *has as f64);
+    if is_off || note.request == REQUEST {
+        let (nodes, total) =
+            (pairs().filter(|(has, wants)| *has + *wants > 0).count(), weights.iter().sum::<f64>());
+        admin.out.say(format_args!(">>> Rebalancing across {nodes} nodes. Total weight = {total:.2}"));
+        let plan = Plan::new(admin, &survey, shares::moves(&owned, &wanted), &args.moving)?;
+        if !admin.dry_run {
+            plan.carry_out(admin, &mut survey, REQUEST.into())?;
+        }
+    } else {
+        admin.out.record("moves", [(); 0]);
+        admin.out.say(format_args!(
+            "*** No rebalancing needed! All nodes are within the {:.2}% threshold.",
+            args.threshold
+        ));
+        if !args.use_empty && survey.masters().any(|node| node.me.slots.is_empty()) {
+            admin.out.say("*** Masters without slots take part only with --cluster-use-empty-masters.");
+        }
+    }
+    if args.spread {
+        spread(admin, &mut survey)?;
+    }
+    admin.stops_here();
+    Ok(())
+}
+
+/// The weight of each node of the survey.
+fn weights(survey: &Survey, args: &Rebalance) -> Result<Vec<f64>> {
+    let takes_part = |node: &Node| node.is_master() && (args.use_empty || !node.me.slots.is_empty());
+    let mut weights: Vec<f64> = survey.nodes.iter().map(|node| f64::from(takes_part(node))).collect();
+    for (name, weight) in &args.weights {
+        // A master that an earlier run emptied has become a replica.
+        let named = survey.named(name).filter(|node| node.is_master() || *weight == 0.0);
+        let place = survey.nodes.iter().position(|node| Some(node) == named);
+        weights[place.ok_or_else(|| format!("*** No such master node {name}"))?] = *weight;
+    }
+    match weights.iter().any(|weight| *weight > 0.0) {
+        true => Ok(weights),
+        false => Err("Every master has the weight 0. One at least must keep slots.".into()),
+    }
+}
+
+/// Spreads masters and replicas over the hosts one step at a time, so that at most two shards wait for a replica's
+/// first sync.
+fn spread(admin: &Admin, survey: &mut Survey) -> Result {
+    admin.out.say(">>> Spreading masters and replicas over the hosts");
+    let mut layout = check::layout(survey);
+    let mut steps = Vec::new();
+    let mut announce = |step: String| {
+        admin.out.say(&step);
+        steps.push(step);
+        !admin.dry_run
+    };
+    loop {
+        if let Some(changes) = layout.part_replicas() {
+            let mut changed = Vec::new();
+            for (replica, master) in changes {
+                let (replica, master) = (&survey.nodes[replica], &survey.nodes[master]);
+                if announce(format!("Making {replica} a replica of {master}")) {
+                    replica.replicate(master.me.id)?;
+                    changed.push(replica);
+                }
+            }
+            changed.into_iter().try_for_each(|replica| until_in_sync(admin, replica))?;
+            admin.settle(survey)?;
+        } else if let Some(promotions) = layout.part_masters() {
+            for replica in promotions {
+                if announce(format!("Failing over to {}", survey.nodes[replica])) {
+                    let former = survey.nodes[replica].me.master;
+                    promote(admin, &mut survey.nodes[replica])?;
+                    admin.settle(survey)?;
+                    former.and_then(|id| survey.get(id)).map_or(Ok(()), |node| until_in_sync(admin, node))?;
+                }
+            }
+        } else {
+            break;
+        }
+    }
+    admin.out.record("spread", steps);
+    check::record_nodes(admin, survey);
+    let risks = layout.risks(|node| survey.nodes[node].to_string());
+    risks.iter().for_each(|risk| admin.out.say(format_args!("*** {risk} Add nodes on other hosts.")));
+    if risks.is_empty() {
+        admin.out.say("[OK] Placed so, the cluster survives the loss of any one host.");
+    }
+    Ok(())
+}
+
+fn until_in_sync(admin: &Admin, replica: &Node) -> Result {
+    admin.wait_for_work(|| {
+        let info = replica.link.info("INFO")?;
+        let (received, loaded) = (info.get("master_sync_read_bytes"), info.get("loading_loaded_bytes"));
+        let waits = info.get("master_link_status") != "up";
+        Ok(waits.then(|| format!("{replica} has no copy of its master yet ({received:0>1} bytes received, {loaded:0>1} loaded). See its log.")))
+    })
+}
+
+fn promote(admin: &Admin, replica: &mut Node) -> Result {
+    until_in_sync(admin, replica)?;
+    replica.link.call("CLUSTER FAILOVER")?;
+    admin.wait(|| {
+        replica.refresh()?;
+        Ok((!replica.is_master()).then(|| format!("{replica} has not taken over. See its log.")))
+    })
+}

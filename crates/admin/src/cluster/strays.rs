@@ -1,0 +1,175 @@
+//! Stray keys: keys on a master that does not own their slot, and to which no client is sent.
+//!
+//! They are either the moved half of an interrupted move, or come from a snapshot that is older than a reshard. Redis marks the slot as
+//! importing in both cases. Old keys that were merged would undo every deletion since the reshard. So strays go to the owner only where
+//! the nodes show that they are current. All others are set aside as a backup, from which `restore` can still merge them.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use redoubt_persist::rdb::{Head, KeyMeta, RdbWriter, ReadOptions, ValueLimits, WriteOptions, parse_payload};
+use redoubt_wire::slot_set::SlotSet;
+
+use super::backup::{Entry, cannot_write, partial, publish};
+use super::survey::{Node, Survey, ranges_text};
+use crate::link::{Batch, strings};
+use crate::{Admin, Result};
+
+/// The number of keys that one round trip reads or deletes.
+const KEYS_PER_BATCH: usize = 100;
+/// The RDB version that holds every value, also hashes with fields that expire.
+const RDB_VERSION: u32 = 12;
+
+/// The stray keys of one master that may be out of date.
+struct Strays<'a> {
+    node: &'a Node,
+    /// The number of stray keys in each slot.
+    counts: Vec<(u16, u64)>,
+}
+
+/// Removes the possibly outdated stray keys of these slots from their nodes, if the user agrees.
+pub(super) fn set_aside(admin: &Admin, survey: &Survey, slots: &SlotSet) -> Result {
+    let mut all =
+        survey.masters().map(|node| Strays::find(survey, node, slots)).collect::<Result<Vec<_>>>()?;
+    all.retain(|strays| !strays.counts.is_empty());
+    if all.is_empty() {
+        return Ok(());
+    }
+    for strays in &all {
+        admin.out.say(format_args!(
+            "*** {} holds {} keys of slots that it does not own: {}",
+            strays.node,
+            strays.counts.iter().map(|(_, keys)| keys).sum::<u64>(),
+            ranges_text(&strays.slots())
+        ));
+    }
+    admin.out.say(
+        "*** They may come from an old snapshot, and merging them would bring deleted keys back. If you know that they are current, \
+         run `redoubt-node cluster fix --cluster-merge-stray-keys`.",
+    );
+    if admin.dry_run {
+        admin.out.say(">>> Setting these keys aside in a backup");
+        return Ok(());
+    }
+    admin.out.confirm("Move these keys out of the cluster, into a backup? (type 'yes' to accept): ")?;
+    let directory = PathBuf::from(format!("stray-keys-{}", unix_ms()));
+    let directory = std::path::absolute(&directory).map_err(cannot_write(&directory))?;
+    fs::create_dir(&directory).map_err(|error| {
+        format!("{}. Run this in a directory where you may write.", cannot_write(&directory)(error))
+    })?;
+    let table: Vec<Entry> = all.iter().map(|strays| Entry::holding(strays.node, &strays.slots())).collect();
+    let files: Vec<PathBuf> = table.iter().map(|entry| entry.file(&directory)).collect();
+    let names = all.iter().zip(&files).map(|(strays, file)| strays.save(survey, &partial(file)));
+    let names = names.collect::<Result<Vec<_>>>()?;
+    publish(&directory, &files, &table).map_err(cannot_write(&directory))?;
+    File::open(directory.join(".."))
+        .and_then(|parent| parent.sync_all())
+        .map_err(cannot_write(&directory))?;
+    admin.out.record("set_aside", &directory);
+    admin.out.say(format_args!(
+        ">>> The keys are set aside. `redoubt-node cluster restore {} {}` would merge them.",
+        survey.nodes[0],
+        directory.display()
+    ));
+    for (strays, names) in all.iter().zip(&names) {
+        for keys in names.chunks(KEYS_PER_BATCH) {
+            strays.node.link.call_all(&asking(keys, &[b"UNLINK"]))?;
+        }
+    }
+    Ok(())
+}
+
+impl<'a> Strays<'a> {
+    fn find(survey: &Survey, node: &'a Node, slots: &SlotSet) -> Result<Strays<'a>> {
+        let mut held = node.count_keys(&slots.without(&node.me.slots).without(&survey.uncovered_slots()))?;
+        held.retain(|(_, keys)| *keys > 0);
+        let mut strays = Strays { node, counts: Vec::new() };
+        if held.is_empty() || started_empty(node)? {
+            return Ok(strays);
+        }
+        let has_received_all = node.keys_received()? >= held.iter().map(|(_, keys)| keys).sum();
+        for (slot, keys) in held {
+            let owner = &survey.nodes[survey.owner(slot)?];
+            // If this node is the migration's target, the owner redirects its clients to these keys.
+            let is_target = survey.target_of(owner, slot) == Some(node);
+            // A promoted Redis replica does not know that its master was moving the slot.
+            let lost_its_source = match node.me.importing.iter().find(|open| open.0 == slot) {
+                Some(open) if has_received_all && !is_target => {
+                    open.1 != owner.me.id || owner.was_replica()?
+                }
+                _ => false,
+            };
+            if !is_target && !lost_its_source {
+                strays.counts.push((slot, keys));
+            }
+        }
+        Ok(strays)
+    }
+
+    fn slots(&self) -> SlotSet {
+        self.counts.iter().map(|(slot, _)| *slot).collect()
+    }
+
+    /// Writes the keys into an RDB file, and returns their names.
+    fn save(&self, survey: &Survey, path: &Path) -> Result<Vec<Vec<u8>>> {
+        let (node, mut names) = (self.node, Vec::new());
+        for &(slot, count) in &self.counts {
+            // A node lets clients access keys of another node's slot only while it imports the slot.
+            if node.me.importing.iter().all(|open| open.0 != slot) {
+                node.set_slots(&[slot], &format!("IMPORTING {}", survey.nodes[survey.owner(slot)?].me.id))?;
+            }
+            let reply = node.link.call(format!("CLUSTER GETKEYSINSLOT {slot} {count}"))?;
+            names.extend(strings(&reply).into_iter().map(<[u8]>::to_vec));
+        }
+        let mut file = File::create(path).map_err(cannot_write(path))?;
+        let mut writer = RdbWriter::new(&WriteOptions { version: RDB_VERSION, ..WriteOptions::default() });
+        let options = ReadOptions::with_limits(ValueLimits::with_seed(rand::random()));
+        writer.keys().select_db(0);
+        for keys in names.chunks(KEYS_PER_BATCH) {
+            let replies = node.link.call_all(&asking(keys, &[b"PTTL", b"DUMP"]))?;
+            for (key, [_, left_ms, _, payload]) in keys.iter().zip(replies.as_chunks().0) {
+                // The key has expired.
+                let Some(payload) = payload.as_bytes() else { continue };
+                let value = parse_payload(payload, &options).map_err(|error| {
+                    format!(
+                        "Cannot set the key {} of {node} aside: {error}. Delete or move it by hand.",
+                        key.escape_ascii()
+                    )
+                })?;
+                let expiry_ms =
+                    left_ms.as_integer().filter(|ms| *ms >= 0).map(|ms| unix_ms().saturating_add(ms));
+                let meta = KeyMeta { expiry_ms, ..KeyMeta::default() };
+                writer.keys().value(Head::Key { key, meta }, (&value).into());
+            }
+            file.write_all(&writer.take(Vec::new())).map_err(cannot_write(path))?;
+        }
+        file.write_all(&writer.finish()).and_then(|()| file.sync_all()).map_err(cannot_write(path))?;
+        Ok(names)
+    }
+}
+
+/// Whether the node has taken no keys from a file or from a master, so that none of its keys can be from an old snapshot.
+fn started_empty(node: &Node) -> Result<bool> {
+    let info = node.link.info("INFO persistence")?;
+    Ok(info.get("rdb_last_load_keys_loaded") == "0"
+        && info.get("aof_enabled") == "0"
+        && !node.was_replica()?)
+}
+
+/// A batch that runs each of the commands on each key, preceded by ASKING.
+fn asking(keys: &[Vec<u8>], commands: &[&[u8]]) -> Batch {
+    let mut batch = Batch::default();
+    for key in keys {
+        for command in commands {
+            batch.push(&[b"ASKING"]);
+            batch.push(&[command, key]);
+        }
+    }
+    batch
+}
+
+fn unix_ms() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
+}

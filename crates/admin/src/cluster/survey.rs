@@ -1,0 +1,412 @@
+//! What the nodes of a cluster say of themselves and of each other.
+//!
+//! One node lists the others. Each node is then believed about its own role and slots only. Its view of the others
+//! shows whether changes have propagated.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use redoubt_cluster::id::NodeId;
+use redoubt_cluster::message::Flags;
+use redoubt_cluster::nodes_conf::{NodeLine, NodesConf};
+use redoubt_wire::slot_set::SlotSet;
+
+use crate::link::{Address, Batch, Link, is_error, text};
+use crate::terminal::joined;
+use crate::{Admin, Result};
+
+/// One node's view of a member. A thousand nodes have a million of these, so the slots are stored as ranges.
+pub(crate) struct Seen {
+    pub address: Address,
+    pub master: Option<NodeId>,
+    pub ranges: Vec<(u16, u16)>,
+    pub failed: bool,
+}
+
+/// A node that answers.
+pub(super) struct Node {
+    pub link: Link,
+    /// The node's own line of CLUSTER NODES.
+    pub me: NodeLine,
+    /// All members that the node knows, including itself.
+    pub view: BTreeMap<NodeId, Seen>,
+}
+
+impl Node {
+    pub fn open(admin: &Admin, address: &Address) -> Result<Node> {
+        let link = admin.connect(address)?;
+        let (me, view) = look(&link)?;
+        Ok(Node { link, me, view })
+    }
+
+    pub fn refresh(&mut self) -> Result {
+        (self.me, self.view) = look(&self.link)?;
+        Ok(())
+    }
+
+    pub fn is_master(&self) -> bool {
+        !self.me.flags.any(Flags::REPLICA)
+    }
+
+    /// Whether the node answers CLUSTERDOWN.
+    pub fn is_down(&self) -> Result<bool> {
+        Ok(self.link.info("CLUSTER INFO")?.get("cluster_state") != "ok")
+    }
+
+    /// The address at which this node reaches `other`. The user may have named `other` by an address that only works on
+    /// the user's host.
+    pub fn way_to<'a>(&'a self, other: &'a Node) -> &'a Address {
+        let known = self.view.get(&other.me.id).map(|seen| &seen.address);
+        known.filter(|address| !address.host.is_empty()).unwrap_or(&other.link.address)
+    }
+
+    /// The machine that the node runs on, as far as addresses show.
+    pub fn host(&self) -> String {
+        if self.me.ip.is_empty() { self.link.ip.to_string() } else { self.me.ip.to_string() }
+    }
+
+    /// Introduces this node to `other`, unless they know each other.
+    fn meet(&self, other: &Node) -> Result {
+        if !self.view.contains_key(&other.me.id) || !other.view.contains_key(&self.me.id) {
+            let (ip, port, bus_port) = (other.link.ip, other.link.address.port, other.me.bus_port);
+            self.link.call(format!("CLUSTER MEET {ip} {port} {bus_port}"))?;
+        }
+        Ok(())
+    }
+
+    /// Makes this node a replica of `master`, unless it is one.
+    pub fn replicate(&self, master: NodeId) -> Result {
+        if self.me.master != Some(master) {
+            self.link.call(format!("CLUSTER REPLICATE {master}"))?;
+        }
+        Ok(())
+    }
+
+    /// CLUSTER SETSLOT for each of the slots.
+    pub fn set_slots(&self, slots: &[u16], state: &str) -> Result {
+        self.link
+            .call_all(&slots.iter().map(|slot| format!("CLUSTER SETSLOT {slot} {state}")).collect())
+            .map(drop)
+    }
+
+    /// The number of keys that the node holds in each of the slots.
+    pub fn count_keys(&self, slots: &SlotSet) -> Result<Vec<(u16, u64)>> {
+        let batch: Batch = slots.iter().map(|slot| format!("CLUSTER COUNTKEYSINSLOT {slot}")).collect();
+        let replies = self.link.call_all(&batch)?;
+        slots.iter().zip(replies).map(|(slot, reply)| Ok((slot, self.link.number(&reply)?))).collect()
+    }
+
+    /// How many keys MIGRATE has brought to this node, or to its master, since this node started.
+    pub fn keys_received(&self) -> Result<u64> {
+        let info = self.link.info("INFO commandstats")?;
+        let calls =
+            info.get("cmdstat_restore-asking").split(',').find_map(|part| part.strip_prefix("calls="));
+        Ok(calls.and_then(|calls| calls.parse().ok()).unwrap_or(0))
+    }
+
+    /// Whether this master continues the history of another one, as a promoted replica does.
+    pub fn was_replica(&self) -> Result<bool> {
+        Ok(self.link.info("INFO replication")?.get("second_repl_offset") != "-1")
+    }
+
+    /// The slots of `owner` that this node believes to be another node's, or unowned.
+    pub fn unknown_slots(&self, owner: &Node) -> SlotSet {
+        let ranges = self.view.get(&owner.me.id).into_iter().flat_map(|seen| &seen.ranges);
+        owner.me.slots.without(&ranges.flat_map(|&(first, last)| first..=last).collect())
+    }
+
+    /// The error message for a node that cannot join a cluster because it is not empty.
+    pub fn not_empty(&self) -> String {
+        format!(
+            "Node {self} is not empty. Either the node already knows other nodes (check with CLUSTER NODES) or contains some key in \
+             database 0.\nIf its data and its slots may go, FLUSHALL and CLUSTER RESET empty it."
+        )
+    }
+
+    fn slot_table(&self) -> impl Iterator<Item = (&NodeId, &Vec<(u16, u16)>)> {
+        self.view.iter().map(|(id, seen)| (id, &seen.ranges)).filter(|(_, ranges)| !ranges.is_empty())
+    }
+}
+
+impl std::fmt::Display for Node {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.link.address.fmt(f)
+    }
+}
+
+impl PartialEq for Node {
+    fn eq(&self, other: &Node) -> bool {
+        self.me.id == other.me.id
+    }
+}
+
+/// A member that does not answer.
+pub(super) struct Absent {
+    pub id: NodeId,
+    pub address: Address,
+    pub is_master: bool,
+    /// The absent member owns slots that no other master claims.
+    pub has_slots: bool,
+    /// The master that has replaced this member. It is looked up only if a slot was moving to this member.
+    pub successor: Option<NodeId>,
+}
+
+impl std::fmt::Display for Absent {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&name_of(self.id, &self.address))
+    }
+}
+
+/// A member's name in messages: its address, or its id if it has none. A member loses its address when another node answers there.
+pub(super) fn name_of(id: NodeId, address: &Address) -> String {
+    if address.host.is_empty() { format!("{id} (no address)") } else { address.to_string() }
+}
+
+pub(super) struct Survey {
+    /// The node that the user named comes first.
+    pub nodes: Vec<Node>,
+    pub absent: Vec<Absent>,
+}
+
+impl Admin {
+    pub(super) fn survey(&self, entry: &Address) -> Result<Survey> {
+        let entry = Node::open(self, entry)?;
+        let mut others: Vec<_> = entry.view.iter().filter(|(id, _)| **id != entry.me.id).collect();
+        others.sort_by_key(|(_, seen)| (&seen.address.host, seen.address.port));
+        let (mut nodes, mut absent) = (Vec::new(), Vec::new());
+        for (&id, seen) in others {
+            let address = seen.address.clone();
+            let found = match (seen.failed, address.host.is_empty()) {
+                (true, false) => Err(format!("{address} has failed, says {entry}.")),
+                (true, true) => Err(format!("It has failed and has no address, says {entry}.")),
+                (false, true) => Err(format!("{entry} knows no address of it.")),
+                (false, false) => Node::open(self, &address),
+            };
+            match found {
+                Ok(node) if node.me.id == id => nodes.push(node),
+                other => {
+                    let why = other.err().unwrap_or_else(|| format!("Another node answers at {address}."));
+                    self.out.say(format_args!("*** Node {id} is left out. {why}"));
+                    absent.push(Absent {
+                        id,
+                        address,
+                        is_master: seen.master.is_none(),
+                        has_slots: false,
+                        successor: None,
+                    });
+                }
+            }
+        }
+        nodes.insert(0, entry);
+        self.out.record("unreachable", absent.iter().map(|node| node.id.as_str()).collect::<Vec<_>>());
+        let mut survey = Survey { nodes, absent };
+        let uncovered = survey.uncovered_slots();
+        for at in 0..survey.absent.len() {
+            let id = survey.absent[at].id;
+            // A node that imports a slot ignores its new owner, and so may name a master that was replaced.
+            let mut slots = survey.nodes[0].view[&id].ranges.iter().flat_map(|&(first, last)| first..=last);
+            survey.absent[at].has_slots = slots.any(|slot| uncovered.contains(slot));
+            if survey.is_target(id) {
+                survey.absent[at].successor = survey.find_successor(id)?;
+            }
+        }
+        Ok(survey)
+    }
+
+    /// Waits until every node knows the role and the slots of every other one.
+    pub(super) fn settle(&self, survey: &mut Survey) -> Result {
+        self.wait(|| survey.refresh().map(|()| survey.lacking_news()))
+    }
+
+    /// Introduces all nodes to the first one, and waits until they agree. Nodes do not retry a handshake that timed
+    /// out, so this function does.
+    pub(super) fn join(&self, survey: &mut Survey) -> Result {
+        self.out.say("Waiting for the cluster to join");
+        let (start, mut due) = (Instant::now(), Duration::ZERO);
+        self.wait(|| {
+            survey.refresh()?;
+            if start.elapsed() >= due {
+                survey.nodes[1..].iter().try_for_each(|node| node.meet(&survey.nodes[0]))?;
+                due = due * 2 + Duration::from_secs(2);
+            }
+            Ok(survey.lacking_news())
+        })
+    }
+
+    /// Waits until every node serves clients.
+    pub(super) fn until_up(&self, survey: &Survey) -> Result {
+        survey.nodes.iter().try_for_each(|node| self.until_serving(node))
+    }
+
+    pub(super) fn until_serving(&self, node: &Node) -> Result {
+        self.wait(|| {
+            Ok(node.is_down()?.then(|| format!("the cluster is down for {node}. See its CLUSTER NODES.")))
+        })
+    }
+}
+
+impl Survey {
+    pub fn refresh(&mut self) -> Result {
+        self.nodes.iter_mut().try_for_each(Node::refresh)
+    }
+
+    pub fn masters(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|node| node.is_master())
+    }
+
+    pub fn replicas_of(&self, master: NodeId) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(move |node| node.me.master == Some(master))
+    }
+
+    pub fn get(&self, id: NodeId) -> Option<&Node> {
+        self.nodes.iter().find(|node| node.me.id == id)
+    }
+
+    /// The one node whose address is `name`, or whose id begins with it.
+    pub fn named(&self, name: &str) -> Option<&Node> {
+        let start = name.to_ascii_lowercase();
+        let mut found = self
+            .nodes
+            .iter()
+            .filter(|node| node.me.id.as_str().starts_with(&start) || node.to_string() == name);
+        found.next().filter(|_| !name.is_empty() && found.next().is_none())
+    }
+
+    /// The index in `nodes` of the slot's owner.
+    pub fn owner(&self, slot: u16) -> Result<usize> {
+        let owner = self.nodes.iter().position(|node| node.me.slots.contains(slot));
+        owner.ok_or_else(|| format!("Slot {slot} has no owner. Run `redoubt-node cluster fix`."))
+    }
+
+    fn lacking_news(&self) -> Option<String> {
+        self.nodes.iter().find_map(|node| self.nodes.iter().find_map(|other| lacking_news(node, other)))
+    }
+
+    /// Whether a master is moving a slot to this node, key by key.
+    pub fn is_target(&self, id: NodeId) -> bool {
+        self.masters().any(|node| node.me.migrating.iter().any(|open| open.1 == id))
+    }
+
+    /// The current master of a member's shard. The marks of open slots name nodes, and in Redis they outlast a
+    /// failover.
+    pub fn master_for(&self, id: NodeId) -> Option<&Node> {
+        let node =
+            self.get(id).or_else(|| self.get(self.absent.iter().find(|node| node.id == id)?.successor?))?;
+        node.me.master.map_or(Some(node), |master| self.get(master)).filter(|node| node.is_master())
+    }
+
+    /// The master to whose shard `source` is moving a slot, key by key.
+    pub fn target_of(&self, source: &Node, slot: u16) -> Option<&Node> {
+        let (_, id) = source.me.migrating.iter().find(|open| open.0 == slot)?;
+        self.master_for(*id).filter(|target| *target != source)
+    }
+
+    /// The master that has replaced an absent target.
+    fn find_successor(&self, id: NodeId) -> Result<Option<NodeId>> {
+        let entry = &self.nodes[0];
+        let shards = entry.link.try_call("CLUSTER SHARDS")?;
+        let shard =
+            shards.as_slice().unwrap_or_default().iter().map(text).find(|shard| shard.contains(id.as_str()));
+        let is_in_shard = |node: &&Node| {
+            entry.view[&id].master == Some(node.me.id)
+                || shard.as_ref().is_some_and(|shard| shard.contains(node.me.id.as_str()))
+        };
+        if let Some(node) = self.masters().find(is_in_shard) {
+            return Ok(Some(node.me.id));
+        }
+        // Before Redis 7.2 a failed master belongs to no shard. Its successor has the keys that were moved to it.
+        let marks = self.masters().flat_map(|node| &node.me.migrating);
+        let slots: SlotSet = marks.filter(|open| open.1 == id).map(|open| open.0).collect();
+        for node in self.masters() {
+            let holds_keys =
+                node.count_keys(&slots.without(&node.me.slots))?.iter().any(|(_, keys)| *keys > 0);
+            if holds_keys && node.was_replica()? && node.keys_received()? > 0 {
+                return Ok(Some(node.me.id));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The masters that do not answer and may hold keys: of their own slots, or of one that they were importing.
+    pub fn absent_with_keys(&self) -> impl Iterator<Item = &Absent> {
+        self.absent
+            .iter()
+            .filter(|node| node.has_slots || self.is_target(node.id) && node.successor.is_none())
+    }
+
+    pub fn agrees_on_slots(&self) -> bool {
+        self.nodes.iter().all(|node| node.slot_table().eq(self.nodes[0].slot_table()))
+    }
+
+    pub fn uncovered_slots(&self) -> SlotSet {
+        self.masters().fold(SlotSet::full(), |rest, node| rest.without(&node.me.slots))
+    }
+
+    /// The slots that a master marks as migrating or importing.
+    pub fn open_slots(&self) -> SlotSet {
+        self.masters()
+            .flat_map(|node| node.me.migrating.iter().chain(&node.me.importing))
+            .map(|open| open.0)
+            .collect()
+    }
+}
+
+/// Formats slots as in `[0-5460],[6000]`.
+pub(crate) fn ranges_text(slots: &SlotSet) -> String {
+    let range =
+        |(first, last)| if first == last { format!("[{first}]") } else { format!("[{first}-{last}]") };
+    joined(slots.ranges().into_iter().map(range), ",")
+}
+
+/// A node's own line of CLUSTER NODES, and its view of all members.
+pub(crate) fn look(link: &Link) -> Result<(NodeLine, BTreeMap<NodeId, Seen>)> {
+    let address = &link.address;
+    let reply = link.try_call("CLUSTER NODES")?;
+    if is_error(&reply, "cluster support disabled") || is_error(&reply, "unknown command") {
+        return Err(format!(
+            "Node {address} is not configured as a cluster node. Start it with `cluster-enabled yes`."
+        ));
+    }
+    let invalid = |what: &str| format!("Node {address} gave an invalid CLUSTER NODES reply: {what}");
+    let conf = NodesConf::parse(&text(&link.accept(reply)?), false).map_err(|error| invalid(&error.what))?;
+    let me = conf.myself().ok_or_else(|| invalid("it leaves itself out"))?.clone();
+    let seen = |line: &NodeLine| Seen {
+        address: Address { host: line.ip.to_string(), port: line.tcp_port },
+        master: line.master,
+        ranges: line.slots.ranges(),
+        failed: line.flags.any(Flags::FAILED),
+    };
+    let members = conf.nodes.iter().filter(|line| !line.flags.any(Flags::HANDSHAKE));
+    Ok((me, members.map(|line| (line.id, seen(line))).collect()))
+}
+
+/// Describes what `node` has not yet learned about `other`, if anything.
+fn lacking_news(node: &Node, other: &Node) -> Option<String> {
+    let Some(seen) = node.view.get(&other.me.id) else {
+        return Some(format!(
+            "{node} has not met {other}. Each must reach the other's cluster bus port ({} and {}): see firewalls, `bind` and \
+             `cluster-announce-ip`.",
+            node.me.bus_port, other.me.bus_port
+        ));
+    };
+    let stale = seen.master != other.me.master || seen.ranges != other.me.slots.ranges();
+    stale.then(|| {
+        format!("{node} does not agree with {other} on that node's role or slots. See CLUSTER NODES on both.")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_without_an_address_is_named_by_its_id() {
+        let id = NodeId::parse("a".repeat(40).as_bytes()).unwrap();
+        let absent = |host: &str, port| {
+            let address = Address { host: host.into(), port };
+            Absent { id, address, is_master: true, has_slots: true, successor: None }.to_string()
+        };
+        assert_eq!(absent("", 0), format!("{id} (no address)"));
+        assert_eq!(absent("10.0.0.1", 7000), "10.0.0.1:7000");
+    }
+}

@@ -1,0 +1,57 @@
+//! Findings about a cluster's slots, and about what its nodes think of each other.
+
+use redoubt_wire::slot_set::SlotSet;
+
+use super::Gravity::{Degraded, Outage};
+use super::{Found, listed};
+use crate::cluster::survey::ranges_text;
+use crate::deployment::{ClusterView, Deployment, Member};
+
+const FIX: &str = "Run `redoubtctl cluster fix HOST:PORT`.";
+
+pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
+    let views: Vec<(&Member, &ClusterView)> =
+        deployment.nodes.iter().filter_map(|node| Some((&node.member, node.cluster.as_ref()?))).collect();
+    let Some(&(first, its_view)) = views.first() else { return };
+    let those = |holds: &dyn Fn(&ClusterView) -> bool| -> Vec<&Member> {
+        views.iter().filter(|(_, view)| holds(view)).map(|(member, _)| *member).collect()
+    };
+    let uncovered = deployment.shards.iter().fold(SlotSet::full(), |rest, shard| rest.without(&shard.slots));
+    if !uncovered.is_empty() {
+        let text = format!("No master owns the slots {}.", ranges_text(&uncovered));
+        let is_new = uncovered == SlotSet::full();
+        let fix = if is_new { "Make a cluster of the nodes with `redoubtctl cluster create`." } else { FIX };
+        found.add(Outage, "slots-uncovered", [], text, fix);
+    }
+    if let down @ [_, ..] = &those(&|view| !view.is_up)[..] {
+        let text = format!("The cluster is down for {}.", listed(down));
+        let fix = "A node serves when it reaches most masters and knows a working owner of every slot: start those that are down.";
+        found.add(Outage, "cluster-down", down.iter().copied(), text, fix);
+    }
+    for (member, view) in &views {
+        view.in_doubt.iter().for_each(|text| found.add(Outage, "migration-in-doubt", [*member], text, FIX));
+    }
+    if let open @ [_, ..] = &those(&|view| !view.me.migrating.is_empty() || !view.me.importing.is_empty())[..]
+    {
+        let text = format!("Slots are being moved key by key, or were left open, on {}.", listed(open));
+        found.add(
+            Degraded,
+            "slots-open",
+            open.iter().copied(),
+            text,
+            format!("Wait for a reshard that runs. Otherwise: {FIX}"),
+        );
+    }
+    let firewall = "If this lasts, check that the nodes reach each other's bus ports.";
+    if let others @ [_, ..] = &those(&|view| view.owners != its_view.owners)[..] {
+        let text = format!("The owners of the slots are not the same for {first} as for {}.", listed(others));
+        found.add(Degraded, "slots-disputed", others.iter().copied(), text, firewall);
+    }
+    for (member, view) in &views {
+        if let others @ [_, ..] = &those(&|other| !other.alive.contains(&view.me.id))[..] {
+            let text =
+                format!("Node {member} answers, but is unknown or counts as failed on {}.", listed(others));
+            found.add(Degraded, "node-cut-off", [*member], text, firewall);
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Findings about masters that refuse clients, and replicas that could not replace them.
+
+use sha2::{Digest, Sha256};
+
+use super::Found;
+use super::Gravity::{Degraded, Outage, Risk};
+use crate::deployment::replica::Flaw;
+use crate::deployment::{Deployment, Mode, Node};
+use crate::link::part;
+
+/// A replica acknowledges once a second. It counts as lagging after this many seconds without doing so.
+const MOST_LAG_SECS: u64 = 5;
+
+pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
+    for (at, shard) in deployment.shards.iter().enumerate() {
+        let master = deployment.master_of(at);
+        if master.member.answers() && !shard.slots.is_empty() {
+            judge_master(master, found);
+        }
+        for replica in deployment.replicas_of(at).filter(|node| node.member.answers()) {
+            judge_replica(deployment, replica, found);
+        }
+    }
+    for node in deployment.nodes.iter().filter(|node| node.config.is_some()) {
+        judge_login(deployment, node, found);
+    }
+}
+
+fn judge_master(master: &Node, found: &mut Found) {
+    let (member, info) = (&master.member, &master.member.info);
+    let wanted = master.number("min-replicas-to-write");
+    let (why, fix) = if !master.acts_as_master() {
+        (
+            "it says that it is a replica".into(),
+            "If no failover is running, see its log and `redoubtctl history`.",
+        )
+    } else if info.get("master_rejoin_guard") == "waiting" {
+        (
+            "it was restarted, and a replica may hold more".into(),
+            "Start its replicas and Sentinels; see its log.",
+        )
+    } else if matches!(info.get("insync_state"), "waiting" | "stalled") {
+        (
+            "it has no word from its in-sync set or from most Sentinels".into(),
+            "Start the members that are down.",
+        )
+    } else if info.number("insync_replicas").is_some_and(|count| count < master.number("min-sync-replicas")) {
+        (
+            "its in-sync set is smaller than `min-sync-replicas`".into(),
+            "Start its replicas, or lower that directive.",
+        )
+    } else if let Some(good) = info.number("min_slaves_good_slaves").filter(|good| *good < wanted) {
+        let why = format!("it has {good} good replicas, and `min-replicas-to-write {wanted}`");
+        (why, "Start its replicas, or lower that directive.")
+    } else {
+        (String::new(), "")
+    };
+    if !why.is_empty() {
+        found.add(Outage, "master-refuses", [member], format!("Master {member} refuses writes: {why}."), fix);
+    }
+    for (_, line) in
+        info.fields().filter(|(name, line)| name.starts_with("slave") && part(line, "state") == "online")
+    {
+        if let Some(lag) = part(line, "lag").parse().ok().filter(|lag: &u64| *lag > MOST_LAG_SECS) {
+            let (ip, port) = (part(line, "ip"), part(line, "port"));
+            let text = format!("Replica {ip}:{port} has acknowledged nothing to {member} for {lag} s.");
+            found.add(
+                Degraded,
+                "replica-lags",
+                [member],
+                text,
+                "Check the replica's load, and the network between the two.",
+            );
+        }
+    }
+}
+
+fn judge_replica(deployment: &Deployment, replica: &Node, found: &mut Found) {
+    let (member, info) = (&replica.member, &replica.member.info);
+    let master = &deployment.master_of(replica.shard).member;
+    let is_cluster = deployment.mode == Mode::Cluster;
+    let follow = format!("run `REPLICAOF {} {}` on it", master.address.host, master.address.port);
+    if replica.acts_as_master() {
+        let text =
+            format!("Node {member} acts as a second master beside {master}, and its writes will be lost.");
+        return found.add(
+            Degraded,
+            "second-master",
+            [member],
+            text,
+            format!("If its data may go, {follow}."),
+        );
+    }
+    let Some(flaw) = deployment.flaw_of(replica) else { return };
+    let mut what = flaw.describe(info);
+    let (gravity, name, fix) = match flaw {
+        Flaw::Detached if deployment.follows_another(replica) => {
+            what = format!(
+                "follows {}:{}, which has other data than {master}",
+                info.get("master_host"),
+                info.get("master_port")
+            );
+            let fix = if is_cluster {
+                "Wait for the failover to settle.".into()
+            } else {
+                format!("If its data may go, {follow}.")
+            };
+            (Degraded, "replica-detached", fix)
+        }
+        // The finding about the master says it all.
+        Flaw::Detached if !master.answers() => return,
+        Flaw::Detached => {
+            (Degraded, "replica-detached", "Its log says why. Check `masterauth`, TLS and firewalls.".into())
+        }
+        Flaw::Copying => {
+            (Degraded, "replica-copies", "Wait. If it begins again and again, see its master's log.".into())
+        }
+        Flaw::HoldsBack => {
+            (Degraded, "replica-holds-back", "It may hold the last copy: see docs/last-copy.md.".into())
+        }
+        Flaw::Differs => {
+            let fix =
+                "Remove the cause that its log names. Then stop it, move its data files away, and start it.";
+            (Risk, "replica-differs", fix.into())
+        }
+        // Operators keep such replicas on purpose. The findings about hosts tell if no other could take over.
+        Flaw::NeverStands => return,
+    };
+    found.add(gravity, name, [member], format!("Replica {member} {what}."), fix);
+}
+
+/// Every node of a shard can become the replica of every other one, so each has to accept the others' `masterauth`.
+fn judge_login(deployment: &Deployment, node: &Node, found: &mut Found) {
+    let (member, password) = (&node.member, node.setting("masterauth"));
+    let user = Some(node.setting("masteruser")).filter(|user| !user.is_empty() && !password.is_empty());
+    let user = user.unwrap_or("default");
+    let digest = format!("#{:x}", Sha256::digest(password));
+    let refuses = |other: &&Node| {
+        let Some(users) = &other.member.users else { return false };
+        // A certificate may name the user, and then no password is needed.
+        if password.is_empty() && !matches!(other.setting("tls-auth-clients-user"), "" | "off") {
+            return false;
+        }
+        let has = |rule: &str| users.get(user).is_some_and(|rules| rules.split(' ').any(|set| set == rule));
+        !(has("on") && (has("nopass") || has(&digest)))
+    };
+    let others = deployment
+        .nodes
+        .iter()
+        .filter(|other| other.shard == node.shard && other.member.address != member.address);
+    let Some(other) = others.filter(refuses).max_by_key(|other| deployment.is_master(other)) else { return };
+    let (login, name) = (
+        if password.is_empty() { "lacks `masterauth`" } else { "has a `masterauth` that is wrong" },
+        &other.member,
+    );
+    let when = if deployment.is_master(other) { "at its next connection" } else { "after a failover" };
+    let text =
+        format!("Node {member} {login} for the user {user} of {name}, and cannot follow that node {when}.");
+    let fix = "Run `redoubtctl config set masterauth PASSWORD`, with the password of that user.";
+    found.add(Risk, "masterauth-wrong", [member, name], text, fix);
+}

@@ -1,0 +1,169 @@
+//! Findings about the Sentinels, the in-sync set that they keep, and the virtual IPs.
+
+use std::collections::BTreeSet;
+
+use super::Gravity::{Degraded, Outage, Risk};
+use super::{Found, listed};
+use crate::deployment::{Deployment, Member, Mode, Sentinel, address_in, field, has_flag};
+use crate::link::Fields;
+use crate::terminal::joined;
+
+/// The fields of SENTINEL MASTER on which all Sentinels should agree.
+const SHARED: [&str; 5] = ["quorum", "down-after-milliseconds", "failover-timeout", "down-on-refused", "vip"];
+
+pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
+    if deployment.mode == Mode::Standalone {
+        let master = &deployment.master_of(0).member;
+        let text = format!("No Sentinel was heard on {master}, so nothing would replace it.");
+        let fix =
+            "Start three Sentinels. If they run, name one of them as ADDRESS to see what keeps them away.";
+        found.add(Degraded, "no-sentinel", [master], text, fix);
+    }
+    let Some(best) = deployment.best_sentinel() else { return };
+    let answering: Vec<_> =
+        deployment.sentinels.iter().filter(|sentinel| sentinel.member.answers()).collect();
+    let members = || answering.iter().map(|sentinel| &sentinel.member);
+    for sentinel in &answering {
+        judge_state(sentinel, best, found);
+        judge_reach(deployment, sentinel, found);
+    }
+    let needed = best.number("quorum").max(deployment.sentinels.len() as u64 / 2 + 1);
+    if (answering.len() as u64) < needed {
+        let text =
+            format!("No failover is possible: it needs {needed} Sentinels, and {} answer.", answering.len());
+        let fix = "Start the Sentinels that are down, add some, or run `redoubtctl remove` for those that are gone.";
+        found.add(Degraded, "no-quorum", members(), text, fix);
+    }
+    for name in SHARED {
+        let values: BTreeSet<_> = answering.iter().map(|sentinel| field(&sentinel.master, name)).collect();
+        if values.len() > 1 {
+            let values = joined(values.iter().map(|value| format!("\"{value}\"")), ", ");
+            let fix = format!("Run `SENTINEL SET {} {name} VALUE` on each Sentinel.", deployment.name);
+            found.add(
+                Risk,
+                "sentinel-settings-differ",
+                members(),
+                format!("The Sentinels differ in `{name}`: {values}."),
+                fix,
+            );
+        }
+    }
+    judge_set(deployment, &answering, found);
+    judge_virtual_ips(deployment, found);
+}
+
+fn judge_state(sentinel: &Sentinel, best: &Sentinel, found: &mut Found) {
+    let (member, info) = (&sentinel.member, &sentinel.member.info);
+    let mut add = |name, what: &str, fix: &str| {
+        found.add(Degraded, name, [member], format!("Sentinel {member} {what}."), fix)
+    };
+    if has_flag(&sentinel.master, "failover_in_progress") {
+        add("failover-runs", "leads a failover", "Wait for its end.");
+    } else if sentinel.master.get("ip").zip(sentinel.master.get("port"))
+        != best.master.get("ip").zip(best.master.get("port"))
+    {
+        let what = format!("names another master than Sentinel {}", best.member);
+        add("sentinels-disagree", &what, "If this lasts, check that the two reach each other and the nodes.");
+    }
+    if info.get("sentinel_tilt") == "1" {
+        add(
+            "sentinel-tilt",
+            "is in TILT mode, and does not act",
+            "Wait 30 seconds. Its host stalled, or its clock jumped.",
+        );
+    }
+    if !matches!(info.get("sentinel_state_save_status"), "" | "ok") {
+        add(
+            "disk-fails",
+            "cannot write its file, and so does not vote",
+            "Its log has the error. Free space, or repair the rights.",
+        );
+    }
+}
+
+/// A Sentinel has to know and reach every member that answers the survey.
+fn judge_reach(deployment: &Deployment, sentinel: &Sentinel, found: &mut Found) {
+    let known: Vec<&Fields> =
+        [&sentinel.master].into_iter().chain(&sentinel.replicas).chain(&sentinel.peers).collect();
+    let (mut unknown, mut unreached) = (Vec::<&Member>::new(), Vec::new());
+    for other in
+        deployment.members().filter(|other| other.answers() && other.address != sentinel.member.address)
+    {
+        match known.iter().find(|instance| address_in(instance).as_ref() == Some(&other.address)) {
+            Some(instance) if has_flag(instance, "s_down") || has_flag(instance, "disconnected") => {
+                unreached.push(other)
+            }
+            // A node can ask to be left out of the Sentinels' lists.
+            None if other.info.get("replica_announced") != "0" => unknown.push(other),
+            _ => {}
+        }
+    }
+    let member = &sentinel.member;
+    if !unreached.is_empty() {
+        let text =
+            format!("Sentinel {member} does not reach {}, which this survey does.", listed(&unreached));
+        let fix = format!(
+            "Check its passwords (`SENTINEL SET {} auth-pass …`, `sentinel-pass`), TLS and firewalls.",
+            deployment.name
+        );
+        found.add(Degraded, "sentinel-cut-off", [member].into_iter().chain(unreached), text, fix);
+    }
+    if !unknown.is_empty() {
+        let text = format!("Sentinel {member} does not know {}.", listed(&unknown));
+        let fix = "Wait ten seconds. If this lasts, see its log, and check `trust-secret` and the announced addresses.";
+        found.add(Degraded, "sentinel-misses-member", [member].into_iter().chain(unknown), text, fix);
+    }
+}
+
+fn judge_set(deployment: &Deployment, answering: &[&Sentinel], found: &mut Found) {
+    let master = deployment.master_of(0);
+    let in_state = |state: &str| answering.iter().find(|sentinel| field(&sentinel.insync, "state") == state);
+    let wanted = master.number("target-sync-replicas");
+    let count = master.member.info.number("insync_replicas").unwrap_or(0);
+    if let Some(sentinel) = in_state("blocked") {
+        let text = format!(
+            "The in-sync set cannot change, so no failover is possible: {}.",
+            field(&sentinel.insync, "why")
+        );
+        let fix = "Start the members that are down. If they are gone for good, see docs/in-sync.md.";
+        found.add(Degraded, "set-blocked", [&sentinel.member], text, fix);
+    } else if let Some(sentinel) = in_state("changing") {
+        found.add(
+            Degraded,
+            "set-changes",
+            [&sentinel.member],
+            "The in-sync set is changing.",
+            "Wait for it.",
+        );
+    } else if count < wanted {
+        let why = answering.iter().find_map(|sentinel| sentinel.insync.get("why"));
+        let why = why.map(|why| format!(": {why}")).unwrap_or_default();
+        let text = format!("The in-sync set has {count} of {wanted} replicas{why}.");
+        let fix = "Start or add replicas, or lower `target-sync-replicas` on the master.";
+        // Waiting does not fill a set that has too few replicas to choose from.
+        let can_grow = deployment
+            .replicas_of(0)
+            .any(|node| deployment.flaw_of(node).is_none() && !deployment.is_in_set(node));
+        found.add(if can_grow { Degraded } else { Risk }, "set-incomplete", [&master.member], text, fix);
+    }
+}
+
+fn judge_virtual_ips(deployment: &Deployment, found: &mut Found) {
+    let master = &deployment.master_of(0).member;
+    for virtual_ip in deployment.virtual_ips.iter().filter(|_| master.answers()) {
+        let address = &virtual_ip.address;
+        let text = match (&virtual_ip.run_id, deployment.holder_of(virtual_ip)) {
+            (_, Some(holder)) if deployment.is_master(holder) => continue,
+            (_, Some(holder)) => {
+                format!("The virtual IP {address} leads to {}, which is not the master.", holder.member)
+            }
+            (Ok(_), None) => format!("The virtual IP {address} leads to a server that is no member."),
+            (Err(why), None) => format!("The virtual IP {address} leads nowhere. {why}"),
+        };
+        let fix = format!(
+            "Run `redoubt-vip-hook status` on {}: it says why that host does not hold the address.",
+            master.host
+        );
+        found.add(Outage, "virtual-ip-astray", [master], text, fix);
+    }
+}

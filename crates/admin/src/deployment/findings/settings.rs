@@ -1,0 +1,108 @@
+//! Findings about users and directives that differ between members. Neither is replicated, so a failover changes them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Gravity::Risk;
+use super::{Found, listed};
+use crate::deployment::{Deployment, Member};
+use crate::terminal::joined;
+
+/// The directives whose change at a failover clients would notice, or that decide what survives a crash.
+const NOTICEABLE: [&str; 21] = [
+    "appendfsync",
+    "appendonly",
+    "busy-reply-threshold",
+    "client-output-buffer-limit",
+    "client-query-buffer-limit",
+    "cluster-allow-reads-when-down",
+    "cluster-node-timeout",
+    "cluster-require-full-coverage",
+    "databases",
+    "maxclients",
+    "maxmemory",
+    "maxmemory-policy",
+    "min-replicas-max-lag",
+    "min-replicas-to-write",
+    "notify-keyspace-events",
+    "proto-max-bulk-len",
+    "repl-backlog-size",
+    "save",
+    "stop-writes-on-bgsave-error",
+    "timeout",
+    "tls-auth-clients",
+];
+
+/// Words of ACL LIST that depend on the program and its version, and not on what the operator has set.
+const INCIDENTAL: [&str; 4] = ["sanitize-payload", "skip-sanitize-payload", "resetchannels", "alldbs"];
+
+pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
+    for name in NOTICEABLE {
+        // Shards may differ in size, so only the directives of the cluster itself are compared across them.
+        let mut groups = BTreeMap::<usize, Vec<(&Member, &str)>>::new();
+        for node in &deployment.nodes {
+            let value = node.config.as_ref().and_then(|config| config.get(name));
+            let group = if name.starts_with("cluster-") { 0 } else { node.shard };
+            groups.entry(group).or_default().extend(value.map(|value| (&node.member, value.as_str())));
+        }
+        let Some(values) = groups.into_values().map(by_value).find(|values| values.len() > 1) else {
+            continue;
+        };
+        let sides = values.iter().map(|(value, members)| format!("\"{value}\" on {}", listed(members)));
+        let text = format!("A failover would change `{name}`: it is {}.", joined(sides, ", and "));
+        let fix = format!("Run `redoubtctl config set {name} VALUE`.");
+        found.add(Risk, "settings-differ", values.into_values().flatten(), text, fix);
+    }
+    judge_users("A failover would change the user", deployment.nodes.iter().map(|node| &node.member), found);
+    judge_users(
+        "The Sentinels differ in the user",
+        deployment.sentinels.iter().map(|sentinel| &sentinel.member),
+        found,
+    );
+}
+
+/// A user's rules in a form that is equal on two members if the user is.
+pub fn comparable_rules(rules: &str) -> String {
+    let words = || rules.split(' ').filter(|word| !INCIDENTAL.contains(word));
+    let passwords: BTreeSet<&str> = words().filter(|word| word.starts_with('#')).collect();
+    joined(words().filter(|word| !word.starts_with('#')).chain(passwords), " ")
+}
+
+fn judge_users<'a>(opening: &str, members: impl Iterator<Item = &'a Member>, found: &mut Found) {
+    let lists: Vec<_> = members.filter_map(|member| Some((member, member.users.as_ref()?))).collect();
+    for name in lists.iter().flat_map(|(_, users)| users.keys()).collect::<BTreeSet<_>>() {
+        let rules = lists
+            .iter()
+            .map(|(member, users)| (*member, users.get(name).map(|rules| comparable_rules(rules))));
+        let sides = by_value(rules);
+        let (finding, how) = match sides.get(&None) {
+            _ if sides.len() == 1 => continue,
+            Some(lacking) => ("user-missing", format!("it is missing on {}", listed(lacking))),
+            None => {
+                let groups = joined(sides.values().map(|members| listed(members)), " and on ");
+                ("users-differ", format!("its rules or passwords are not the same on {groups}"))
+            }
+        };
+        let fix = format!(
+            "Run `redoubtctl user copy {name} --from HOST:PORT`, with a member on which it is right."
+        );
+        found.add(Risk, finding, sides.into_values().flatten(), format!("{opening} {name}: {how}."), fix);
+    }
+}
+
+fn by_value<'a, V: Ord>(values: impl IntoIterator<Item = (&'a Member, V)>) -> BTreeMap<V, Vec<&'a Member>> {
+    let mut members = BTreeMap::<V, Vec<&Member>>::new();
+    values.into_iter().for_each(|(member, value)| members.entry(value).or_default().push(member));
+    members
+}
+
+#[cfg(test)]
+mod tests {
+    use super::comparable_rules;
+
+    #[test]
+    fn the_same_user_of_two_programs_is_equal() {
+        let ours = comparable_rules("on sanitize-payload #bb #aa ~* resetchannels -@all +get");
+        assert_eq!(ours, comparable_rules("on #aa #bb ~* resetchannels alldbs -@all +get"));
+        assert_ne!(comparable_rules("on +@all -get"), comparable_rules("on -get +@all"));
+    }
+}

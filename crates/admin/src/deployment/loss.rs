@@ -1,0 +1,176 @@
+//! What would happen if some members were lost now, without a handover and on top of those that are down already.
+//!
+//! The latest writes that asynchronous replication loses are not counted: any failover without an in-sync set may lose
+//! them, wherever the members are.
+
+use super::replica::Flaw;
+use super::{Deployment, Member, Mode, Node, field};
+
+/// The consequences of a loss, each as a clause in lower case.
+#[derive(Debug, Default, PartialEq, Eq, serde::Serialize)]
+pub struct Loss {
+    /// The reasons why service would stop until an operator acts or the members return.
+    pub stops: Vec<String>,
+    /// The reasons why data would be lost.
+    pub loses: Vec<String>,
+}
+
+impl Loss {
+    /// Whether the deployment would go on with its data, after a failover at most.
+    pub fn is_harmless(&self) -> bool {
+        self.stops.is_empty() && self.loses.is_empty()
+    }
+}
+
+impl std::fmt::Display for Loss {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let effects = [("stop service", &self.stops), ("cost data", &self.loses)];
+        let effects = effects.iter().filter(|(_, reasons)| !reasons.is_empty());
+        let effects = effects.map(|(effect, reasons)| format!("{effect} ({})", reasons.join("; ")));
+        f.write_str(&crate::terminal::joined(effects, " and "))
+    }
+}
+
+impl Deployment {
+    /// The consequences of losing a host.
+    pub fn loss_of_host(&self, host: &str) -> Loss {
+        self.loss_of(|member| member.host == host)
+    }
+
+    /// The consequences of losing the members for which `is_lost` holds.
+    pub fn loss_of(&self, is_lost: impl Fn(&Member) -> bool) -> Loss {
+        let remains = |member: &Member| member.answers() && !is_lost(member);
+        let mut loss = Loss::default();
+        let serving = || (0..self.shards.len()).filter(|shard| !self.shards[*shard].slots.is_empty());
+        serving().for_each(|shard| self.judge_shard(shard, &remains, &mut loss));
+        match self.mode {
+            Mode::Sentinel => loss.stops.extend(self.lacks_sentinels(&remains)),
+            Mode::Cluster => {
+                let left = serving().filter(|shard| remains(&self.master_of(*shard).member)).count();
+                let all = serving().count();
+                if left * 2 <= all {
+                    loss.stops
+                        .push(format!("only {left} of {all} masters would be left, which is no majority"));
+                }
+            }
+            Mode::Standalone if remains(&self.master_of(0).member) => {}
+            Mode::Standalone => loss.stops.push("no Sentinel would replace the master".into()),
+        }
+        loss
+    }
+
+    fn judge_shard(&self, shard: usize, remains: &dyn Fn(&Member) -> bool, loss: &mut Loss) {
+        let master = self.master_of(shard);
+        let is_linked =
+            |node: &&Node| matches!(self.flaw_of(node), None | Some(Flaw::Differs | Flaw::NeverStands));
+        let left = self.replicas_of(shard).filter(|node| remains(&node.member));
+        let linked = left.clone().filter(is_linked);
+        let eligible = linked.clone().filter(|node| self.flaw_of(node).is_none()).count();
+        let name = &master.member;
+        if remains(&master.member) {
+            return loss.stops.extend(lacks_replicas(master, linked.count(), eligible));
+        }
+        let whole = linked.clone().find(|node| self.can_take_over(node));
+        let differing =
+            linked.clone().find(|node| self.flaw_of(node) == Some(Flaw::Differs) && !self.has_set(node));
+        match whole.or(differing) {
+            Some(successor) => {
+                loss.stops.extend(lacks_replicas(successor, left.count() - 1, eligible.saturating_sub(1)));
+            }
+            None => loss.stops.push(format!("no replica could take over from {name}")),
+        }
+        if eligible == 0 && !linked.clone().any(|node| self.flaw_of(node) == Some(Flaw::NeverStands)) {
+            loss.loses.push(format!("no other node has all the data of {name}"));
+        }
+    }
+
+    fn lacks_sentinels(&self, remains: &dyn Fn(&Member) -> bool) -> Option<String> {
+        let left: Vec<_> = self.sentinels.iter().filter(|sentinel| remains(&sentinel.member)).collect();
+        let (count, all) = (left.len(), self.sentinels.len());
+        if left.is_empty() {
+            return Some("no Sentinel would be left to tell clients the master".into());
+        }
+        let master = self.master_of(0);
+        if !remains(&master.member) {
+            // Each Sentinel counts by its own quorum, and by the Sentinels that it knows.
+            let needs =
+                |one: &&super::Sentinel| one.number("quorum").max(one.peers.len().div_ceil(2) as u64 + 1);
+            let needed = left.iter().map(needs).min().unwrap_or(0);
+            return ((count as u64) < needed).then(|| {
+                format!("only {count} of {all} Sentinels would be left, and a failover needs {needed}")
+            });
+        }
+        let loses_member = self.replicas_of(0).any(|node| self.is_in_set(node) && !remains(&node.member));
+        let voters = left.iter().find_map(|one| field(&one.insync, "sentinels").parse().ok()).unwrap_or(all);
+        (loses_member && count * 2 <= voters).then(|| {
+            format!("only {count} of {voters} Sentinels would be left, too few to take a replica out of the in-sync set")
+        })
+    }
+}
+
+/// The reason why a master would refuse writes with so many replicas, of which `eligible` may join an in-sync set.
+fn lacks_replicas(master: &Node, replicas: usize, eligible: usize) -> Option<String> {
+    let to_write =
+        if master.number("min-replicas-max-lag") == 0 { 0 } else { master.number("min-replicas-to-write") };
+    let demands = [
+        ("min-replicas-to-write", to_write, replicas),
+        ("min-sync-replicas", master.number("min-sync-replicas"), eligible),
+    ];
+    let (directive, wanted, left) = demands.into_iter().find(|(_, wanted, left)| (*left as u64) < *wanted)?;
+    Some(format!("{} has `{directive} {wanted}`, and would be left with {left}", master.member))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::deployment::testing::{cluster, under_sentinels};
+
+    #[test]
+    fn three_hosts_with_a_node_and_a_sentinel_each_can_lose_any() {
+        let deployment = under_sentinels("abc", "abc");
+        assert!(deployment.hosts().iter().all(|host| deployment.loss_of_host(host).is_harmless()));
+    }
+
+    #[test]
+    fn most_sentinels_matter_only_beside_the_master() {
+        assert!(under_sentinels("ab", "abb").loss_of_host("b").is_harmless());
+        let loss = under_sentinels("ab", "aab").loss_of_host("a");
+        assert_eq!(
+            loss.to_string(),
+            "stop service (only 1 of 3 Sentinels would be left, and a failover needs 2)"
+        );
+    }
+
+    #[test]
+    fn four_sentinels_need_three_votes() {
+        assert!(!under_sentinels("ab", "aabc").loss_of_host("a").is_harmless());
+    }
+
+    #[test]
+    fn a_host_with_every_copy_costs_data() {
+        assert_eq!(under_sentinels("aa", "bcd").loss_of_host("a").loses.len(), 1);
+        assert_eq!(cluster(&["aa", "bc", "cb"]).loss_of_host("a").loses.len(), 1);
+    }
+
+    #[test]
+    fn a_member_that_is_down_counts_as_lost() {
+        let mut deployment = under_sentinels("abc", "abc");
+        deployment.sentinels[1].member.absence = Some(crate::deployment::Absence::Down(String::new()));
+        assert!(!deployment.loss_of_host("a").is_harmless());
+        assert!(deployment.loss_of_host("c").is_harmless());
+    }
+
+    #[test]
+    fn a_cluster_needs_most_of_its_masters() {
+        assert!(cluster(&["ab", "bc", "ca"]).loss_of_host("a").is_harmless());
+        let loss = cluster(&["ab", "ac", "bc", "ca"]).loss_of_host("a");
+        assert_eq!(loss.stops, ["only 2 of 4 masters would be left, which is no majority"]);
+    }
+
+    #[test]
+    fn a_successor_that_demands_a_replica_refuses_writes() {
+        let mut deployment = under_sentinels("ab", "abc");
+        let demands = [("min-replicas-to-write", "1"), ("min-replicas-max-lag", "10")];
+        deployment.nodes[1].config = Some(demands.map(|(name, value)| (name.into(), value.into())).into());
+        assert!(deployment.loss_of_host("a").to_string().contains("`min-replicas-to-write 1`"));
+    }
+}

@@ -1,0 +1,303 @@
+//! A deployment of either mode as plain data, and the judgment of it.
+//!
+//! ```text
+//! survey (I/O) -> Deployment (plain data) -> findings and losses (no I/O)
+//! ```
+//!
+//! Each member is believed about itself only. What it says of the others shows whether they can reach each other.
+
+pub mod findings;
+pub mod loss;
+mod parallel;
+mod probe;
+pub mod replica;
+pub mod survey;
+#[cfg(test)]
+mod testing;
+
+use std::collections::BTreeSet;
+
+use redoubt_cluster::id::NodeId;
+use redoubt_cluster::nodes_conf::NodeLine;
+use redoubt_wire::slot_set::SlotSet;
+
+use crate::link::{Address, Fields, Info};
+
+/// What replaces a master that fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Mode {
+    /// Sentinels do.
+    Sentinel,
+    /// The other masters of a cluster do.
+    Cluster,
+    /// Nothing does: a master, perhaps with replicas, on which no Sentinel was heard.
+    Standalone,
+}
+
+/// All members of a deployment at one moment, including those that do not answer.
+#[derive(Clone, Debug)]
+pub struct Deployment {
+    /// What replaces a master that fails.
+    pub mode: Mode,
+    /// The Sentinels' name for the master. It is empty in the other modes.
+    pub name: String,
+    /// The data nodes, ordered by address.
+    pub nodes: Vec<Node>,
+    /// The Sentinels, ordered by address.
+    pub sentinels: Vec<Sentinel>,
+    /// One shard for each master of a cluster, and exactly one in the other modes.
+    pub shards: Vec<Shard>,
+    /// The addresses that `sentinel vip` names.
+    pub virtual_ips: Vec<VirtualIp>,
+}
+
+/// What nodes and Sentinels have in common.
+#[derive(Clone, Debug)]
+pub struct Member {
+    /// The address by which the deployment knows the member.
+    pub address: Address,
+    /// The member's machine, as far as addresses show: its IP address, or its name if that was never resolved.
+    pub host: String,
+    /// Why nothing is known from the member itself, if so. All that it would have said is then empty.
+    pub absence: Option<Absence>,
+    /// The member's INFO.
+    pub info: Info,
+    /// The member's users, each with the rules of ACL LIST. `None` if the list was refused.
+    pub users: Option<Fields>,
+}
+
+/// The reason why a member was not surveyed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Absence {
+    /// The member cannot be reached, or does not answer in time.
+    Down(String),
+    /// The member runs, and refuses the login or the questions.
+    Refused(String),
+}
+
+/// A data node.
+#[derive(Clone, Debug)]
+pub struct Node {
+    /// The node as a member.
+    pub member: Member,
+    /// The index of the node's shard in [`Deployment::shards`].
+    pub shard: usize,
+    /// The node's id in a cluster.
+    pub id: Option<NodeId>,
+    /// The node's directives. `None` if CONFIG GET was refused.
+    pub config: Option<Fields>,
+    /// What a cluster node that answers says of its cluster.
+    pub cluster: Option<ClusterView>,
+}
+
+/// One node's view of its cluster.
+#[derive(Clone, Debug)]
+pub struct ClusterView {
+    /// The node's own line of CLUSTER NODES.
+    pub me: NodeLine,
+    /// Whether the node serves clients, and does not answer CLUSTERDOWN.
+    pub is_up: bool,
+    /// The masters that own slots, with their ranges.
+    pub owners: Vec<(NodeId, Vec<(u16, u16)>)>,
+    /// The members that the node knows and has not marked as failed.
+    pub alive: BTreeSet<NodeId>,
+    /// A sentence for each interrupted migration whose slots the node refuses.
+    pub in_doubt: Vec<String>,
+}
+
+/// A Sentinel, with what it says of this deployment's master.
+#[derive(Clone, Debug)]
+pub struct Sentinel {
+    /// The Sentinel as a member.
+    pub member: Member,
+    /// The Sentinel's id; empty if it is not known.
+    pub id: String,
+    /// The reply of SENTINEL MASTER.
+    pub master: Fields,
+    /// The reply of SENTINEL REPLICAS.
+    pub replicas: Vec<Fields>,
+    /// The reply of SENTINEL SENTINELS.
+    pub peers: Vec<Fields>,
+    /// The reply of SENTINEL INSYNC; empty for a redis-sentinel.
+    pub insync: Fields,
+}
+
+/// A master with its replicas.
+#[derive(Clone, Debug)]
+pub struct Shard {
+    /// The index in [`Deployment::nodes`] of the node that the deployment takes for the master. It may be absent.
+    pub master: usize,
+    /// The master's slots. Outside of a cluster it has all of them.
+    pub slots: SlotSet,
+}
+
+/// An address that moves with the master.
+#[derive(Clone, Debug)]
+pub struct VirtualIp {
+    /// The virtual IP, with the master's port.
+    pub address: Address,
+    /// The run id of the server that answers there, or why none does.
+    pub run_id: Result<String, String>,
+}
+
+impl Deployment {
+    /// The master of a shard.
+    pub fn master_of(&self, shard: usize) -> &Node {
+        &self.nodes[self.shards[shard].master]
+    }
+
+    /// The masters of all shards.
+    pub fn masters(&self) -> impl Iterator<Item = &Node> {
+        self.shards.iter().map(|shard| &self.nodes[shard.master])
+    }
+
+    /// The nodes of a shard besides its master, whatever their state.
+    pub fn replicas_of(&self, shard: usize) -> impl Iterator<Item = &Node> + Clone {
+        self.nodes.iter().filter(move |node| node.shard == shard && !self.is_master(node))
+    }
+
+    /// Whether the deployment takes this node for the master of its shard.
+    pub fn is_master(&self, node: &Node) -> bool {
+        self.master_of(node.shard).member.address == node.member.address
+    }
+
+    /// All nodes, and then all Sentinels.
+    pub fn members(&self) -> impl Iterator<Item = &Member> + Clone {
+        let sentinels = self.sentinels.iter().map(|sentinel| &sentinel.member);
+        self.nodes.iter().map(|node| &node.member).chain(sentinels)
+    }
+
+    /// The hosts of all members.
+    pub fn hosts(&self) -> BTreeSet<&str> {
+        self.members().map(|member| member.host.as_str()).collect()
+    }
+
+    /// The members that an operator means by `name`: all on a host, or the one at `host:port`.
+    ///
+    /// # Errors
+    /// No member fits. The text lists the hosts.
+    pub fn named(&self, name: &str) -> crate::Result<Vec<&Member>> {
+        let (bare, address) = (name.trim_matches(['[', ']']), name.parse::<Address>().ok());
+        let fits = |member: &&Member| {
+            let is_host = |host: &str| member.host == host || member.address.host.eq_ignore_ascii_case(host);
+            is_host(bare)
+                || address.as_ref().is_some_and(|it| is_host(&it.host) && it.port == member.address.port)
+        };
+        match self.members().filter(fits).collect::<Vec<_>>() {
+            found if found.is_empty() => Err(format!(
+                "The deployment has no member on {name}. Its hosts are {}.",
+                crate::terminal::joined(self.hosts(), ", ")
+            )),
+            found => Ok(found),
+        }
+    }
+
+    /// The Sentinel with the newest configuration among those that answer.
+    pub fn best_sentinel(&self) -> Option<&Sentinel> {
+        let answering = self.sentinels.iter().filter(|sentinel| sentinel.member.answers());
+        answering.rev().max_by_key(|sentinel| sentinel.number("config-epoch"))
+    }
+
+    /// The node that answers at a virtual IP.
+    pub fn holder_of(&self, virtual_ip: &VirtualIp) -> Option<&Node> {
+        let run_id = virtual_ip.run_id.as_ref().ok()?;
+        self.nodes.iter().find(|node| node.member.info.get("run_id") == run_id)
+    }
+
+    /// Whether the master of this node's shard has an in-sync set.
+    pub fn has_set(&self, node: &Node) -> bool {
+        !self.master_of(node.shard).member.info.get("insync_set").is_empty()
+    }
+
+    /// Whether the node is in the in-sync set, as its master says.
+    pub fn is_in_set(&self, node: &Node) -> bool {
+        let (set, copy) =
+            (self.master_of(node.shard).member.info.get("insync_set"), node.member.info.get("insync_copy"));
+        !copy.is_empty() && set.split(',').any(|member| member == copy)
+    }
+
+    /// The bytes of its master's stream that a replica has not applied. The two offsets are read a moment apart.
+    pub fn lag_of(&self, node: &Node) -> Option<u64> {
+        let (ours, masters) = (&node.member.info, &self.master_of(node.shard).member.info);
+        let (applied, written) = (ours.number("slave_repl_offset")?, masters.number("master_repl_offset")?);
+        (ours.get("master_replid") == masters.get("master_replid")).then(|| written.saturating_sub(applied))
+    }
+}
+
+impl Member {
+    /// Whether the member was surveyed.
+    pub fn answers(&self) -> bool {
+        self.absence.is_none()
+    }
+
+    /// Whether the member is a program of Redoubt, and not of Redis or Valkey.
+    pub fn is_redoubt(&self) -> bool {
+        !self.info.get("redoubt_version").is_empty()
+    }
+
+    /// The member's program and version, such as `Redoubt 0.1.0`; empty if it does not answer.
+    pub fn version(&self) -> String {
+        let programs =
+            [("Redoubt", "redoubt_version"), ("Valkey", "valkey_version"), ("Redis", "redis_version")];
+        let mut versions = programs.into_iter().map(|(program, field)| (program, self.info.get(field)));
+        let found = versions.find(|(_, version)| !version.is_empty());
+        found.map(|(program, version)| format!("{program} {version}")).unwrap_or_default()
+    }
+}
+
+impl Node {
+    /// The value of a directive; empty if it is not known.
+    pub fn setting(&self, name: &str) -> &str {
+        self.config.as_ref().map_or("", |config| field(config, name))
+    }
+
+    /// The value of a directive that is a number; 0 if it is not known.
+    pub fn number(&self, name: &str) -> u64 {
+        self.setting(name).parse().unwrap_or(0)
+    }
+
+    /// Whether the node itself says that it is a master.
+    pub fn acts_as_master(&self) -> bool {
+        self.member.info.get("role") == "master"
+    }
+
+    /// The number of keys in all databases.
+    pub fn keys(&self) -> u64 {
+        let databases = self.member.info.fields().filter(|(name, _)| name.starts_with("db"));
+        databases.filter_map(|(_, value)| crate::link::part(value, "keys").parse::<u64>().ok()).sum()
+    }
+}
+
+impl Sentinel {
+    /// A field of SENTINEL MASTER that is a number; 0 if it is not known.
+    pub fn number(&self, name: &str) -> u64 {
+        field(&self.master, name).parse().unwrap_or(0)
+    }
+}
+
+impl std::fmt::Display for Member {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.address.fmt(f)
+    }
+}
+
+/// The value of a field; empty if there is none.
+pub fn field<'a>(fields: &'a Fields, name: &str) -> &'a str {
+    fields.get(name).map_or("", String::as_str)
+}
+
+/// The address of an instance that a Sentinel describes.
+pub fn address_in(instance: &Fields) -> Option<Address> {
+    address_of(field(instance, "ip"), field(instance, "port"))
+}
+
+/// Whether a Sentinel has this flag on an instance, such as `s_down`.
+pub fn has_flag(instance: &Fields, flag: &str) -> bool {
+    field(instance, "flags").split(',').any(|set| set == flag)
+}
+
+fn address_of(host: &str, port: &str) -> Option<Address> {
+    let port = port.parse().ok().filter(|port| *port != 0 && !host.is_empty())?;
+    Some(Address { host: host.to_owned(), port })
+}

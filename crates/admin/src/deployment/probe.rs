@@ -1,0 +1,208 @@
+//! The questions that a survey puts to one member.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use redoubt_cluster::id::NodeId;
+use redoubt_net::tls::Certificates;
+use redoubt_wire::resp::value::Value;
+
+use super::{Absence, ClusterView, Member, Node, Sentinel, address_of};
+use crate::cluster::survey::{Seen, look};
+use crate::link::{Address, Batch, Fields, Info, Link, Login, fields, is_error, text};
+use crate::terminal::joined;
+use crate::{Admin, Result, cluster};
+
+const HELLO_CHANNEL: &str = "__sentinel__:hello";
+/// A Sentinel says hello every two seconds.
+pub(super) const HELLO_WAIT: Duration = Duration::from_millis(2100);
+
+/// What a thread needs in order to connect.
+#[derive(Clone)]
+pub(super) struct Prober {
+    login: Login,
+    sentinel_login: Login,
+    tls: Option<Certificates>,
+    timeout: Duration,
+}
+
+/// What the first member tells about the rest of its deployment.
+pub(super) enum Introduction {
+    /// The member is a Sentinel, and this is the name of the master.
+    Sentinel(String),
+    /// The member is in a cluster: its id, and all members that it knows.
+    Cluster(NodeId, BTreeMap<NodeId, Seen>),
+    /// The member is a node outside of a cluster.
+    Node {
+        /// Something listens to the Sentinels' channel on the node.
+        is_watched: bool,
+    },
+}
+
+impl Prober {
+    pub fn new(admin: &Admin, timeout: Duration) -> Prober {
+        let sentinel_login = admin.sentinel_login.as_ref().unwrap_or(&admin.login).clone();
+        Prober { login: admin.login.clone(), sentinel_login, tls: admin.tls.clone(), timeout }
+    }
+
+    fn open(&self, address: &Address, logins: &[&Login]) -> Result<Link> {
+        Link::open_if_allowed(address, logins, self.tls.as_ref(), self.timeout)
+    }
+
+    /// Finds out what kind of member is at `address`. `name` chooses among a Sentinel's masters.
+    pub fn introduce(&self, address: &Address, name: Option<&str>) -> Result<Introduction> {
+        let link = self.open(address, &[&self.login, &self.sentinel_login])?;
+        let info = link.info("INFO")?;
+        if !info.get("sentinel_masters").is_empty() {
+            return choose_master(&link, name).map(Introduction::Sentinel);
+        }
+        if info.get("cluster_enabled") == "1" {
+            return look(&link).map(|(me, view)| Introduction::Cluster(me.id, view));
+        }
+        let listeners = link.try_call(format!("PUBSUB NUMSUB {HELLO_CHANNEL}"))?;
+        let count = listeners.as_slice().and_then(|reply| reply.get(1)?.as_integer());
+        Ok(Introduction::Node { is_watched: count != Some(0) })
+    }
+
+    /// Waits on a node for a Sentinel's hello. Returns that Sentinel's address and its name for the master.
+    pub fn hear_sentinel(&self, node: &Address, name: Option<&str>) -> Result<Option<(Address, String)>> {
+        let link = self.open(node, &[&self.login])?;
+        link.call(format!("SUBSCRIBE {HELLO_CHANNEL}"))
+            .map_err(|error| format!("{error}. Without that channel, name a Sentinel and not a node."))?;
+        let start = Instant::now();
+        while start.elapsed() < HELLO_WAIT.max(self.timeout) {
+            let Ok(message) = link.with_stream(|stream| Ok(stream.receive()?)) else { break };
+            let hello = message.as_slice().and_then(<[Value]>::last).map(text).unwrap_or_default();
+            if let [host, port, _, _, master, _, _, _] = hello.split(',').collect::<Vec<_>>()[..]
+                && name.is_none_or(|name| name == master)
+                && let Some(address) = address_of(host, port)
+            {
+                return Ok(Some((address, master.to_owned())));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Surveys a node. In a cluster, `id` is the node that has to answer at the address.
+    pub fn node(&self, address: &Address, id: Option<NodeId>) -> Node {
+        let ask = || -> Result<Node> {
+            let link = self.open(address, &[&self.login])?;
+            let member = member(&link)?;
+            let config = link.try_call("CONFIG GET *")?;
+            let config = config.error_text().is_none().then(|| fields(&config));
+            let cluster = id.map(|id| cluster_view(&link, id)).transpose()?;
+            Ok(Node { member, shard: 0, id, config, cluster })
+        };
+        ask().unwrap_or_else(|why| absent_node(address, id, why))
+    }
+
+    /// Surveys a Sentinel, about the master with this name.
+    pub fn sentinel(&self, address: &Address, name: &str) -> Sentinel {
+        let ask = || -> Result<Sentinel> {
+            let link = self.open(address, &[&self.sentinel_login])?;
+            let member = member(&link)?;
+            let mut batch = Batch::default();
+            for subcommand in ["MASTER", "REPLICAS", "SENTINELS", "INSYNC"] {
+                batch.push(&[b"SENTINEL", subcommand.as_bytes(), name.as_bytes()]);
+            }
+            batch.push(&[b"SENTINEL", b"MYID"]);
+            let replies = link.try_all(&batch)?;
+            let list = |at: usize| -> Result<Vec<Fields>> {
+                Ok(link
+                    .accept(replies[at].clone())?
+                    .as_slice()
+                    .unwrap_or_default()
+                    .iter()
+                    .map(fields)
+                    .collect())
+            };
+            Ok(Sentinel {
+                member,
+                master: fields(&link.accept(replies[0].clone())?),
+                replicas: list(1)?,
+                peers: list(2)?,
+                insync: fields(&replies[3]),
+                id: if replies[4].error_text().is_none() { text(&replies[4]) } else { String::new() },
+            })
+        };
+        ask().unwrap_or_else(|why| absent_sentinel(address, why))
+    }
+
+    /// The run id of the node at an address.
+    pub fn run_id(&self, address: &Address) -> Result<String> {
+        Ok(self.open(address, &[&self.login])?.info("INFO server")?.get("run_id").to_owned())
+    }
+}
+
+pub(super) fn absent_node(address: &Address, id: Option<NodeId>, why: String) -> Node {
+    Node { member: absent(address, why), shard: 0, id, config: None, cluster: None }
+}
+
+pub(super) fn absent_sentinel(address: &Address, why: String) -> Sentinel {
+    let (master, insync) = (Fields::new(), Fields::new());
+    let member = absent(address, why);
+    Sentinel { member, id: String::new(), master, replicas: Vec::new(), peers: Vec::new(), insync }
+}
+
+fn absent(address: &Address, why: String) -> Member {
+    let is_refusal = ["NOAUTH", "WRONGPASS", "NOPERM", "DENIED"].iter().any(|code| why.contains(code));
+    let absence = Some(if is_refusal { Absence::Refused(why) } else { Absence::Down(why) });
+    Member {
+        address: address.clone(),
+        host: address.host.clone(),
+        absence,
+        info: Info::default(),
+        users: None,
+    }
+}
+
+fn member(link: &Link) -> Result<Member> {
+    let replies = link.try_all(&["INFO", "ACL LIST"].into_iter().collect())?;
+    let user = |line: &Value| {
+        let line = text(line);
+        let (name, rules) = line.strip_prefix("user ")?.split_once(' ')?;
+        Some((name.to_owned(), rules.to_owned()))
+    };
+    Ok(Member {
+        address: link.address.clone(),
+        host: link.ip.to_string(),
+        absence: None,
+        info: Info(text(&link.accept(replies[0].clone())?)),
+        users: replies[1].as_slice().map(|lines| lines.iter().filter_map(user).collect()),
+    })
+}
+
+fn cluster_view(link: &Link, id: NodeId) -> Result<ClusterView> {
+    let (me, view) = look(link)?;
+    if me.id != id {
+        return Err(format!("Another node answers at {}: {} and not {id}.", link.address, me.id));
+    }
+    let state = link.try_call("CLUSTER INFO")?;
+    // A node that loads its files answers only some commands.
+    let is_loading = is_error(&state, "LOADING");
+    Ok(ClusterView {
+        is_up: !is_loading && Info(text(&link.accept(state)?)).get("cluster_state") == "ok",
+        alive: view.iter().filter(|(_, seen)| !seen.failed).map(|(id, _)| *id).collect(),
+        owners: view
+            .into_iter()
+            .map(|(id, seen)| (id, seen.ranges))
+            .filter(|owner| !owner.1.is_empty())
+            .collect(),
+        in_doubt: if is_loading { Vec::new() } else { cluster::atomic::in_doubt(link)? },
+        me,
+    })
+}
+
+fn choose_master(link: &Link, wanted: Option<&str>) -> Result<String> {
+    let masters = link.call("SENTINEL MASTERS")?;
+    let masters = masters.as_slice().unwrap_or_default().iter();
+    let names: Vec<String> = masters.filter_map(|master| fields(master).remove("name")).collect();
+    let (address, all) = (&link.address, joined(&names, ", "));
+    match (wanted, &names[..]) {
+        (_, []) => Err(format!("Sentinel {address} watches no master. See `sentinel monitor` in its file.")),
+        (None, [only]) => Ok(only.clone()),
+        (None, _) => Err(format!("Sentinel {address} watches several masters: {all}. Pass --master-name.")),
+        (Some(name), _) if names.iter().any(|known| known == name) => Ok(name.to_owned()),
+        (Some(name), _) => Err(format!("Sentinel {address} has no master named {name}. It watches {all}.")),
+    }
+}

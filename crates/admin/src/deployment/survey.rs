@@ -1,0 +1,341 @@
+//! Finds all members of a deployment from the address of one, and asks them side by side.
+//!
+//! A cluster node lists all others. A Sentinel lists the nodes and the other Sentinels. A node outside of a cluster knows
+//! its master and its replicas, and reveals a Sentinel only by that Sentinel's next hello.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use redoubt_cluster::id::NodeId;
+use redoubt_wire::slot_set::SlotSet;
+
+use super::parallel::Jobs;
+use super::probe::{HELLO_WAIT, Introduction, Prober, absent_node, absent_sentinel};
+use super::{Deployment, Mode, Node, Sentinel, Shard, VirtualIp, address_in, address_of, field};
+use crate::cluster::survey::Seen;
+use crate::link::{Address, part};
+use crate::{Admin, Result};
+
+/// The head start of an address over the next one, while no member has answered yet.
+const HEAD_START: Duration = Duration::from_millis(300);
+/// The least time for the first answer, which may include a name lookup.
+const FIRST_ANSWER: Duration = Duration::from_millis(2500);
+/// Members name further members, so a faulty one could make a survey endless.
+const MOST_MEMBERS: usize = 4096;
+
+/// The way into a deployment.
+#[derive(Clone, Debug, Default)]
+pub struct Entry {
+    /// Members to ask for the others, in the order of preference.
+    pub addresses: Vec<Address>,
+    /// The master's name, for Sentinels that watch several.
+    pub master_name: Option<String>,
+    /// A member counts as down if it has not answered this long after the last answer of any other.
+    pub silence: Duration,
+}
+
+/// Surveys the deployment behind `entry`.
+///
+/// # Errors
+/// None of the entry's addresses answers.
+pub fn survey(admin: &Admin, entry: &Entry) -> Result<Deployment> {
+    let prober = Prober::new(admin, (entry.silence * 4).max(FIRST_ANSWER * 4));
+    let (address, introduction) = enter(&prober, entry)?;
+    let mut deployment = match introduction {
+        Introduction::Cluster(id, view) => survey_cluster(&prober, entry, &address, id, view)?,
+        Introduction::Sentinel(name) => {
+            let mut search = Search::new(prober, entry, name);
+            search.ask_sentinel(address)?;
+            search.finish()?
+        }
+        Introduction::Node { is_watched } => {
+            let mut search = Search::new(prober, entry, String::new());
+            search.ask_node(address.clone())?;
+            if is_watched {
+                search.listen_on(address, entry.master_name.clone())?;
+            }
+            search.finish()?
+        }
+    };
+    resolve_absent_hosts(&mut deployment);
+    Ok(deployment)
+}
+
+/// Returns the first address at which a member answers, with what it says.
+fn enter(prober: &Prober, entry: &Entry) -> Result<(Address, Introduction)> {
+    let mut jobs = Jobs::new(entry.silence.max(FIRST_ANSWER));
+    let (mut untried, mut errors) = (entry.addresses.iter().cloned(), BTreeMap::new());
+    loop {
+        let result = match untried.next() {
+            Some(address) => {
+                let (prober, name) = (prober.clone(), entry.master_name.clone());
+                jobs.start(move || (prober.introduce(&address, name.as_deref()), address))?;
+                jobs.next_within(HEAD_START)
+            }
+            None if jobs.is_idle() => break,
+            None => match jobs.next() {
+                None => break,
+                result => result,
+            },
+        };
+        match result {
+            Some((Ok(introduction), address)) => return Ok((address, introduction)),
+            Some((Err(error), address)) => drop(errors.insert(address, error)),
+            None => {}
+        }
+    }
+    let error = |address: &Address| errors.get(address).cloned().unwrap_or_else(|| is_silent(address));
+    Err(crate::terminal::joined(entry.addresses.iter().take(10).map(error), "\n"))
+}
+
+fn is_silent(address: &Address) -> String {
+    format!("{address} does not answer in time (--probe-timeout).")
+}
+
+fn survey_cluster(
+    prober: &Prober,
+    entry: &Entry,
+    address: &Address,
+    id: NodeId,
+    mut view: BTreeMap<NodeId, Seen>,
+) -> Result<Deployment> {
+    // A node that has met no other does not know its own address.
+    if let Some(me) = view.get_mut(&id).filter(|me| me.address.host.is_empty()) {
+        me.address = address.clone();
+    }
+    let (mut jobs, mut nodes) = (Jobs::new(entry.silence), BTreeMap::new());
+    for (&id, seen) in &view {
+        let (prober, address) = (prober.clone(), seen.address.clone());
+        if address.host.is_empty() {
+            let nowhere = Address { host: id.to_string(), port: 0 };
+            nodes.insert(id, absent_node(&nowhere, Some(id), "The cluster knows no address of it.".into()));
+        } else {
+            nodes.insert(id, absent_node(&address, Some(id), is_silent(&address)));
+            jobs.start(move || (id, prober.node(&address, Some(id))))?;
+        }
+    }
+    nodes.extend(std::iter::from_fn(|| jobs.next()));
+    Ok(group_into_shards(nodes, &view))
+}
+
+/// A node that answers is believed about its role and slots. For the others `view`, which is the first node's, counts.
+fn group_into_shards(nodes: BTreeMap<NodeId, Node>, view: &BTreeMap<NodeId, Seen>) -> Deployment {
+    let follows = |id: &NodeId| nodes[id].cluster.as_ref().map_or(view[id].master, |own| own.me.master);
+    let mut masters = BTreeMap::new();
+    for id in nodes.keys() {
+        // For a moment after a failover, a replica follows a node that is a replica itself.
+        let chain =
+            std::iter::successors(Some(*id), |id| follows(id).filter(|next| nodes.contains_key(next)));
+        masters.insert(*id, chain.take(3).last().unwrap_or(*id));
+    }
+    let mut claimed = SlotSet::default();
+    nodes.values().filter_map(|node| node.cluster.as_ref()).for_each(|own| claimed.extend(&own.me.slots));
+    let mut nodes: Vec<(NodeId, Node)> = nodes.into_iter().collect();
+    nodes.sort_by(|a, b| a.1.member.address.cmp(&b.1.member.address));
+    let (mut shards, mut shard_of) = (Vec::new(), BTreeMap::new());
+    for (at, (id, node)) in nodes.iter().enumerate() {
+        if masters.values().any(|master| master == id) {
+            let listed: SlotSet = view[id].ranges.iter().flat_map(|&(first, last)| first..=last).collect();
+            let slots =
+                node.cluster.as_ref().map_or_else(|| listed.without(&claimed), |own| own.me.slots.clone());
+            shard_of.insert(*id, shards.len());
+            shards.push(Shard { master: at, slots });
+        }
+    }
+    let nodes = nodes.into_iter().map(|(id, node)| Node { shard: shard_of[&masters[&id]], ..node }).collect();
+    let (name, sentinels, virtual_ips) = Default::default();
+    Deployment { mode: Mode::Cluster, name, nodes, sentinels, shards, virtual_ips }
+}
+
+/// The survey of a deployment that is no cluster. Each answer may name further members.
+struct Search {
+    prober: Prober,
+    jobs: Jobs<Answer>,
+    name: String,
+    /// A member counts as absent from when it is asked until it answers.
+    nodes: BTreeMap<Address, Node>,
+    sentinels: BTreeMap<Address, Sentinel>,
+    virtual_ips: BTreeMap<Address, Result<String>>,
+}
+
+enum Answer {
+    Node(Box<Node>),
+    Sentinel(Box<Sentinel>),
+    Hello(Result<Option<(Address, String)>>),
+    VirtualIp(Address, Result<String>),
+}
+
+impl Search {
+    fn new(prober: Prober, entry: &Entry, name: String) -> Search {
+        let (nodes, sentinels, virtual_ips) = Default::default();
+        Search { prober, jobs: Jobs::new(entry.silence), name, nodes, sentinels, virtual_ips }
+    }
+
+    fn ask_node(&mut self, address: Address) -> Result {
+        if self.nodes.contains_key(&address) {
+            return Ok(());
+        }
+        self.nodes.insert(address.clone(), absent_node(&address, None, is_silent(&address)));
+        self.start(move |prober| Answer::Node(Box::new(prober.node(&address, None))))
+    }
+
+    fn ask_sentinel(&mut self, address: Address) -> Result {
+        if self.sentinels.contains_key(&address) {
+            return Ok(());
+        }
+        self.sentinels.insert(address.clone(), absent_sentinel(&address, is_silent(&address)));
+        let name = self.name.clone();
+        self.start(move |prober| Answer::Sentinel(Box::new(prober.sentinel(&address, &name))))
+    }
+
+    fn ask_virtual_ip(&mut self, address: Address) -> Result {
+        if self.virtual_ips.contains_key(&address) {
+            return Ok(());
+        }
+        self.virtual_ips.insert(address.clone(), Err(is_silent(&address)));
+        self.start(move |prober| Answer::VirtualIp(address.clone(), prober.run_id(&address)))
+    }
+
+    fn listen_on(&mut self, node: Address, name: Option<String>) -> Result {
+        self.jobs.allow(HELLO_WAIT + HEAD_START);
+        self.start(move |prober| Answer::Hello(prober.hear_sentinel(&node, name.as_deref())))
+    }
+
+    fn start(&mut self, job: impl FnOnce(Prober) -> Answer + Send + 'static) -> Result {
+        if self.nodes.len() + self.sentinels.len() + self.virtual_ips.len() > MOST_MEMBERS {
+            return Err(format!("The members name more than {MOST_MEMBERS} addresses, which is the limit."));
+        }
+        let prober = self.prober.clone();
+        self.jobs.start(move || job(prober))
+    }
+
+    fn finish(mut self) -> Result<Deployment> {
+        while let Some(answer) = self.jobs.next() {
+            match answer {
+                Answer::Node(node) => self.take_node(*node)?,
+                Answer::Sentinel(sentinel) => self.take_sentinel(*sentinel)?,
+                Answer::VirtualIp(address, run_id) => drop(self.virtual_ips.insert(address, run_id)),
+                Answer::Hello(heard) => {
+                    if let Some((address, name)) = heard? {
+                        self.name = name;
+                        self.ask_sentinel(address)?;
+                    }
+                }
+            }
+        }
+        self.into_deployment()
+    }
+
+    fn take_node(&mut self, node: Node) -> Result {
+        // A node that follows another deployment's master must not lead the survey, with its password, over there.
+        let may_follow = self.sentinels.is_empty();
+        for address in listed_replicas(&node).chain(followed_master(&node).filter(|_| may_follow)) {
+            self.ask_node(address)?;
+        }
+        self.nodes.insert(node.member.address.clone(), node);
+        Ok(())
+    }
+
+    fn take_sentinel(&mut self, sentinel: Sentinel) -> Result {
+        for address in watched_nodes(&sentinel) {
+            self.ask_node(address)?;
+        }
+        for address in sentinel.peers.iter().filter_map(address_in) {
+            self.ask_sentinel(address)?;
+        }
+        let port = field(&sentinel.master, "port");
+        for address in field(&sentinel.master, "vip").split(' ').filter_map(|ip| address_of(ip, port)) {
+            self.ask_virtual_ip(address)?;
+        }
+        self.sentinels.insert(sentinel.member.address.clone(), sentinel);
+        Ok(())
+    }
+
+    fn into_deployment(self) -> Result<Deployment> {
+        let (sentinels, nodes): (Vec<_>, Vec<_>) =
+            (self.sentinels.into_values().collect(), self.nodes.into_values().collect());
+        let peers: Vec<_> = sentinels.iter().flat_map(|one| &one.peers).filter_map(address_in).collect();
+        let watched: Vec<_> = sentinels.iter().flat_map(watched_nodes).collect();
+        let named: Vec<_> =
+            nodes.iter().flat_map(|node| listed_replicas(node).chain(followed_master(node))).collect();
+        let rank = |address: &Address| (watched.contains(address), named.contains(address));
+        let mut deployment = Deployment {
+            mode: if sentinels.is_empty() { Mode::Standalone } else { Mode::Sentinel },
+            name: self.name,
+            nodes: without_aliases(nodes, |node| &node.member, rank),
+            sentinels: without_aliases(sentinels, |one| &one.member, |address| peers.contains(address)),
+            shards: Vec::new(),
+            virtual_ips: self
+                .virtual_ips
+                .into_iter()
+                .map(|(address, run_id)| VirtualIp { address, run_id })
+                .collect(),
+        };
+        let master = find_master(&deployment)?;
+        deployment.shards.push(Shard { master, slots: SlotSet::full() });
+        Ok(deployment)
+    }
+}
+
+/// The index of the node that the Sentinels name as the master. Without them it is the head of the replication.
+fn find_master(deployment: &Deployment) -> Result<usize> {
+    let nodes = &deployment.nodes;
+    let at = |address: Option<Address>| {
+        nodes.iter().position(|node| Some(&node.member.address) == address.as_ref())
+    };
+    let found = match (deployment.best_sentinel(), deployment.sentinels.first()) {
+        (Some(sentinel), _) => at(address_in(&sentinel.master)),
+        (None, Some(sentinel)) => {
+            let (Some(super::Absence::Down(why) | super::Absence::Refused(why))) = &sentinel.member.absence
+            else {
+                unreachable!("a Sentinel that answers is a candidate for the best one");
+            };
+            return Err(format!("{why}\nThat is a Sentinel. If it has a password of its own, see --help."));
+        }
+        (None, None) => None,
+    };
+    let acting = || nodes.iter().position(Node::acts_as_master);
+    let followed = || nodes.iter().find_map(|node| at(followed_master(node)));
+    Ok(found.or_else(acting).or_else(followed).unwrap_or(0))
+}
+
+/// The operator may name a member otherwise than the deployment does: as `localhost`, or by a virtual IP. Of the addresses
+/// at which one process answered, this keeps the one with the highest `rank`.
+fn without_aliases<T, R: Ord>(
+    mut all: Vec<T>,
+    member: impl Fn(&T) -> &super::Member,
+    rank: impl Fn(&Address) -> R,
+) -> Vec<T> {
+    let mut run_ids = std::collections::BTreeSet::new();
+    all.sort_by_key(|one| std::cmp::Reverse(rank(&member(one).address)));
+    all.retain(|one| !member(one).answers() || run_ids.insert(member(one).info.get("run_id").to_owned()));
+    all.sort_by(|a, b| member(a).address.cmp(&member(b).address));
+    all
+}
+
+fn watched_nodes(sentinel: &Sentinel) -> impl Iterator<Item = Address> {
+    std::iter::once(&sentinel.master).chain(&sentinel.replicas).filter_map(address_in)
+}
+
+/// The replicas in a node's INFO. A backup tool that poses as a replica has no port, and is left out.
+fn listed_replicas(node: &Node) -> impl Iterator<Item = Address> {
+    let lines = node.member.info.fields().filter(|(name, _)| name.starts_with("slave"));
+    lines.filter_map(|(_, value)| address_of(part(value, "ip"), part(value, "port")))
+}
+
+fn followed_master(node: &Node) -> Option<Address> {
+    address_of(node.member.info.get("master_host"), node.member.info.get("master_port"))
+}
+
+/// Gives a member that is down, and known by name, the host of a member with that name that answers.
+fn resolve_absent_hosts(deployment: &mut Deployment) {
+    let answering = deployment.members().filter(|member| member.answers());
+    let hosts: BTreeMap<_, _> =
+        answering.map(|member| (member.address.host.clone(), member.host.clone())).collect();
+    let sentinels = deployment.sentinels.iter_mut().map(|sentinel| &mut sentinel.member);
+    for member in deployment.nodes.iter_mut().map(|node| &mut node.member).chain(sentinels) {
+        if let Some(host) = hosts.get(&member.address.host) {
+            member.host.clone_from(host);
+        }
+    }
+}

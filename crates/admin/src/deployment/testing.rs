@@ -1,0 +1,43 @@
+//! Healthy deployments for tests, written as letters: each letter is a member, and names its host.
+
+use redoubt_wire::slot_set::SlotSet;
+
+use super::{Deployment, Member, Mode, Node, Sentinel, Shard};
+use crate::link::{Address, Fields, Info};
+
+/// A master, which is the first of `nodes`, under Sentinels with a quorum of 2.
+pub fn under_sentinels(nodes: &str, sentinels: &str) -> Deployment {
+    let sentinel = |(at, host)| Sentinel {
+        member: member(host, 26379 + at, ""),
+        id: String::new(),
+        master: [("quorum".into(), "2".into())].into(),
+        replicas: Vec::new(),
+        peers: vec![Fields::new(); sentinels.len() - 1],
+        insync: Fields::new(),
+    };
+    Deployment {
+        mode: Mode::Sentinel,
+        sentinels: sentinels.chars().enumerate().map(sentinel).collect(),
+        ..cluster(&[nodes])
+    }
+}
+
+/// A cluster with a word for each shard, whose first letter is the master.
+pub fn cluster(words: &[&str]) -> Deployment {
+    let (mut nodes, mut shards) = (Vec::new(), Vec::new());
+    for (shard, hosts) in words.iter().enumerate() {
+        shards.push(Shard { master: nodes.len(), slots: SlotSet::full() });
+        for (at, host) in hosts.chars().enumerate() {
+            let info = if at == 0 { "role:master" } else { "role:slave\nmaster_link_status:up" };
+            let member = member(host, 7000 + nodes.len(), info);
+            nodes.push(Node { member, shard, id: None, config: Some(Fields::new()), cluster: None });
+        }
+    }
+    let (name, sentinels, virtual_ips) = Default::default();
+    Deployment { mode: Mode::Cluster, name, nodes, sentinels, shards, virtual_ips }
+}
+
+fn member(host: char, port: usize, info: &str) -> Member {
+    let address = Address { host: host.into(), port: port as u16 };
+    Member { address, host: host.into(), absence: None, info: Info(info.into()), users: Some(Fields::new()) }
+}

@@ -1,0 +1,196 @@
+//! How a deployment is reached: addresses, logins and certificates, from the command line, the environment and a file.
+//!
+//! The command line overrides the environment, and both override the file.
+
+use std::path::{Path, PathBuf};
+
+use redoubt_admin::Result;
+use redoubt_admin::link::{Address, Login};
+use redoubt_admin::tls::TlsFlags;
+use redoubt_wire::directives::{self, Directive};
+
+const SYSTEM_FILE: &str = "/etc/redoubt/redoubtctl.conf";
+const DEFAULT_PORT: u16 = 6379;
+const DIRECTIVES: [&str; 12] = [
+    "address",
+    "master-name",
+    "user",
+    "password",
+    "sentinel-user",
+    "sentinel-password",
+    "tls",
+    "cacert",
+    "cacertdir",
+    "cert",
+    "key",
+    "sni",
+];
+
+/// The settings of `redoubtctl.conf`.
+#[derive(Default)]
+pub struct Access {
+    /// The file that the settings came from.
+    pub file: Option<PathBuf>,
+    pub addresses: Vec<Address>,
+    pub master_name: Option<String>,
+    pub login: Login,
+    pub sentinel_login: Login,
+    pub tls: TlsFlags,
+}
+
+impl Access {
+    /// Reads the file that the operator names, or else the first of the default files that exists.
+    pub fn load(named: Option<&Path>) -> Result<Access> {
+        let home = std::env::var_os("HOME").map(|home| Path::new(&home).join(".config"));
+        let folder = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).or(home);
+        let defaults =
+            folder.map(|folder| folder.join("redoubtctl.conf")).into_iter().chain([SYSTEM_FILE.into()]);
+        let mut existing = defaults.filter(|file| file.exists());
+        let Some(file) = named.map(Path::to_owned).or_else(|| existing.next()) else {
+            return Ok(Access::default());
+        };
+        let mut access = Access::default();
+        for directive in directives::load(&file).map_err(|error| error.to_string())? {
+            // The error does not quote the line, which may hold a password.
+            access.apply(&directive).map_err(|why| {
+                format!("{}, line {}: {why}", directive.origin.file.display(), directive.origin.line)
+            })?;
+        }
+        Ok(Access { file: Some(file), ..access })
+    }
+
+    fn apply(&mut self, directive: &Directive) -> Result {
+        let name = directive.name.as_str();
+        let words: Vec<String> =
+            directive.args.iter().map(|arg| String::from_utf8_lossy(arg).into_owned()).collect();
+        let one = || match &words[..] {
+            [word] => Ok(word.clone()),
+            _ => Err(format!("`{name}` takes one value. Put a value with spaces into quotes.")),
+        };
+        // A relative path starts at the file, so that a folder with both can be moved.
+        let path = || one().map(|word| directive.origin.file.parent().unwrap_or(Path::new("")).join(word));
+        match name {
+            "address" => self
+                .addresses
+                .extend(words.iter().map(|word| word.parse()).collect::<Result<Vec<Address>>>()?),
+            "master-name" => self.master_name = Some(one()?),
+            "user" => self.login.user = Some(one()?),
+            "password" => self.login.password = Some(one()?),
+            "sentinel-user" => self.sentinel_login.user = Some(one()?),
+            "sentinel-password" => self.sentinel_login.password = Some(one()?),
+            "tls" => match one()?.to_ascii_lowercase().as_str() {
+                word @ ("yes" | "no") => self.tls.tls = word == "yes",
+                _ => return Err("`tls` takes yes or no.".into()),
+            },
+            "cacert" => self.tls.cacert = Some(path()?),
+            "cacertdir" => self.tls.cacertdir = Some(path()?),
+            "cert" => self.tls.cert = Some(path()?),
+            "key" => self.tls.key = Some(path()?),
+            "sni" => self.tls.sni = Some(one()?),
+            _ => {
+                return Err(match directives::meant(name, DIRECTIVES) {
+                    Some(meant) => format!("Unknown directive. Did you mean `{meant}`?"),
+                    None => format!("Unknown directive. There are: {}.", DIRECTIVES.join(", ")),
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes ADDRESS, which may list several members with commas between them, in the place of the file's addresses.
+    pub fn aim_at(&mut self, text: &str) -> Result {
+        self.addresses.clear();
+        let Some((scheme, rest)) = text.split_once("://") else {
+            self.addresses = text.split(',').map(|word| host_and_port(word.trim())).collect::<Result<_>>()?;
+            return Ok(());
+        };
+        match scheme.to_ascii_lowercase().as_str() {
+            "redis" | "valkey" => self.tls = TlsFlags::default(),
+            "rediss" | "valkeys" => self.tls.tls = true,
+            _ => {
+                return Err(format!(
+                    "ADDRESS starts with {scheme}://. Write redis://, rediss:// or HOST:PORT."
+                ));
+            }
+        }
+        let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
+        let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        let given = |text: &str| {
+            let decoded = percent_encoding::percent_decode_str(text).decode_utf8_lossy();
+            (!decoded.is_empty()).then(|| decoded.into_owned())
+        };
+        self.login.user = given(user).or(self.login.user.take());
+        self.login.password = given(password).or(self.login.password.take());
+        // Applications' URLs end in the number of a database, which no verb needs.
+        self.addresses.push(host_and_port(place.split(['/', '?']).next().unwrap_or_default())?);
+        Ok(())
+    }
+}
+
+/// The login and the certificates for `redoubtctl cluster`, whose command line cannot name a file.
+pub fn from_default_file() -> Result<(Login, TlsFlags)> {
+    let named = std::env::var_os("REDOUBTCTL_CONFIG").map(PathBuf::from);
+    Access::load(named.as_deref()).map(|access| (access.login, access.tls))
+}
+
+fn host_and_port(word: &str) -> Result<Address> {
+    let lacks_port = !word.contains(':') || word.ends_with(']');
+    if lacks_port { format!("{word}:{DEFAULT_PORT}").parse() } else { word.parse() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn aimed(text: &str) -> Access {
+        let mut access = Access::default();
+        access.aim_at(text).unwrap();
+        access
+    }
+
+    fn read(text: &str) -> Result<Access> {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("ctl.conf"), text).unwrap();
+        Access::load(Some(&folder.path().join("ctl.conf")))
+    }
+
+    #[test]
+    fn an_address_has_several_forms() {
+        for (text, host, port) in [
+            ("db1", "db1", 6379),
+            ("10.0.0.1:7000, 10.0.0.2:7000", "10.0.0.1", 7000),
+            ("[::1]", "::1", 6379),
+            ("redis://[::1]:7000/0", "::1", 7000),
+            ("rediss://me:a@b@db1?x=1", "db1", 6379),
+        ] {
+            assert_eq!(aimed(text).addresses[0], Address { host: host.into(), port }, "{text}");
+        }
+        assert!(Access::default().aim_at("http://db1").is_err());
+    }
+
+    #[test]
+    fn a_url_brings_its_login_and_tls() {
+        let access = aimed("rediss://me:a%40b%2Fc@db1:7000");
+        assert_eq!(
+            (access.login.user.as_deref(), access.login.password.as_deref()),
+            (Some("me"), Some("a@b/c"))
+        );
+        assert!(access.tls.tls && aimed("redis://:secret@db1").login.user.is_none());
+    }
+
+    #[test]
+    fn a_file_as_windows_saves_it_is_read_and_paths_start_at_it() {
+        let access =
+            read("\u{feff}address a:1 b:2\r\npassword \"two words\"\r\ntls yes\r\ncacert tls/ca.crt\r\n")
+                .unwrap();
+        assert_eq!((access.addresses.len(), access.login.password.as_deref()), (2, Some("two words")));
+        assert_eq!(access.tls.cacert, Some(access.file.unwrap().with_file_name("tls/ca.crt")));
+    }
+
+    #[test]
+    fn an_error_names_the_line_and_keeps_the_password_to_itself() {
+        let error = read("user me\npasword hunter2\n").err().unwrap();
+        assert!(error.ends_with("line 2: Unknown directive. Did you mean `password`?"), "{error}");
+        assert!(!error.contains("hunter2"));
+    }
+}

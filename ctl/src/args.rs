@@ -1,0 +1,105 @@
+//! The command line: the list of verbs, and the options of all of them. Each verb's file has its own arguments.
+
+use std::path::PathBuf;
+
+use clap::{Args, Parser, Subcommand, value_parser};
+use redoubt_admin::tls::TlsFlags;
+
+const AFTER_HELP: &str = "\
+ADDRESS is any member: HOST:PORT, redis://[USER[:PASSWORD]@]HOST[:PORT], or rediss://… for TLS. Without it, the members
+in REDOUBTCTL_ADDRESS or in the file are asked. Passwords come from the file, from --askpass, or from REDISCLI_AUTH and
+REDOUBTCTL_SENTINEL_AUTH.
+
+Exit codes: 0 done, 1 failed, 2 wrong command line, 3 the answer is no (a finding, or a host that must not stop).
+
+Examples:
+  redoubtctl status 10.0.0.1:6379
+  redoubtctl can-stop 10.0.0.1:6379 10.0.0.2
+
+The manual: /usr/local/share/doc/redoubt/docs/redoubtctl.md";
+
+/// Sets up, checks and changes a deployment of Redoubt, under Sentinels or as a cluster.
+#[derive(Debug, Parser)]
+#[command(name = "redoubtctl", version, after_help = AFTER_HELP, max_term_width = 120)]
+pub struct Cli {
+    #[command(subcommand)]
+    pub verb: Verb,
+    #[command(flatten)]
+    pub options: Options,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Verb {
+    /// Show the members, what is wrong, and which host's loss would stop service or cost data
+    Status(crate::status::Arguments),
+
+    /// Say whether a host may be stopped now
+    CanStop(crate::can_stop::Arguments),
+
+    /// Make, check, fix and reshape a cluster: see `redoubtctl cluster --help`
+    Cluster {
+        #[arg(value_name = "VERB", trailing_var_arg = true, allow_hyphen_values = true)]
+        words: Vec<String>,
+    },
+}
+
+// The first argument of every verb that works on a deployment.
+#[derive(Debug, Args)]
+pub struct Target {
+    /// Any node or Sentinel of the deployment
+    #[arg(value_name = "ADDRESS", env = "REDOUBTCTL_ADDRESS", hide_env_values = true)]
+    pub address: Option<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Options of all verbs")]
+pub struct Options {
+    /// The file with addresses, passwords and certificates [default: ~/.config/redoubtctl.conf, or
+    /// /etc/redoubt/redoubtctl.conf]
+    #[arg(long, global = true, value_name = "FILE", env = "REDOUBTCTL_CONFIG")]
+    pub config: Option<PathBuf>,
+    /// The master's name, if the Sentinels watch several
+    #[arg(long, global = true, value_name = "NAME")]
+    pub master_name: Option<String>,
+    /// The user to log in as
+    #[arg(long, global = true)]
+    pub user: Option<String>,
+    /// The password, which other users of this machine can then see
+    #[arg(short = 'a', long, global = true, env = "REDISCLI_AUTH", hide_env_values = true)]
+    pub pass: Option<String>,
+    /// Ask for the password
+    #[arg(long, global = true)]
+    pub askpass: bool,
+    /// The user on the Sentinels, if they have a password of their own
+    #[arg(long, global = true, value_name = "USER")]
+    pub sentinel_user: Option<String>,
+    /// Carry out the plan without asking
+    #[arg(short, long, global = true)]
+    pub yes: bool,
+    /// Show the plan and change nothing
+    #[arg(long, global = true)]
+    pub dry_run: bool,
+    /// Print the result as one JSON object; all other text goes to standard error
+    #[arg(long, global = true)]
+    pub json: bool,
+    /// The longest wait for a step that makes no progress
+    #[arg(long = "timeout", global = true, value_name = "MS")]
+    #[arg(default_value_t = 60_000, value_parser = value_parser!(u64).range(1..=i32::MAX as u64))]
+    pub timeout_ms: u64,
+    /// A member counts as down if it is silent for this long after the others have answered
+    #[arg(long = "probe-timeout", global = true, value_name = "MS", env = "REDOUBTCTL_PROBE_TIMEOUT")]
+    #[arg(default_value_t = 800, value_parser = value_parser!(u64).range(1..=600_000))]
+    pub probe_timeout_ms: u64,
+    #[command(flatten)]
+    pub tls: TlsFlags,
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    #[test]
+    fn the_command_line_is_consistent() {
+        super::Cli::command().debug_assert();
+    }
+}

@@ -1,0 +1,62 @@
+//! `can-stop`: whether the deployment would go on, with its data, if a host went away now.
+
+use redoubt_admin::Result;
+use redoubt_admin::deployment::findings::Gravity;
+use redoubt_admin::deployment::{Absence, Deployment, Member};
+use redoubt_admin::terminal::{joined, printable};
+
+use crate::args::Target;
+use crate::ctl::Ctl;
+
+#[derive(Debug, clap::Args)]
+#[command(allow_missing_positional = true)]
+pub struct Arguments {
+    #[command(flatten)]
+    pub target: Target,
+    /// A host, or HOST:PORT for one member
+    #[arg(value_name = "HOST")]
+    host: String,
+}
+
+pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
+    let (deployment, host) = (ctl.survey()?, &args.host);
+    let leaving = deployment.named(host)?;
+    ctl.out.record("members", leaving.iter().map(ToString::to_string).collect::<Vec<_>>());
+    if let Some(why) = obstacle(&deployment, &leaving) {
+        return Err(ctl.answer_no(format_args!("{host} must not stop now. {}", printable(&why))));
+    }
+    ctl.out.say(format_args!("[OK] {host} may stop."));
+    let masters = deployment.masters().map(|master| &master.member);
+    let masters: Vec<_> = masters.filter(|master| master.answers() && is_among(master, &leaving)).collect();
+    if !masters.is_empty() {
+        let masters = joined(masters, ", ");
+        ctl.out.say(format_args!(
+            "*** That takes a failover from {masters}. `redoubtctl drain` makes it beforehand."
+        ));
+    }
+    Ok(())
+}
+
+/// The reason why these members must not stop now, if there is one.
+pub fn obstacle(deployment: &Deployment, leaving: &[&Member]) -> Option<String> {
+    // A member that refuses the login may be a working master, and nothing is known of it.
+    if let Some(Absence::Refused(why)) = leaving.iter().find_map(|member| member.absence.as_ref()) {
+        return Some(format!("It could not be checked. {why}"));
+    }
+    let loss = deployment.loss_of(|member| is_among(member, leaving));
+    if !loss.is_harmless() {
+        return Some(format!("That would {loss}."));
+    }
+    // The members that stay have to be in order, since the failover relies on them. Those that are down were counted above.
+    let stays = |address: &String| leaving.iter().all(|member| member.to_string() != *address);
+    let mut findings = deployment.findings().into_iter();
+    let trouble = findings.find(|finding| {
+        let concerns_the_rest = finding.members.is_empty() || finding.members.iter().any(stays);
+        finding.gravity < Gravity::Risk && finding.name != "member-down" && concerns_the_rest
+    });
+    trouble.map(|finding| format!("{} {}", finding.text, finding.fix))
+}
+
+fn is_among(member: &Member, members: &[&Member]) -> bool {
+    members.iter().any(|other| other.address == member.address)
+}

@@ -1,0 +1,44 @@
+//! `redoubtctl`: the operator's tool for a deployment of either mode.
+//!
+//! It has no state of its own and no agent on the hosts. Every verb surveys the deployment, makes a plan from what it
+//! found, prints that, and then takes the steps that are still missing. So a verb that was killed can be run again.
+
+mod access;
+mod args;
+mod can_stop;
+mod ctl;
+mod status;
+mod table;
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use args::{Cli, Verb};
+use clap::Parser;
+use ctl::Ctl;
+use redoubt_admin::Result;
+
+fn main() -> ExitCode {
+    let words: Vec<OsString> = std::env::args_os().collect();
+    // The cluster's verbs have a command line of their own, which is redis-cli's.
+    if words.get(1).is_some_and(|word| word == "cluster")
+        && let Some(code) = redoubt_admin::cluster::run_with(words.iter().cloned(), access::from_default_file)
+    {
+        return code;
+    }
+    let Cli { verb, options } = Cli::parse_from(words);
+    redoubt_net::open_files::raise_to(redoubt_admin::OPEN_FILES);
+    let mut ctl = Ctl::new(options);
+    let result = carry_out(&mut ctl, verb);
+    ctl.finish(result)
+}
+
+fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
+    match verb {
+        Verb::Status(args) => status::run(ctl.at(&args.target)?, &args),
+
+        Verb::CanStop(args) => can_stop::run(ctl.at(&args.target)?, &args),
+
+        Verb::Cluster { .. } => Err("Write `cluster` first, and the options after its verb.".into()),
+    }
+}

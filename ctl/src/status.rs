@@ -1,0 +1,198 @@
+//! `status`: the members, the holder of each virtual IP, and the findings.
+
+use std::io::{IsTerminal, Write};
+use std::time::Duration;
+
+use redoubt_admin::Result;
+use redoubt_admin::deployment::findings::{Finding, Gravity};
+use redoubt_admin::deployment::replica::Flaw;
+use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, Node};
+use redoubt_admin::terminal::printable;
+use serde_json::{Value, json};
+
+use crate::args::Target;
+use crate::ctl::Ctl;
+use crate::table::{size, table};
+
+const WATCH_PAUSE: Duration = Duration::from_secs(2);
+
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    #[command(flatten)]
+    pub target: Target,
+    /// Exit with 3 on any finding, and not only on an outage
+    #[arg(long)]
+    strict: bool,
+    /// Survey again every two seconds, until interrupted; with --json, print one line each time
+    #[arg(long, conflicts_with = "strict")]
+    watch: bool,
+}
+
+pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
+    let deployment = ctl.survey()?;
+    if args.watch {
+        return watch(ctl, deployment);
+    }
+    let findings = deployment.findings();
+    if ctl.out.is_json() {
+        as_json(&deployment, &findings).into_iter().for_each(|(name, value)| ctl.out.record(name, value));
+    } else {
+        as_text(&deployment, &findings).lines().for_each(|line| ctl.out.say(line));
+    }
+    match findings.first() {
+        Some(worst) if worst.gravity == Gravity::Outage => Err(ctl.answer_no("Clients are refused.")),
+        Some(_) if args.strict => Err(ctl.answer_no("There are findings (--strict).")),
+        _ => Ok(()),
+    }
+}
+
+/// Shows one survey after the other, until nobody reads them.
+fn watch(ctl: &Ctl, first: Deployment) -> Result {
+    let mut surveyed = Ok(first);
+    loop {
+        let text = match (surveyed.map(|deployment| (deployment.findings(), deployment)), ctl.out.is_json()) {
+            (Ok((findings, deployment)), true) => {
+                Value::from_iter(as_json(&deployment, &findings)).to_string()
+            }
+            (Ok((findings, deployment)), false) => as_text(&deployment, &findings),
+            (Err(error), true) => json!({"error": error}).to_string(),
+            (Err(error), false) => format!("[ERR] {}\n", printable(&error)),
+        };
+        if !ctl.out.is_json() && std::io::stdout().is_terminal() {
+            // If the screen cannot be cleared, the surveys follow each other on it.
+            drop(console::Term::stdout().clear_screen());
+        }
+        if writeln!(std::io::stdout(), "{text}").is_err() {
+            return Ok(());
+        }
+        std::thread::sleep(WATCH_PAUSE);
+        surveyed = ctl.survey();
+    }
+}
+
+/// The nodes of each shard, its master first.
+fn in_order(deployment: &Deployment) -> impl Iterator<Item = &Node> {
+    (0..deployment.shards.len())
+        .flat_map(|shard| [deployment.master_of(shard)].into_iter().chain(deployment.replicas_of(shard)))
+}
+
+fn role(deployment: &Deployment, node: &Node) -> &'static str {
+    if deployment.is_master(node) { "master" } else { "replica" }
+}
+
+fn reach(member: &Member) -> &'static str {
+    match member.absence {
+        Some(Absence::Down(_)) => "down",
+        Some(Absence::Refused(_)) => "no login",
+        None if member.info.get("loading") == "1" => "loading",
+        None => "up",
+    }
+}
+
+/// The state of a node, and for a replica that of its link.
+fn state(deployment: &Deployment, node: &Node) -> &'static str {
+    match (reach(&node.member), deployment.flaw_of(node)) {
+        (reach, _) if reach != "up" || deployment.is_master(node) => reach,
+        (_, Some(Flaw::Detached)) => "no link",
+        (_, Some(Flaw::HoldsBack)) => "holds back",
+        (_, Some(Flaw::Copying)) => "copying",
+        _ if deployment.is_in_set(node) => "in sync",
+        _ => "following",
+    }
+}
+
+fn as_text(deployment: &Deployment, findings: &[Finding]) -> String {
+    let mut lines = vec![match deployment.mode {
+        Mode::Sentinel => format!(">>> Master {} under Sentinels", printable(&deployment.name)),
+        Mode::Cluster => format!(">>> Cluster of {} nodes", deployment.nodes.len()),
+        Mode::Standalone => ">>> Master without Sentinels".to_owned(),
+    }];
+    let nodes = in_order(deployment).map(|node| node_row(deployment, node));
+    let sentinels = deployment.sentinels.iter().map(|sentinel| &sentinel.member);
+    let sentinels =
+        sentinels.map(|one| vec![one.to_string(), "sentinel".into(), reach(one).into(), one.version()]);
+    let headings = ["MEMBER", "ROLE", "STATE", "VERSION", "LAG", "KEYS", "MEMORY", "SLOTS"];
+    let columns = if deployment.mode == Mode::Cluster { headings.len() } else { headings.len() - 1 };
+    lines.push(table(&headings[..columns], nodes.chain(sentinels)));
+    for virtual_ip in &deployment.virtual_ips {
+        let holder = deployment.holder_of(virtual_ip).map_or("no member", |node| &node.member.host);
+        lines.push(printable(&format!("The virtual IP {} is held by {holder}.", virtual_ip.address.host)));
+    }
+    lines.push(String::new());
+    for Finding { name, gravity, text, fix, .. } in findings {
+        let mark = match gravity {
+            Gravity::Outage => "[ERR] Outage",
+            Gravity::Degraded => "[WARNING] Degraded",
+            Gravity::Risk => "[WARNING] Risk",
+        };
+        lines.extend([format!("{mark} ({name}): {}", printable(text)), format!("    {}", printable(fix))]);
+    }
+    if findings.is_empty() {
+        lines.push("[OK] No findings. The deployment survives the loss of any one host.".into());
+    }
+    if !deployment.masters().all(|master| deployment.has_set(master) || !master.member.answers()) {
+        lines.push("Replication is asynchronous, so a failover can lose the latest writes.".into());
+    }
+    lines.join("\n") + "\n"
+}
+
+fn node_row(deployment: &Deployment, node: &Node) -> Vec<String> {
+    let (member, is_master) = (&node.member, deployment.is_master(node));
+    let memory = match (member.info.number("used_memory"), member.info.number("maxmemory")) {
+        (Some(used), Some(limit @ 1..)) => format!("{} of {}", size(used), size(limit)),
+        (used, _) => used.map(size).unwrap_or_default(),
+    };
+    let mut row = vec![
+        member.to_string(),
+        role(deployment, node).into(),
+        state(deployment, node).into(),
+        member.version(),
+        deployment.lag_of(node).filter(|_| !is_master).map(size).unwrap_or_default(),
+        if member.answers() { node.keys().to_string() } else { String::new() },
+        memory,
+    ];
+    let has_slots = deployment.mode == Mode::Cluster && is_master;
+    row.extend(has_slots.then(|| deployment.shards[node.shard].slots.len().to_string()));
+    row
+}
+
+fn as_json(deployment: &Deployment, findings: &[Finding]) -> [(&'static str, Value); 7] {
+    let node = |node: &Node| {
+        let (member, is_master) = (&node.member, deployment.is_master(node));
+        let owns_slots = deployment.mode == Mode::Cluster && is_master;
+        json!({
+            "address": member.to_string(),
+            "host": member.host,
+            "id": node.id.map(|id| id.to_string()),
+            "role": role(deployment, node),
+            "master": (!is_master).then(|| deployment.master_of(node.shard).member.to_string()),
+            "state": state(deployment, node),
+            "version": member.version(),
+            "lag_bytes": deployment.lag_of(node).filter(|_| !is_master),
+            "keys": member.answers().then(|| node.keys()),
+            "used_memory": member.info.number("used_memory"),
+            "maxmemory": member.info.number("maxmemory"),
+            "slots": owns_slots.then(|| deployment.shards[node.shard].slots.ranges()),
+        })
+    };
+    let sentinels = deployment.sentinels.iter().map(|sentinel| &sentinel.member).map(|member| {
+        json!({"address": member.to_string(), "host": member.host, "state": reach(member), "version": member.version()})
+    });
+    let virtual_ips = deployment.virtual_ips.iter().map(|virtual_ip| {
+        let holder = deployment.holder_of(virtual_ip).map(|node| node.member.to_string());
+        json!({"address": virtual_ip.address.host, "holder": holder})
+    });
+    let hosts = deployment
+        .hosts()
+        .into_iter()
+        .map(|host| json!({"host": host, "loss": deployment.loss_of_host(host)}));
+    [
+        ("mode", json!(deployment.mode)),
+        ("name", json!(deployment.name)),
+        ("nodes", in_order(deployment).map(node).collect()),
+        ("sentinels", sentinels.collect()),
+        ("virtual_ips", virtual_ips.collect()),
+        ("hosts", hosts.collect()),
+        ("findings", json!(findings)),
+    ]
+}
