@@ -11,13 +11,16 @@ use redoubt_lab::scratch::Scratch;
 
 /// The services, and what `systemd-analyze security` may find of them at most, in tenths. The agent changes the machine's
 /// addresses and sends raw frames, which counts for a part of its own.
-const EXPOSURE: [(&str, &str); 3] = [
+const EXPOSURE: [(&str, &str); 4] = [
+    ("redoubt-backup.service", "20"),
     ("redoubt-node@6379.service", "20"),
     ("redoubt-sentinel.service", "20"),
     ("redoubt-vip-agent.service", "25"),
 ];
 /// The socket unit, which is not a service of its own.
 const SOCKET: &str = "redoubt-vip-agent.socket";
+/// The timer that starts the nightly backup.
+const TIMER: &str = "redoubt-backup.timer";
 
 fn scratch() -> Scratch {
     Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap()
@@ -199,7 +202,10 @@ fn units(scratch: &Scratch) -> Vec<PathBuf> {
     let mut units = Vec::new();
     for entry in fs::read_dir(sources().join("configs/systemd")).unwrap() {
         let path = entry.unwrap().path();
-        if !path.extension().is_some_and(|ending| ending == "service" || ending == "socket") {
+        if !path
+            .extension()
+            .is_some_and(|ending| ending == "service" || ending == "socket" || ending == "timer")
+        {
             continue;
         }
         let text = fs::read_to_string(&path).unwrap();
@@ -212,7 +218,7 @@ fn units(scratch: &Scratch) -> Vec<PathBuf> {
         units.push(unit);
     }
     let names: BTreeSet<&str> = units.iter().map(|unit| name_of(unit)).collect();
-    let expected = EXPOSURE.iter().map(|(service, _)| *service).chain([SOCKET]).collect();
+    let expected = EXPOSURE.iter().map(|(service, _)| *service).chain([SOCKET, TIMER]).collect();
     assert_eq!(names, expected);
     units
 }
