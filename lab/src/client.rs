@@ -19,7 +19,7 @@ use crate::error::{LabError, Result};
 use crate::tls;
 
 /// The timeout for a test's own commands; generous, since machines that run tests are busy.
-pub const LONG_TIMEOUT: Duration = Duration::from_secs(10);
+pub const LONG_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Connects to `addr`; connecting and every later answer may take `limit` at most.
 pub async fn connect(addr: SocketAddr, limit: Duration) -> RedisResult<MultiplexedConnection> {

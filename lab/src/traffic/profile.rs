@@ -6,7 +6,6 @@ use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use serde::{Deserialize, Serialize};
 
-use crate::client::LONG_TIMEOUT;
 use crate::history::Op;
 
 /// The minimum size of an appended value: its number, padded with leading spaces.
@@ -49,7 +48,7 @@ impl Default for Profile {
             distribution: Distribution::Uniform,
             value_bytes: (VALUE_BYTES, VALUE_BYTES),
             pipeline: 1,
-            timeout: LONG_TIMEOUT,
+            timeout: Duration::from_secs(10),
             clients: 4,
             window: usize::MAX,
             closed_loop: None,
