@@ -48,7 +48,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
 
 /// Shows one survey after the other, until nobody reads them.
 fn watch(ctl: &Ctl, first: Deployment) -> Result {
-    let mut surveyed = Ok(first);
+    let mut surveyed: Result<Deployment> = Ok(first);
     loop {
         let text = match (surveyed.map(|deployment| (deployment.findings(), deployment)), ctl.out.is_json()) {
             (Ok((findings, deployment)), true) => {

@@ -1,5 +1,9 @@
 //! `redoubtctl` against real deployments, one module a verb.
 
+#[path = "../repeats/mod.rs"]
+mod repeats;
+
+mod hosts;
 mod status;
 
 mod layouts;

@@ -225,6 +225,14 @@ impl Deployment {
     }
 }
 
+impl Absence {
+    /// The error that the survey got, as a sentence.
+    pub fn why(&self) -> &str {
+        let (Absence::Down(why) | Absence::Refused(why)) = self;
+        why
+    }
+}
+
 impl Member {
     /// Whether the member was surveyed.
     pub fn answers(&self) -> bool {

@@ -286,10 +286,7 @@ fn find_master(deployment: &Deployment) -> Result<usize> {
     let found = match (deployment.best_sentinel(), deployment.sentinels.first()) {
         (Some(sentinel), _) => at(address_in(&sentinel.master)),
         (None, Some(sentinel)) => {
-            let (Some(super::Absence::Down(why) | super::Absence::Refused(why))) = &sentinel.member.absence
-            else {
-                unreachable!("a Sentinel that answers is a candidate for the best one");
-            };
+            let why = sentinel.member.absence.as_ref().map_or("", super::Absence::why);
             return Err(format!("{why}\nThat is a Sentinel. If it has a password of its own, see --help."));
         }
         (None, None) => None,
