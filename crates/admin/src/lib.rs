@@ -1,8 +1,9 @@
 //! Looks at a deployment and changes it from outside, as a blocking client of its members.
 //!
 //! [`deployment`] surveys a deployment of either mode and judges it. [`cluster`] has the verbs that create and reshape
-//! a cluster. Both, and the verbs of `redoubtctl`, reach members and the user through [`Admin`].
+//! a cluster. [`backup`] writes and reads backups. They, and the verbs of `redoubtctl`, reach members and the user through [`Admin`].
 
+pub mod backup;
 pub mod cluster;
 pub mod deployment;
 pub mod link;

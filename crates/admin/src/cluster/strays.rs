@@ -12,8 +12,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use redoubt_persist::rdb::{Head, KeyMeta, RdbWriter, ReadOptions, ValueLimits, WriteOptions, parse_payload};
 use redoubt_wire::slot_set::SlotSet;
 
-use super::backup::{Entry, cannot_write, partial, publish};
 use super::survey::{Node, Survey, ranges_text};
+use crate::backup::{Entry, Summary, cannot_write, partial, publish};
 use crate::link::{Batch, strings};
 use crate::{Admin, Result};
 
@@ -59,11 +59,13 @@ pub(super) fn set_aside(admin: &Admin, survey: &Survey, slots: &SlotSet) -> Resu
     fs::create_dir(&directory).map_err(|error| {
         format!("{}. Run this in a directory where you may write.", cannot_write(&directory)(error))
     })?;
-    let table: Vec<Entry> = all.iter().map(|strays| Entry::holding(strays.node, &strays.slots())).collect();
+    let entry =
+        |strays: &Strays<'_>| Entry::holding(&strays.node.me, &strays.node.link.address, &strays.slots());
+    let table: Vec<Entry> = all.iter().map(entry).collect();
     let files: Vec<PathBuf> = table.iter().map(|entry| entry.file(&directory)).collect();
     let names = all.iter().zip(&files).map(|(strays, file)| strays.save(survey, &partial(file)));
     let names = names.collect::<Result<Vec<_>>>()?;
-    publish(&directory, &files, &table).map_err(cannot_write(&directory))?;
+    publish(&directory, &table, &mut Summary::default()).map_err(cannot_write(&directory))?;
     File::open(directory.join(".."))
         .and_then(|parent| parent.sync_all())
         .map_err(cannot_write(&directory))?;

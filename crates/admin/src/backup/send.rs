@@ -1,0 +1,136 @@
+//! Sends the keys of a source to the masters that own their slots today, with RESTORE.
+//!
+//! The keys are ordinary writes. So they reach replicas, append-only files and an in-sync set as all others do.
+
+use redoubt_persist::rdb::{
+    EncodeOptions, Encoder, Head, Item, RdbKey, VALKEY_VERSION, VERSION_OF_EXPIRING_FIELDS, dump_payload,
+    payload_version,
+};
+use redoubt_wire::slot_set::SlotSet;
+use redoubt_wire::slots::key_slot;
+
+use super::source::Source;
+use crate::link::{Batch, Link, is_error};
+use crate::{Admin, Result};
+
+/// The number of bytes collected for a master before they are sent.
+const BATCH_BYTES: usize = 64 * 1024;
+
+/// The form of the values that a master gets.
+#[derive(Clone, Copy)]
+pub struct Form {
+    /// The RDB version, unless a value needs a newer one.
+    pub version: u32,
+    /// The master is Valkey, which has a form of its own for fields that expire.
+    pub is_valkey: bool,
+}
+
+/// Makes the payloads of RESTORE.
+pub struct Packer {
+    encoder: Encoder,
+    is_valkey: bool,
+}
+
+impl Packer {
+    /// A packer for a master that takes this form.
+    pub fn new(Form { version, is_valkey }: Form) -> Packer {
+        Packer { encoder: Encoder::new(&EncodeOptions { version, ..EncodeOptions::default() }), is_valkey }
+    }
+
+    /// The payload of a key's value.
+    pub fn pack(&mut self, key: &RdbKey) -> Vec<u8> {
+        self.encoder.value(Head::Payload, (&key.value).into());
+        let payload = self.encoder.take_payload();
+        if self.is_valkey && has_expiring_fields(&payload) {
+            let options = EncodeOptions { version: VALKEY_VERSION, ..EncodeOptions::default() };
+            return dump_payload((&key.value).into(), &options);
+        }
+        payload
+    }
+}
+
+/// Whether a payload of [`Packer::pack`] is that of a hash with fields that expire.
+pub fn has_expiring_fields(payload: &[u8]) -> bool {
+    payload_version(payload).is_some_and(|version| version >= VERSION_OF_EXPIRING_FIELDS)
+}
+
+/// A master that gets keys.
+pub struct Receiver<'a> {
+    link: &'a Link,
+    slots: &'a SlotSet,
+    packer: Packer,
+    batch: Batch,
+    /// The database that the connection has selected once the batch has run.
+    db: u32,
+}
+
+impl<'a> Receiver<'a> {
+    /// The master behind `link`, on which database 0 is selected.
+    pub fn new(link: &'a Link, slots: &'a SlotSet, form: Form) -> Receiver<'a> {
+        Receiver { link, slots, packer: Packer::new(form), batch: Batch::default(), db: 0 }
+    }
+
+    fn push(&mut self, key: &RdbKey, replace: bool) {
+        if std::mem::replace(&mut self.db, key.db) != key.db {
+            self.batch.push(&[b"SELECT", key.db.to_string().as_bytes()]);
+        }
+        // 0 means that the key never expires.
+        let (expiry, payload) = (key.expiry_ms.map_or(0, |at| at.max(1)).to_string(), self.packer.pack(key));
+        let command: [&[u8]; 6] = [b"RESTORE", &key.key, expiry.as_bytes(), &payload, b"ABSTTL", b"REPLACE"];
+        self.batch.push(&command[..5 + usize::from(replace)]);
+    }
+}
+
+/// Sends the keys to their masters. Returns how many existed already and were left alone, which `replace` prevents.
+pub fn send_keys(
+    admin: &Admin,
+    source: &Source,
+    mut masters: Vec<Receiver<'_>>,
+    replace: bool,
+) -> Result<u64> {
+    let mut kept = 0;
+    let send = |item: Item| {
+        let Item::Key(key) = item else { return Ok(()) };
+        let slot = key_slot(&key.key);
+        let owner = masters.iter_mut().find(|master| master.slots.contains(slot));
+        let owner =
+            owner.ok_or_else(|| format!("Slot {slot} has no owner. Run `redoubtctl cluster fix`."))?;
+        owner.push(&key, replace);
+        if owner.batch.bytes.len() >= BATCH_BYTES {
+            kept += flush(owner.link, &mut owner.batch)?;
+        }
+        Ok(())
+    };
+    if replace { source.read_backwards(admin, send) } else { source.read(admin, send) }?;
+    masters.iter_mut().try_fold(kept, |kept, master| Ok(kept + flush(master.link, &mut master.batch)?))
+}
+
+/// Loads function libraries beside those that a master has. Without `replace`, a library that exists stays as it is.
+pub fn send_libraries<'a>(
+    link: &Link,
+    libraries: impl Iterator<Item = &'a Vec<u8>>,
+    replace: bool,
+) -> Result {
+    let mut batch = Batch::default();
+    for code in libraries {
+        match replace {
+            true => batch.push(&[b"FUNCTION", b"LOAD", b"REPLACE", code]),
+            false => batch.push(&[b"FUNCTION", b"LOAD", code]),
+        }
+    }
+    flush(link, &mut batch).map(drop)
+}
+
+/// Sends a batch and empties it. Returns how many of its keys or libraries already existed.
+fn flush(link: &Link, batch: &mut Batch) -> Result<u64> {
+    let mut existed = 0;
+    for reply in link.try_all(&std::mem::take(batch))? {
+        if is_error(&reply, "already exists") {
+            existed += 1;
+        } else {
+            link.accept(reply)
+                .map_err(|error| format!("{error}\nWhen that is fixed, run this again to go on."))?;
+        }
+    }
+    Ok(existed)
+}
