@@ -36,6 +36,17 @@ pub enum Verb {
     /// Say whether a host may be stopped now
     CanStop(crate::can_stop::Arguments),
 
+    /// Save all data of one moment into a folder, and check the files
+    Backup(crate::backup::Arguments),
+    /// Replace the data with those of a backup, a snapshot or an append-only file
+    Restore(crate::restore::Arguments),
+    /// Show, compare or set the directives of all members
+    Config(crate::settings::config::Arguments),
+    /// Show, compare or change the users of all members
+    User(crate::settings::user::Arguments),
+    /// Change a user's password without an outage
+    Password(crate::settings::password::Arguments),
+
     /// Make, check, fix and reshape a cluster: see `redoubtctl cluster --help`
     Cluster {
         #[arg(value_name = "VERB", trailing_var_arg = true, allow_hyphen_values = true)]

@@ -5,8 +5,11 @@
 
 mod access;
 mod args;
+mod backup;
 mod can_stop;
 mod ctl;
+mod restore;
+mod settings;
 mod status;
 mod table;
 
@@ -19,13 +22,14 @@ use ctl::Ctl;
 use redoubt_admin::Result;
 
 fn main() -> ExitCode {
-    let words: Vec<OsString> = std::env::args_os().collect();
+    let mut words: Vec<OsString> = std::env::args_os().collect();
     // The cluster's verbs have a command line of their own, which is redis-cli's.
     if words.get(1).is_some_and(|word| word == "cluster")
         && let Some(code) = redoubt_admin::cluster::run_with(words.iter().cloned(), access::from_default_file)
     {
         return code;
     }
+    settings::user::shield_rules(&mut words);
     let Cli { verb, options } = Cli::parse_from(words);
     redoubt_net::open_files::raise_to(redoubt_admin::OPEN_FILES);
     let mut ctl = Ctl::new(options);
@@ -38,6 +42,12 @@ fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
         Verb::Status(args) => status::run(ctl.at(&args.target)?, &args),
 
         Verb::CanStop(args) => can_stop::run(ctl.at(&args.target)?, &args),
+
+        Verb::Backup(args) => backup::run(ctl.at(&args.target)?, &args),
+        Verb::Restore(args) => restore::run(ctl.at(&args.target)?, &args),
+        Verb::Config(args) => settings::config::run(ctl.at(&args.target)?, &args),
+        Verb::User(args) => settings::user::run(ctl.at(&args.target)?, &args),
+        Verb::Password(args) => settings::password::run(ctl.at(&args.target)?, &args),
 
         Verb::Cluster { .. } => Err("Write `cluster` first, and the options after its verb.".into()),
     }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use redoubt_lab::binaries::Binaries;
+use redoubt_lab::binaries::{self, Binaries};
 use redoubt_lab::cluster::{Cluster, LIMIT, Shape};
 use redoubt_lab::deployment::{self, Deployment};
 use redoubt_lab::server::{Server, ServerSpec};
@@ -14,7 +14,7 @@ use tokio::process::Command;
 use crate::typing::{Said, calm, count_up, logs, tell};
 
 const AS_SHIPPED: &str = "shutdown-on-sigterm failover\nsave 3600 1";
-const RESTORE: &str = "Restore a backup";
+const RESTORE: &str = "Start a master from a snapshot";
 const MOMENT: &str = "Back to a moment before a mistake";
 
 /// The blocks of commands in a section, each with the last bold label before it, which says where to type it.
@@ -63,10 +63,13 @@ impl Reader {
             .replace("-o redoubt", "-o $(id -u)")
             .replace("/var/lib/redoubt/node-6379", "\"$DATA\"")
             .replace("/backups", "\"$BACKUPS\"")
+            .replace("redoubtctl ", "echo yes | \"$CTL\" ")
             .replace("redoubt-node ", "\"$NODE\" ");
         let mut shell = Command::new("timeout");
         shell.args(["60", "bash", "-exc", &line]).env_remove("REDISCLI_AUTH").kill_on_drop(true);
         shell.env("DATA", server.dir()).env("BACKUPS", &self.backups).env("NODE", crate::node());
+        shell.env("CTL", binaries::built("redoubtctl").unwrap()).env_remove("REDOUBTCTL_ADDRESS");
+        shell.env("REDOUBTCTL_CONFIG", "/dev/null").env("REDOUBTCTL_PROBE_TIMEOUT", "5000");
         shell.env("XDG_STATE_HOME", &self.backups).stdin(Stdio::null());
         Said::of(shell.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()).await.has(&[]);
     }
@@ -104,7 +107,7 @@ impl Reader {
             let is_over = async || if now() > self.moment { Ok(()) } else { Err("the same second") };
             wait::until("the next second begins", LIMIT, is_over).await.unwrap();
         } else {
-            self.types(nodes[0], &blocks("Make a backup")[0].1).await;
+            self.types(nodes[0], &blocks("A single snapshot")[0].1).await;
         }
         tell(nodes[0], "FLUSHALL").await;
         tell(nodes[0], "SET {bar}mistake 1").await;
@@ -228,12 +231,12 @@ mod with_redis_tools {
     #[tokio::test]
     async fn a_whole_cluster_is_restored() {
         let cluster = Cluster::start(&calm(2, 1), crate::scratch()).await.unwrap();
-        let (reader, steps) = (Reader::new(cluster.scratch().path()), blocks("A whole cluster"));
+        let (reader, steps) = (Reader::new(cluster.scratch().path()), blocks("Into a running deployment"));
         count_up(&cluster, 1).await;
-        reader.runs(&cluster.nodes[0], &steps[0].1.join("\n")).await;
+        reader.runs(&cluster.nodes[0], "redoubtctl backup 10.0.0.1:6379 /backups/monday").await;
         count_up(&cluster, 2).await;
         tell(&cluster.nodes[0], "SET {bar}mistake 1").await;
-        reader.runs(&cluster.nodes[0], &steps[1].1.join("\n")).await;
+        reader.runs(&cluster.nodes[0], &steps[0].1.join("\n")).await;
         let mut keys = 0;
         for (master, replica) in [(0, 2), (1, 3)] {
             cluster.nodes[replica].catches_up(&cluster.nodes[master], LIMIT).await.unwrap();

@@ -3,7 +3,9 @@
 #[path = "../repeats/mod.rs"]
 mod repeats;
 
+mod backup;
 mod hosts;
+mod settings;
 mod status;
 
 mod layouts;

@@ -1,0 +1,109 @@
+//! Finds out what the operator has named as the source of a restore, and opens it.
+
+use std::path::{Path, PathBuf};
+
+use chrono::DateTime;
+use redoubt_admin::Result;
+use redoubt_admin::backup::source::Source;
+use redoubt_admin::backup::{SUMMARY, Summary, TABLE, share_a_node};
+use redoubt_admin::deployment::Deployment;
+use redoubt_admin::terminal::printable;
+
+use super::replay;
+use crate::backup::series;
+use crate::ctl::Ctl;
+
+/// The source of a restore.
+pub struct Origin {
+    pub source: Source,
+    /// The folder or file that is read, without symbolic links.
+    pub path: PathBuf,
+    /// The source in words, such as `the snapshot /backups/dump.rdb`.
+    pub name: String,
+}
+
+impl Origin {
+    pub fn open(ctl: &Ctl, named: &Path) -> Result<Origin> {
+        let path =
+            named.canonicalize().map_err(|error| format!("Cannot read {}: {error}", named.display()))?;
+        let ends_in = |path: &Path, ending: &str| path.extension().is_some_and(|found| found == ending);
+        if !path.is_dir() {
+            if !path.is_file() {
+                return Err(format!(
+                    "{} is no regular file, and a restore reads it twice. Copy it.",
+                    named.display()
+                ));
+            }
+            if ends_in(&path, "aof") || ends_in(&path, "manifest") {
+                return Origin::of_append_only_file(ctl, path);
+            }
+            let name = format!("the snapshot {}", path.display());
+            return Ok(Origin { source: Source::of_snapshot(&path)?, path, name });
+        }
+        if path.join(TABLE).exists() || path.join(SUMMARY).exists() {
+            return Origin::of_backup(ctl, path);
+        }
+        let entries =
+            std::fs::read_dir(&path).map_err(|error| format!("Cannot read {}: {error}", path.display()))?;
+        let manifests: Vec<PathBuf> =
+            entries.flatten().map(|entry| entry.path()).filter(|file| replay::is_manifest(file)).collect();
+        let backups = series::list(&path);
+        match (&manifests[..], series::named_by_time(&path).first()) {
+            ([manifest], None) => Origin::of_append_only_file(ctl, manifest.clone()),
+            ([], Some(newest))
+                if backups.windows(2).all(|two| share_a_node(&two[0].table, &two[1].table)) =>
+            {
+                Origin::of_backup(ctl, newest.clone())
+            }
+            ([], None) => Err(format!(
+                "{} holds no finished backup (no {TABLE}), and no manifest of an append-only file. To restore a \
+                 snapshot, name its file.",
+                path.display()
+            )),
+            _ => Err(format!(
+                "{} holds the data of several deployments. Name the one to restore.",
+                path.display()
+            )),
+        }
+    }
+
+    fn of_backup(ctl: &Ctl, path: PathBuf) -> Result<Origin> {
+        let (source, strays) = Source::of_backup(&path)?;
+        if let count @ 1.. = strays.count_keys(ctl)? {
+            ctl.out.say(format_args!(
+                "[WARNING] {count} stray keys, which no client could reach, are left out. `redoubtctl cluster restore \
+                 --cluster-merge-stray-keys` adds them."
+            ));
+        }
+        let time = Summary::read(&path)?.and_then(|summary| DateTime::from_timestamp(summary.time as i64, 0));
+        let name =
+            format!("the backup {}{}", path.display(), time.map_or(String::new(), |at| format!(" of {at}")));
+        Ok(Origin { source, path, name })
+    }
+
+    fn of_append_only_file(ctl: &Ctl, file: PathBuf) -> Result<Origin> {
+        ctl.out.say(format_args!(">>> Replaying {}", file.display()));
+        let source = Source::of_open_snapshot(&file, replay::into_snapshot(ctl, &file)?);
+        let name = format!("the append-only file {}", file.display());
+        let folder = file.parent().filter(|_| replay::is_manifest(&file)).map(Path::to_owned);
+        Ok(Origin { source, path: folder.unwrap_or(file), name })
+    }
+
+    /// Fails if a node writes to the source. Emptying that node would destroy the source before it is restored.
+    pub fn demand_at_rest(&self, deployment: &Deployment) -> Result {
+        for node in deployment.nodes.iter().filter(|node| node.config.is_some()) {
+            let folder = Path::new(node.setting("dir"));
+            let has_file = node.setting("appendonly") == "yes";
+            let written = ["dbfilename"].into_iter().chain(has_file.then_some("appenddirname"));
+            let mut written = written.map(|name| node.setting(name)).filter(|name| !name.is_empty());
+            if written.any(|name| self.path.starts_with(folder.join(name))) {
+                return Err(printable(&format!(
+                    "Node {} writes to {}, and would overwrite it during the restore. Restore a copy of it.",
+                    node.member,
+                    self.path.display()
+                )));
+            }
+        }
+        Ok(())
+    }
+}

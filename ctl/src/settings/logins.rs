@@ -1,0 +1,165 @@
+//! The logins that a deployment needs for itself: of replicas and Sentinels on the nodes, and of Sentinels on each other.
+//!
+//! A node tells its own login. A Sentinel tells the one for other Sentinels, but not the one for nodes. The nodes' lists
+//! of clients show that user, and its password stays unknown.
+
+use redoubt_admin::Result;
+use redoubt_admin::deployment::{Deployment, Member, field};
+use redoubt_admin::link::{Fields, fields, text};
+
+use super::change::Reached;
+use super::{Kind, rules};
+
+pub const DEFAULT_USER: &str = "default";
+
+/// What a login is for.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Purpose {
+    /// A node follows a master, or sends it slots.
+    Replication,
+    /// A Sentinel watches the nodes.
+    Watching,
+    /// A Sentinel talks to the other Sentinels.
+    Voting,
+}
+
+impl Purpose {
+    pub const ALL: [Purpose; 3] = [Purpose::Replication, Purpose::Watching, Purpose::Voting];
+
+    /// The directives that name the user and the password.
+    pub fn directives(self) -> [&'static str; 2] {
+        match self {
+            Purpose::Replication => ["masteruser", "masterauth"],
+            Purpose::Watching => ["auth-user", "auth-pass"],
+            Purpose::Voting => ["sentinel-user", "sentinel-pass"],
+        }
+    }
+
+    /// The members that are logged in to.
+    pub fn host(self) -> Kind {
+        if self == Purpose::Voting { Kind::Sentinels } else { Kind::Nodes }
+    }
+
+    /// The commands that must stay allowed, as ACL DRYRUN takes them.
+    pub fn commands(self) -> &'static [&'static str] {
+        match self {
+            Purpose::Replication => {
+                &["PING", "REPLCONF capa eof", "PSYNC ? -1", "CLUSTER HANDOVER a b c d e"]
+            }
+            Purpose::Watching => &[
+                "PING",
+                "INFO",
+                "ROLE",
+                "MULTI",
+                "EXEC",
+                "SLAVEOF no one",
+                "CONFIG REWRITE",
+                "CLIENT SETNAME name",
+                "CLIENT KILL TYPE normal",
+                "CLIENT PAUSE 0",
+                "CLIENT UNPAUSE",
+                "SUBSCRIBE __sentinel__:hello",
+                "PUBLISH __sentinel__:hello text",
+                "PUBLISH __sentinel__:watch text",
+                "PUBLISH __sentinel__:confirm text",
+            ],
+            Purpose::Voting => &[
+                "PING",
+                "CLIENT SETNAME name",
+                "PUBLISH __sentinel__:hello text",
+                "SENTINEL MYID",
+                "SENTINEL IS-MASTER-DOWN-BY-ADDR host 1 0 *",
+                "SENTINEL EPOCHS name",
+                "SENTINEL INSYNC name",
+            ],
+        }
+    }
+}
+
+/// The login of one member on others.
+pub struct Login<'a> {
+    pub purpose: Purpose,
+    pub member: &'a Member,
+    /// The user that the member names, or the default user.
+    pub named_user: String,
+    /// The password, if it is known. It is empty if the member sends none.
+    pub password: Option<String>,
+}
+
+impl Login<'_> {
+    /// The user that the member is logged in as. Without a password it does not log in, whatever user it names.
+    pub fn user(&self) -> &str {
+        if self.password.as_deref() == Some("") { DEFAULT_USER } else { &self.named_user }
+    }
+
+    /// Whether the login still works if the rules of its user change. One that fails already has nothing to lose.
+    pub fn survives(&self, before: Option<&str>, after: Option<&str>) -> bool {
+        match &self.password {
+            Some(password) => !rules::take(before, password) || rules::take(after, password),
+            None => before.is_none_or(|before| rules::keep_passwords(before, after)),
+        }
+    }
+}
+
+impl std::fmt::Display for Login<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let who = if self.purpose == Purpose::Replication { "replication from" } else { "the Sentinel" };
+        write!(f, "{who} {} (`{}`)", self.member, self.purpose.directives()[1])
+    }
+}
+
+/// The user's name in a directive, where the empty one means the default user.
+pub fn or_default(name: &str) -> String {
+    if name.is_empty() { DEFAULT_USER } else { name }.into()
+}
+
+/// The logins on the members in `hosts`, which are of one kind. A Sentinel that no node lists as a client has none.
+pub fn on<'a>(deployment: &'a Deployment, hosts: &[Reached<'a>]) -> Result<Vec<Login<'a>>> {
+    let (mut logins, mut clients) = (Vec::new(), Vec::new());
+    for host in hosts {
+        let member = host.member;
+        if host.kind == Kind::Sentinels {
+            let settings = fields(&host.link.call("SENTINEL CONFIG GET sentinel-*")?);
+            // Without `sentinel-pass` a Sentinel uses its own `requirepass`, which it does not reveal.
+            let password = Some(field(&settings, "sentinel-pass").to_owned()).filter(|it| !it.is_empty());
+            let named_user = or_default(password.as_ref().map_or("", |_| field(&settings, "sentinel-user")));
+            logins.push(Login { purpose: Purpose::Voting, member, named_user, password });
+            continue;
+        }
+        let settings = fields(&host.link.call("CONFIG GET master*")?);
+        let (named_user, password) =
+            (or_default(field(&settings, "masteruser")), field(&settings, "masterauth"));
+        logins.push(Login {
+            purpose: Purpose::Replication,
+            member,
+            named_user,
+            password: Some(password.into()),
+        });
+        if !deployment.sentinels.is_empty() {
+            clients.extend(clients_of(host)?);
+        }
+    }
+    for sentinel in &deployment.sentinels {
+        let Some(name) = sentinel.id.get(..8).map(|id| format!("sentinel-{id}-")) else { continue };
+        if let Some(client) = clients.iter().find(|client| field(client, "name").starts_with(&name)) {
+            let named_user = field(client, "user").into();
+            logins.push(Login {
+                purpose: Purpose::Watching,
+                member: &sentinel.member,
+                named_user,
+                password: None,
+            });
+        }
+    }
+    Ok(logins)
+}
+
+/// The lines of CLIENT LIST.
+pub fn clients_of(host: &Reached<'_>) -> Result<Vec<Fields>> {
+    let client = |line: &str| {
+        let pairs = line.split(' ').filter_map(|pair| pair.split_once('='));
+        let wanted = pairs.filter(|(name, _)| ["id", "addr", "name", "user", "flags"].contains(name));
+        wanted.map(|(name, value)| (name.to_owned(), value.to_owned())).collect::<Fields>()
+    };
+    Ok(text(&host.link.call("CLIENT LIST")?).lines().map(client).collect())
+}
