@@ -122,10 +122,7 @@ mod with_redis_server {
             async || owner.ask::<Vec<Option<String>>>(&["MGET", "{b}deleted", "{b}changed"]).await.unwrap();
 
         Verbs.run(&cluster, "backup @0 saved").await.has(&[]);
-        Verbs
-            .run(&cluster, "fix @0")
-            .await
-            .fails(&["holds 2 keys of slots that it does not own", "--cluster-yes"]);
+        Verbs.run(&cluster, "fix @0").await.fails(&["holds 2 keys of slots that it does not own", "--yes"]);
         assert_eq!(keys_in_slot(old).await, 2);
         tell(old, &format!("CLUSTER SETSLOT {SLOT} STABLE")).await;
         let all_back = "reshard @0 --from @1 --to @0 --slots 1 --yes";
