@@ -48,6 +48,17 @@
 #  ciphers: ECDHE+AESGCM
 #  ciphersuites: TLS_AES_256_GCM_SHA384
 
+# --- monitoring ----------------------------------------------------------------------------------------------------
+
+# A port for /metrics and /ready over HTTP, which asks for no password (docs/monitoring.md). Without it there is none.
+#http-port: 9123
+
+# The addresses of that port. Without it, all of this host's.
+#http-bind: [10.0.0.1, 127.0.0.1]
+
+# With `yes` the port takes only TLS. It shows the certificate of the section above, and asks for one of its authority.
+#http-tls: no
+
 # --- the Sentinels -------------------------------------------------------------------------------------------------
 
 # CHANGE: all Sentinels that watch the masters below, also those on other hosts: a majority of this list decides, and

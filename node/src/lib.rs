@@ -18,6 +18,7 @@ pub mod clock;
 pub mod cluster;
 pub mod connection;
 pub mod fault;
+mod http;
 pub mod persistence;
 pub mod process;
 pub mod replication;

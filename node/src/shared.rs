@@ -11,6 +11,7 @@ use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Instant;
 
 use lock_priority::LockPriority;
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -19,6 +20,7 @@ use redoubt_engine::commands::client;
 use redoubt_engine::request::{Output, Shutdown};
 use redoubt_engine::session::ClientId;
 use redoubt_keyspace::Trash;
+use redoubt_net::http;
 use redoubt_net::listen::Ports;
 use redoubt_net::tls::Certificates;
 use redoubt_wire::service::{PidFile, Service};
@@ -51,6 +53,8 @@ pub struct Shared {
     pub(crate) busy_script: BusyScript,
     /// The TCP listeners for clients, once they accept.
     pub(crate) ports: Mutex<Option<Ports>>,
+    /// The server behind `http-port`.
+    pub(crate) http: Mutex<http::Server>,
     /// The task that owns the Unix socket.
     pub(crate) unix_acceptor: Mutex<Option<tokio::task::JoinHandle<()>>>,
     /// The certificates of all listeners and links.
@@ -183,6 +187,7 @@ impl Shared {
             lock_priority: LockPriority::default(),
             busy_script: BusyScript::default(),
             ports: Mutex::default(),
+            http: Mutex::default(),
             unix_acceptor: Mutex::default(),
             certificates: Certificates::default(),
             config_file,
@@ -209,6 +214,11 @@ impl Shared {
     #[inline]
     pub fn lock(&self) -> Locked<'_> {
         Locked::new(self.core.try_lock().unwrap_or_else(|| self.busy_script.wait_outside(&self.core)))
+    }
+
+    /// As [`Shared::lock`], but gives up at `deadline`. For threads that serve no clients.
+    pub fn lock_until(&self, deadline: Instant) -> Option<Locked<'_>> {
+        self.core.try_lock_until(deadline).map(Locked::new)
     }
 
     /// As [`Shared::lock`], but does not wait for the end of a slow script (`connection/busy_script.rs`). The caller may then find half a script in
@@ -285,7 +295,8 @@ impl Shared {
                     && outbox.push(&bytes, session.output_limit(limits), core.engine.running.now_ms)
                         == Verdict::TooMuch
                 {
-                    warn_of_output(&client::line(session, core.engine.running.now_ms));
+                    let client = client::line(session, core.engine.running.now_ms);
+                    note_output_overrun(&mut core.engine, &client);
                     outbox.close(Close::Now);
                 }
                 core.weigh_client(client);
@@ -327,8 +338,9 @@ impl Shared {
     }
 }
 
-/// Logs that a client is closed because it does not read its output; `client` is its line of CLIENT LIST.
-pub fn warn_of_output(client: &str) {
+/// Counts and logs that a client is closed because it does not read its output; `client` is its line of CLIENT LIST.
+pub fn note_output_overrun(engine: &mut Engine, client: &str) {
+    engine.figures.stats.closed_for_output += 1;
     warning!("Client {client} scheduled to be closed ASAP for overcoming of output buffer limits.");
 }
 

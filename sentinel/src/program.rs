@@ -190,13 +190,15 @@ async fn serve(
     certificates.replace(tls_files);
     let addresses = listener::addresses(&settings, &settings.network);
     let listeners = addresses.listen(&certificates).map_err(|error| error.to_string())?;
+    let mut http = redoubt_net::http::Server::new(certificates.clone());
+    http.listen(settings.network.http_address())?;
     watch_signals(&events)?;
     let pidfile = PidFile::write(settings.pidfile.as_deref(), background);
     log::notice!("Running mode=sentinel, port={}.", settings.network.shown_port());
     let unixsocket = settings.unixsocket.as_deref().map(absolute);
     let Settings { keepalive_s, query_limit, .. } = settings;
     let terms = Arc::new(Terms { keepalive_s, query_limit, traffic: Arc::default(), events });
-    let sockets = listener::accept(listeners, certificates, terms.clone());
+    let sockets = listener::accept(listeners, http, certificates, terms.clone());
     config.scripts = left_over_scripts(&ScriptsFile::beside(file.path()));
     let core = Core::new(config, resolved, rand::random(), Driver::first_now());
     let driver = Driver::new(core, settings, acl, sockets, file, service, &terms);
@@ -239,7 +241,7 @@ fn left_over_scripts(file: &ScriptsFile) -> Vec<ScriptCall> {
 
 /// Raises the open-file limit for the clients and our own files. Returns how many clients fit.
 fn files_for(settings: &Settings, masters: usize) -> usize {
-    /// The log, the state, scripts, what the runtime opens, and clients that are turned away.
+    /// The log, the state, scripts, what the runtime opens, HTTP, and clients that are turned away.
     const OWN: u64 = 256;
     /// Links to a master and its replicas.
     const PER_MASTER: u64 = 8;

@@ -31,6 +31,11 @@ pub enum Admission {
 }
 
 impl Engine {
+    /// Whether protected mode is in force, in which only this host is served.
+    pub fn is_protected(&self) -> bool {
+        self.settings.config.protected_mode && self.clients.acl.users().default_user().needs_no_password()
+    }
+
     /// Finds a place for a client that is about to connect. If all reserved ones are taken, the client that has been on trial longest
     /// loses its own, or else the administrator who came first.
     pub fn find_place(&mut self) -> Option<Admission> {

@@ -18,6 +18,9 @@ use crate::config::Share;
 /// The recent peak sizes of buffers cover the last one or two periods of this length.
 const PEAK_PERIOD_MS: u64 = 4000;
 
+/// The id of a session in which the driver reads INFO. No client has it, and the census leaves it out.
+pub(crate) const NO_CLIENT: ClientId = 0;
+
 /// All sessions but the one whose batch runs.
 #[derive(Debug, Default)]
 pub struct Sessions {
@@ -51,6 +54,10 @@ pub struct Census {
     pub blocked: usize,
     /// Clients that wait for keys with a timeout.
     pub waits_with_deadline: usize,
+    /// Clients that have a subscription.
+    pub subscribed: usize,
+    /// Clients that watch a key.
+    pub watching: usize,
     /// The memory of ordinary clients.
     pub normal_bytes: usize,
     /// The memory of replicas' connections.
@@ -81,6 +88,8 @@ impl Census {
         change(if session.is_tls { &mut self.encrypted } else { &mut self.plain }, 1);
         change(&mut self.blocked, usize::from(session.blocked));
         change(&mut self.waits_with_deadline, usize::from(has_deadline));
+        change(&mut self.subscribed, usize::from(session.in_pubsub()));
+        change(&mut self.watching, usize::from(!session.tx.watched.is_empty()));
         match session.class {
             Class::Normal => change(&mut self.normal_bytes, session.memory()),
             Class::Replica => change(&mut self.replica_bytes, session.memory()),
@@ -143,7 +152,7 @@ impl Sessions {
         self.lent
             .and_then(|id| self.get(id))
             .into_iter()
-            .chain([running])
+            .chain((running.id != NO_CLIENT).then_some(running))
             .for_each(|session| census.add(session));
         census.peak_input = census.peak_input.max(self.earlier_peaks.0);
         census.peak_output = census.peak_output.max(self.earlier_peaks.1);

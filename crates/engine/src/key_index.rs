@@ -53,6 +53,8 @@ pub struct KeyIndex {
     cached_name_bytes: usize,
     /// How often a client has cached a key since [`KeyIndex::take_newly_cached`].
     newly_cached: usize,
+    /// The number of keys that clients watch, counted in each database.
+    watched: usize,
     /// The number of keys that clients wait for, counted in each database.
     blocking: usize,
     /// The number of waited-for keys whose deletion ends a wait.
@@ -93,6 +95,8 @@ struct InDb {
 pub struct KeyFigures {
     /// Clients that have CLIENT TRACKING on (`tracking_clients`).
     pub trackers: usize,
+    /// Keys that clients watch (`total_watched_keys`).
+    pub watched: usize,
     /// Keys that clients wait for (`total_blocking_keys`).
     pub blocking: usize,
     /// Waited-for keys whose deletion also ends a wait (`total_blocking_keys_on_nokey`).
@@ -115,8 +119,12 @@ impl InDb {
         [&self.watching, &self.watching_expired, &self.told]
     }
 
+    fn is_watched(&self) -> bool {
+        !self.watchers().into_iter().all(ClientSet::is_empty)
+    }
+
     fn is_empty(&self) -> bool {
-        self.watchers().into_iter().all(ClientSet::is_empty) && self.waiting.is_empty()
+        !self.is_watched() && self.waiting.is_empty()
     }
 }
 
@@ -131,20 +139,26 @@ impl KeyIndex {
     /// does.
     pub fn watch(&mut self, db: usize, key: Arc<[u8]>, client: ClientId, is_expired: bool) -> bool {
         let place = self.in_db_mut(db, key);
+        let is_first = !place.is_watched();
         let new = !place.watchers().into_iter().any(|watchers| watchers.contains(client));
         if new {
             if is_expired { &mut place.watching_expired } else { &mut place.watching }.insert(client);
         }
+        self.watched += usize::from(is_first);
         new
     }
 
     /// `client` no longer watches `key`.
     pub fn unwatch(&mut self, db: usize, key: &[u8], client: ClientId) {
+        let mut was_last = false;
         self.update(db, key, |place| {
+            let was_watched = place.is_watched();
             place.watching.remove(client);
             place.watching_expired.remove(client);
             place.told.remove(client);
+            was_last = was_watched && !place.is_watched();
         });
+        self.watched -= usize::from(was_last);
     }
 
     /// Every watched key of database `db`, with the clients for which its deletion is a change.
@@ -357,6 +371,7 @@ impl KeyIndex {
     pub fn figures(&self) -> KeyFigures {
         KeyFigures {
             trackers: self.trackers,
+            watched: self.watched,
             blocking: self.blocking,
             blocking_on_loss: self.blocking_on_loss,
             cached_keys: self.cached_keys,

@@ -36,6 +36,7 @@ pub mod execute;
 pub mod facts;
 mod field_expiry;
 mod gates;
+mod health;
 pub mod holds;
 pub mod insync;
 pub mod key_index;

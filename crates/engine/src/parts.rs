@@ -169,7 +169,7 @@ pub struct Figures {
     /// The data that the driver supplies for INFO.
     pub facts: Facts,
     /// Commands that were slow or large.
-    pub(crate) command_logs: CommandLogs,
+    pub command_logs: CommandLogs,
 }
 
 impl Default for Figures {

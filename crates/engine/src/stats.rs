@@ -75,6 +75,12 @@ pub struct Stats {
     pub evicted_keys: u64,
     /// Clients closed for `maxmemory-clients`.
     pub evicted_clients: u64,
+    /// Scripts of EVAL that were dropped from the cache, since it had too many.
+    pub evicted_scripts: u64,
+    /// Clients closed for `client-query-buffer-limit`.
+    pub closed_for_input: u64,
+    /// Clients closed for `client-output-buffer-limit`.
+    pub closed_for_output: u64,
     /// The time during which memory was above `maxmemory`, in ns, without the current period.
     pub over_limit_ns: u64,
     /// The tick at which the current period above `maxmemory` began.

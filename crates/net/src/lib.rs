@@ -1,10 +1,12 @@
-//! Sockets as every program of the suite opens them: listening, dialling, TLS, reading replies, and the limit of open files.
+//! Sockets as every program of the suite opens them: listening, dialling, TLS, HTTP, reading replies, and the limit of open files.
 //!
 //! What is said over a socket is the subject of the `wire` crate. Without the default feature `tokio` only the blocking parts remain.
 
 pub mod blocking;
 #[cfg(feature = "tokio")]
 pub mod dial;
+#[cfg(feature = "http")]
+pub mod http;
 #[cfg(feature = "tokio")]
 pub mod listen;
 pub mod open_files;

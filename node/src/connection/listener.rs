@@ -150,10 +150,7 @@ fn find_place(engine: &mut Engine, fd: i32, is_local: bool) -> Result<Admission,
     if redoubt_net::open_files::is_among_last(fd) {
         return Err(TOO_MANY_CLIENTS);
     }
-    if engine.settings.config.protected_mode
-        && engine.clients.acl.users().default_user().needs_no_password()
-        && !is_local
-    {
+    if !is_local && engine.is_protected() {
         return Err(PROTECTED);
     }
     engine.find_place().ok_or(TOO_MANY_CLIENTS)

@@ -47,7 +47,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Sleep, sleep};
 
 use super::replication::writer::ReplicaWriter;
-use super::shared::{Shared, warn_of_output};
+use super::shared::{Shared, note_output_overrun};
 use crate::clock;
 use crate::connection::outbox::{Close, Mail, Outbox, Overrun, Verdict};
 use crate::connection::traffic::Traffic;
@@ -360,9 +360,10 @@ impl<S: Socket> Connection<S> {
                 return Poll::Ready(Event::Progress);
             }
             if self.poll_output_timeout(cx).is_ready() {
-                if let Some(session) = self.client.shared.visit().engine.clients.sessions.get(self.client.id)
-                {
-                    warn_of_output(&client::line(session, clock::unix_ms()));
+                let engine = &mut self.client.shared.visit().engine;
+                if let Some(session) = engine.clients.sessions.get(self.client.id) {
+                    let client = client::line(session, clock::unix_ms());
+                    note_output_overrun(engine, &client);
                 }
                 return Poll::Ready(Event::Close(Close::Now));
             }
@@ -419,6 +420,7 @@ impl<S: Socket> Connection<S> {
         };
         if input.pending().len() as u64 > most_input {
             warn_of_input(batch.session(), input.pending());
+            batch.engine.figures.stats.closed_for_input += 1;
             return (TurnEnd::Kill, false);
         }
         let session = batch.session();
@@ -490,7 +492,8 @@ impl<S: Socket> Connection<S> {
             let waiting = replies.charged();
             let is_stranger = !limits.authenticated && waiting > UNAUTHENTICATED_BYTES;
             if is_stranger || self.overrun.judge(waiting, &self.limit, now_ms) == Verdict::TooMuch {
-                warn_of_output(&client::line(batch.session(), now_ms));
+                let client = client::line(batch.session(), now_ms);
+                note_output_overrun(batch.engine, &client);
                 turn = TurnEnd::Kill;
                 break;
             }

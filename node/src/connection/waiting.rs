@@ -194,10 +194,11 @@ impl<S: Socket> Connection<S> {
         if input.len() <= AHEAD_BYTES {
             return false;
         }
-        let engine = &self.client.shared.visit().engine;
+        let engine = &mut self.client.shared.visit().engine;
         let is_over = input.len() as u64 > engine.settings.config.client_query_buffer_limit;
         if is_over && let Some(session) = engine.clients.sessions.get(self.client.id) {
             warn_of_input(session, input);
+            engine.figures.stats.closed_for_input += 1;
         }
         is_over
     }

@@ -51,7 +51,9 @@ impl Shared {
         let config = self.lock().engine.settings.config.clone();
         // Apply the directives that can fail first, so that there is nothing to undo. A higher limit of open files
         // harms nobody.
-        if changed.iter().any(|name| name.starts_with("maxclients") || *name == "tls-port") {
+        if changed.iter().any(|name| {
+            name.starts_with("maxclients") || matches!(*name, "tls-port" | "http-port" | "http-tls")
+        }) {
             let possible = open_files::make_room(wanted.unwrap_or(&config));
             if possible < config.maxclients {
                 let why = format!(

@@ -6,6 +6,7 @@ use redoubt_net::listen::{Addresses, Ports};
 use redoubt_net::tls::{Certificates, Checked, Purpose, Settings, SetupError};
 use redoubt_wire::warning;
 
+use crate::http;
 use crate::shared::Shared;
 
 /// The addresses on which the node listens for clients.
@@ -22,7 +23,7 @@ pub fn addresses(config: &Config) -> Addresses<'_> {
 
 /// Reads and checks the files of TLS. Returns `None` if nothing uses TLS.
 pub fn read_certificates(config: &Config) -> Result<Option<Checked>, SetupError> {
-    let serves = config.tls_port != 0 || config.tls_cluster && config.cluster_enabled;
+    let serves = config.tls_port != 0 || config.http_tls || config.tls_cluster && config.cluster_enabled;
     let purpose = match (serves, config.tls_replication || config.tls_cluster) {
         (false, false) => return Ok(None),
         (false, true) => Purpose::Client,
@@ -69,7 +70,7 @@ impl Shared {
         let mut config = previous.clone();
         config.take_back(&changed, wanted);
         let among = |names: &[&str]| changed.iter().copied().find(|name| names.contains(name));
-        let is_of_tls = changed.iter().any(|name| name.starts_with("tls-"));
+        let is_of_tls = changed.iter().any(|name| name.starts_with("tls-") || *name == "http-tls");
         let checked = is_of_tls.then(|| read_certificates(&config)).transpose().map_err(|error| {
             warning!("Failed to configure TLS. {error}");
             (
@@ -82,7 +83,7 @@ impl Shared {
         {
             warning!("{error}");
             let _ = self.listen(ports, &previous);
-            return Err(match among(&["port", "tls-port"]) {
+            return Err(match among(&["port", "tls-port", "http-port"]) {
                 Some(name) => (name, format!("Unable to listen on this port. {error}")),
                 None => (changed[0], format!("Failed to bind to specified addresses. {error}")),
             });
@@ -106,6 +107,7 @@ impl Shared {
 
     fn listen(&self, ports: &mut Ports, config: &Config) -> Result<(), String> {
         addresses(config).move_to(ports).map_err(|error| error.to_string())?;
+        self.http.lock().listen(http::address(config))?;
         self.cluster.iter().try_for_each(|bus| bus.listen(config))
     }
 }

@@ -5,6 +5,7 @@
 //! too many.
 
 use redoubt_engine::config::Config;
+use redoubt_net::http::MOST_CONNECTIONS;
 use redoubt_net::listen::MOST_HANDSHAKES;
 use redoubt_net::open_files::{limit, raise_to};
 use redoubt_wire::{notice, warning};
@@ -14,11 +15,12 @@ const OWN_FILES: u64 = 32 + 32;
 
 /// Raises the limit so that `maxclients` clients fit. Returns how many do: fewer where the system does not allow it.
 ///
-/// Reserved places and TLS handshakes get their descriptors too if the system has them, and otherwise share the node's.
+/// Reserved places, TLS handshakes and HTTP get their descriptors too if the system has them, and otherwise share the node's.
 pub fn make_room(config: &Config) -> u32 {
     let possible = make_room_for(config.maxclients);
-    let handshakes = if config.uses_tls() { MOST_HANDSHAKES } else { 0 };
-    raise_to(u64::from(possible) + OWN_FILES + u64::from(config.maxclients_reserved) + handshakes);
+    let handshakes = MOST_HANDSHAKES * (u64::from(config.uses_tls()) + u64::from(config.http_tls));
+    let http = if config.http_port == 0 { 0 } else { MOST_CONNECTIONS as u64 };
+    raise_to(u64::from(possible) + OWN_FILES + u64::from(config.maxclients_reserved) + handshakes + http);
     possible
 }
 

@@ -33,7 +33,7 @@ use crate::persistence::{aof, leftovers, restore};
 use crate::process::watchdog;
 use crate::replication::insync;
 use crate::shared::Shared;
-use crate::{cluster, replication};
+use crate::{cluster, http, replication};
 
 const USAGE: &str = "usage: redoubt-node [FILE] [-] [--name value ...]
 
@@ -291,6 +291,8 @@ async fn run(
         network::addresses(&config).listen(&certificates)
     };
     let listeners = listeners.map_err(|e| e.to_string())?;
+    let mut http_server = redoubt_net::http::Server::new(certificates.clone());
+    http_server.listen(http::address(&config))?;
     let port = if listeners.tcp.addresses().is_empty() { 0 } else { config.shown_port() };
     notice!("Running mode={}, port={port}.", if config.cluster_enabled { "cluster" } else { "standalone" });
     let member =
@@ -338,6 +340,7 @@ async fn run(
     }
     let mut shared = Shared::new(engine, config_file, pidfile, service, control, trash);
     shared.certificates = certificates;
+    shared.http = http_server.into();
     shared.cluster = member.as_ref().map(|member| member.bus.clone());
     let shared = Arc::new(shared);
     if let Some(member) = &member {
@@ -347,6 +350,7 @@ async fn run(
     shared.lock().engine.scripts.outside = Some(Arc::new(ScriptHost(Arc::downgrade(&shared))));
     shutdown::on_signals(shared.clone());
     listener::accept(listeners, &shared, Arc::new(workers));
+    http::serve(&shared);
     tokio::spawn(watchdog::run(shared.clone()));
     tokio::spawn(rewrites);
     let shutdowns = tokio::spawn(shutdown::serve(shared.clone(), requests));

@@ -13,9 +13,8 @@ use redoubt_engine::commands::client;
 use redoubt_engine::facts::ShutdownPhase;
 use redoubt_engine::session::ClientId;
 use redoubt_replication::feed::{CloseReason, FeedOutput, ReplicaId};
-use redoubt_wire::warning;
 
-use super::super::shared::{Core, Delivered, Shared};
+use super::super::shared::{Core, Delivered, Shared, note_output_overrun};
 use super::snapshot;
 use super::writer::ReplicaWriter;
 use crate::clock;
@@ -218,7 +217,7 @@ impl Core {
             && let Some(session) = self.engine.clients.sessions.get(fed.client)
         {
             let client = client::line(session, clock::unix_ms());
-            warning!("Client {client} scheduled to be closed ASAP for overcoming of output buffer limits.");
+            note_output_overrun(&mut self.engine, &client);
         }
         fed.writer.close();
     }

@@ -61,7 +61,7 @@ mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 
-pub use commands::SENTINEL;
+pub use commands::{MasterFigures, SENTINEL};
 use config::{Config, Globals};
 pub use events::{Level, format_directive};
 use link::{Channel, ConnId, Link, LinkKey};

@@ -6,10 +6,12 @@ use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use redoubt_net::http;
 use redoubt_net::listen::{self, Accepted, Addresses, Listeners, Ports};
 use redoubt_net::tls::Certificates;
 use tokio::net::UnixListener;
 
+use super::Event;
 use super::server::{Remote, Terms, serve};
 use super::settings::{Network, Settings};
 use crate::core::ClientId;
@@ -18,6 +20,7 @@ use crate::core::ClientId;
 #[derive(Debug)]
 pub(crate) struct Sockets {
     pub(super) ports: Ports,
+    pub(super) http: http::Server,
     pub(super) certificates: Certificates,
 }
 
@@ -41,7 +44,14 @@ pub(crate) fn addresses<'a>(settings: &'a Settings, network: &'a Network) -> Add
 }
 
 /// Accepts clients for as long as the result lives, in tasks of their own.
-pub(crate) fn accept(listeners: Listeners, certificates: Certificates, terms: Arc<Terms>) -> Sockets {
+pub(crate) fn accept(
+    listeners: Listeners,
+    http: http::Server,
+    certificates: Certificates,
+    terms: Arc<Terms>,
+) -> Sockets {
+    let events = terms.events.clone();
+    http.start(move |request| drop(events.send(Event::Http(request))));
     let ids = Arc::new(AtomicU64::new(1));
     if let Some((listener, addr)) = listeners.unix {
         tokio::spawn(accept_unix(listener, addr, ids.clone(), terms.clone()));
@@ -53,7 +63,7 @@ pub(crate) fn accept(listeners: Listeners, certificates: Certificates, terms: Ar
             redoubt_wire::log::verbose!("Error registering the client {peer}: {error}");
         }
     });
-    Sockets { ports: listeners.tcp, certificates }
+    Sockets { ports: listeners.tcp, http, certificates }
 }
 
 fn welcome(ids: &AtomicU64, accepted: Accepted, terms: &Arc<Terms>) -> io::Result<()> {

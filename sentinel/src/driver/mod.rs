@@ -12,6 +12,7 @@ mod client_command;
 mod clients;
 mod command_table;
 mod disk;
+mod http;
 pub(crate) mod info;
 mod links;
 pub(crate) mod listener;
@@ -38,7 +39,7 @@ use clients::Clients;
 use links::Links;
 use listener::Sockets;
 use redoubt_net::tls::Certificate;
-use redoubt_wire::resp::http;
+use redoubt_wire::resp;
 use redoubt_wire::service::Service;
 use resolver::Resolver;
 use server::{NewClient, Terms};
@@ -63,6 +64,8 @@ pub(crate) enum Event {
     BadRequest(ClientId, String),
     /// A client's connection ended.
     ClientGone(ClientId),
+    /// A question of the HTTP server.
+    Http(redoubt_net::http::Request),
     /// The ACL file was read or written.
     AclFile(acl::FileDone),
     /// The write of the state with this number ended: how it went, or why it failed.
@@ -95,7 +98,7 @@ pub(crate) struct Driver {
     acl: Acl,
     pause: pause::Pause,
     /// Decides which connections that spoke HTTP are logged.
-    http_warnings: http::Warnings,
+    http_warnings: resp::http::Warnings,
     facts: info::Facts,
     service: Service,
     watchdog: watchdog::Watchdog,
@@ -134,7 +137,7 @@ impl Driver {
             changes: reconfigure::Changes::default(),
             acl,
             pause: pause::Pause::default(),
-            http_warnings: http::Warnings::default(),
+            http_warnings: resp::http::Warnings::default(),
             facts: info::Facts::new(terms.traffic.clone()),
             watchdog: watchdog::Watchdog::new(&service, CLOCK_START_MS),
             service,
@@ -224,6 +227,7 @@ impl Driver {
                     self.core.handle(now, Input::Certified { conn });
                 }
             }
+            Event::Http(request) => self.answer_http(request, now),
             Event::AclFile(done) => self.acl_file_done(done, now),
             Event::Saved(seq, result) => {
                 if let Ok(how) = &result {

@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use redoubt_net::listen::ListenError;
 use redoubt_net::tls::{Certificates, Checked};
 use redoubt_wire::glob::glob_match;
 use redoubt_wire::log;
@@ -54,7 +53,7 @@ impl std::fmt::Debug for Request {
 impl Request {
     /// Whether the files of TLS are read again. As in Redis, a value that has not changed does that too.
     fn concerns_tls(&self) -> bool {
-        self.own.iter().any(|(name, _)| name.starts_with("tls-"))
+        self.own.iter().any(|(name, _)| name.starts_with("tls-") || *name == "http-tls")
     }
 }
 
@@ -175,7 +174,7 @@ impl Driver {
         let made = self
             .check_with_core(&request, &network)
             .and(outcome)
-            .and_then(|files| self.make(&request, network, files, now).map_err(|e| e.to_string()));
+            .and_then(|files| self.make(&request, network, files, now));
         match made {
             Ok(()) => {
                 // The state machine sets its own parameters, and answers once the file holds all.
@@ -199,9 +198,18 @@ impl Driver {
         network: Network,
         files: Option<Checked>,
         now: Ms,
-    ) -> Result<(), ListenError> {
-        // This is the only step that can still fail, so it comes first. Nothing is accepted before the loop yields.
-        listener::addresses(&self.settings, &network).move_to(&mut self.sockets.ports)?;
+    ) -> Result<(), String> {
+        // These are the only steps that can still fail, so they come first. Nothing is accepted before the loop yields.
+        listener::addresses(&self.settings, &network)
+            .move_to(&mut self.sockets.ports)
+            .map_err(|e| e.to_string())?;
+        if let Err(error) = self.sockets.http.listen(network.http_address()) {
+            let before = listener::addresses(&self.settings, &self.settings.network);
+            if let Err(error) = before.move_to(&mut self.sockets.ports) {
+                log::warning!("The earlier listeners could not be opened again. {error}");
+            }
+            return Err(error);
+        }
         if request.concerns_tls() {
             self.sockets.certificates.replace(files);
         }

@@ -32,7 +32,8 @@ impl Bench {
         let ports = Ports::new(tokio::runtime::Handle::current(), certificates.clone(), Audience::Clients);
         let file = StateFile::new("never-written.conf".into(), Vec::new());
         let service = Service::start(Supervision::No, LOADING);
-        let driver = Driver::new(core, settings, acl, Sockets { ports, certificates }, file, service, &terms);
+        let sockets = Sockets { ports, http: Default::default(), certificates };
+        let driver = Driver::new(core, settings, acl, sockets, file, service, &terms);
         let (mut bench, terms) = (Bench { driver, queue, ends: Vec::new() }, Arc::new(terms));
         for id in 0..count {
             let (theirs, ours) = tokio::io::duplex(1 << 16);

@@ -7,6 +7,7 @@
 //! process was stopped for a while.
 
 pub mod host;
+mod http;
 pub(crate) mod links;
 pub(crate) mod linux;
 mod notified;
@@ -56,6 +57,8 @@ enum Event {
     Hint { link: LinkId, name: String, hint: Hint },
     /// A request from a subcommand of the command line.
     Call(Call),
+    /// A question of the HTTP server.
+    Http(redoubt_net::http::Request),
     /// A write of a master's state file has ended.
     Stored { master: MasterId, result: Result<(), String> },
     /// SIGHUP.
@@ -104,6 +107,7 @@ struct Agent<H> {
     config_file: PathBuf,
     config_error: Option<String>,
     host: H,
+    http: redoubt_net::http::Server,
     masters: BTreeMap<MasterId, Running>,
     links: BTreeMap<LinkId, SentinelLink>,
     link_ids: HashMap<LinkKey, LinkId>,
@@ -141,11 +145,16 @@ impl<H: Host> Agent<H> {
     fn new(config: Config, config_file: PathBuf, host: H, service: Service) -> Self {
         let (events, queue) = channel(QUEUE);
         let now = clock::now();
+        let (http, questions) =
+            (redoubt_net::http::Server::new(config.certificates.0.clone()), events.clone());
+        // A question that finds the queue full gets 503.
+        http.start(move |request| drop(questions.try_send(Event::Http(request))));
         Agent {
             config,
             config_file,
             config_error: None,
             host,
+            http,
             masters: BTreeMap::new(),
             links: BTreeMap::new(),
             link_ids: HashMap::new(),
@@ -242,6 +251,7 @@ impl<H: Host> Agent<H> {
                 }
             }
             Event::Call(call) => self.call(call),
+            Event::Http(request) => self.answer_http(request),
             Event::Stored { master, result } => {
                 if let Err(error) = &result {
                     log::warning!("The state could not be saved, which is tried again: {error}");

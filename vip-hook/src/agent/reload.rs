@@ -83,9 +83,12 @@ impl<H: Host> Agent<H> {
         for master in config.masters.iter().filter(|master| self.running(&master.name).is_none()) {
             Store::open(&config.state_dir, &master.name)?;
         }
-        // This is the last step that can fail. It changes the certificates of the links that stay, too.
         config.share(old.certificates.clone());
-        config.load_certificates().map_err(|error| format!("{}: {error}", self.config_file.display()))?;
+        let in_file = |error: String| format!("{}: {error}", self.config_file.display());
+        let files = config.read_tls_files().map_err(in_file)?;
+        // This is the last step that can fail. The next one changes the certificates of the links that stay, too.
+        self.http.listen(config.http.address()).map_err(in_file)?;
+        config.certificates.0.replace(files);
         Ok(config)
     }
 

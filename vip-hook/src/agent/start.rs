@@ -73,7 +73,8 @@ async fn serve<H: Host>(
     for master in &config.masters {
         super::store::Store::open(&config.state_dir, &master.name)?;
     }
-    let agent = Agent::new(config, config_file.into(), host, service);
+    let mut agent = Agent::new(config, config_file.into(), host, service);
+    agent.http.listen(agent.config.http.address())?;
     let fence = agent.fence();
     if fence.in_kernel {
         log::notice!("Fence: {}", fence.text);

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use super::scalar::{
     Endpoint, Interface, Interval, LeaseMs, LogFile, MasterName, Port, Prefixed, Text, WithoutAgent, Word,
 };
-use super::{Config, DEFAULT_SOCKET, DEFAULT_STATE_DIR, Login, Master, Shared, tls};
+use super::{Config, DEFAULT_SOCKET, DEFAULT_STATE_DIR, Http, Login, Master, Shared, tls};
 use crate::core::types::{OnConflict, OnQuorumLoss, VirtualAddress};
 
 /// The maximum number of Sentinels. More are certainly a mistake, and each costs a connection.
@@ -20,6 +20,8 @@ const MAX_SENTINELS: usize = 64;
 const MAX_MASTERS: usize = 1024;
 /// The maximum number of addresses of one master; more are certainly a mistake.
 const MAX_ADDRESSES: usize = 256;
+/// The maximum number of addresses to listen on, as for a node's `bind`.
+const MAX_BIND: usize = 16;
 /// The maximum length of a Unix socket's path (unix(7)).
 const MAX_SOCKET: usize = 107;
 /// The maximum size of a password file, which is one short line.
@@ -36,6 +38,9 @@ pub(super) struct File {
     without_agent: Option<Word<WithoutAgent>>,
     #[serde(default, deserialize_with = "tls::Section::even_if_empty")]
     tls: Option<tls::Section>,
+    http_port: Option<Word<Port>>,
+    http_bind: Option<Vec<Word<IpAddr>>>,
+    http_tls: Option<Word<bool>>,
     sentinels: Option<Vec<Word<Endpoint>>>,
     sentinel_user: Option<Word<Text>>,
     sentinel_password: Option<Word<Text>>,
@@ -99,6 +104,7 @@ impl File {
             .map(|(m, master)| self.master(m, master))
             .collect::<Result<_, _>>()?;
         Ok(Config {
+            http: self.http()?,
             socket: given(self.socket, DEFAULT_SOCKET.into()),
             socket_group: self.socket_group.map(|group| group.0.0),
             state_dir: given(self.state_dir, DEFAULT_STATE_DIR.into()),
@@ -109,6 +115,28 @@ impl File {
             certificates: Shared::default(),
             masters,
         })
+    }
+
+    fn http(&self) -> Result<Http, String> {
+        let Some(port) = &self.http_port else {
+            return match self.http_bind.is_some() || self.http_tls.is_some() {
+                true => {
+                    Err("http-port: is missing beside http-bind or http-tls; give a port, or leave those out"
+                        .into())
+                }
+                false => Ok(Http::default()),
+            };
+        };
+        let tls = self.http_tls.as_ref().is_some_and(|tls| tls.0);
+        if tls && self.tls.is_none() {
+            return Err("http-tls: needs the section tls, with cert-file and key-file".into());
+        }
+        let bind: Vec<String> = match &self.http_bind {
+            Some(addresses) => addresses.iter().map(|address| address.0.to_string()).collect(),
+            None => vec!["*".into(), "-::*".into()],
+        };
+        within("http-bind", bind.len(), MAX_BIND)?;
+        Ok(Http { port: port.0.0, bind, tls })
     }
 
     fn master(&self, m: usize, master: &FileMaster) -> Result<Master, String> {

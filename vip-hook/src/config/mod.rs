@@ -51,8 +51,28 @@ pub struct Config {
     pub tls: Option<redoubt_net::tls::Settings>,
     /// The certificates that the logins share. They are empty until [`Config::load_certificates`].
     pub certificates: Shared,
+    /// The port for metrics and health checks.
+    pub http: Http,
     /// The masters, each with its addresses; at least one.
     pub masters: Vec<Master>,
+}
+
+/// The keys `http-port`, `http-bind` and `http-tls`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Http {
+    /// The port; 0 for none.
+    pub port: u16,
+    /// The addresses, as a node's `bind` has them.
+    pub bind: Vec<String>,
+    /// Whether the port takes only TLS.
+    pub tls: bool,
+}
+
+impl Http {
+    /// Where the agent listens.
+    pub fn address(&self) -> redoubt_net::http::Address<'_> {
+        redoubt_net::http::Address { bind: &self.bind, port: self.port, tls: self.tls }
+    }
 }
 
 /// One master and its addresses.

@@ -123,6 +123,18 @@ impl Scalar for IpAddr {
     }
 }
 
+impl Scalar for bool {
+    const ALLOWED: &'static str = "yes or no";
+
+    fn parse(text: &str) -> Option<Self> {
+        match text {
+            "yes" | "true" => Some(true),
+            "no" | "false" => Some(false),
+            _ => None,
+        }
+    }
+}
+
 /// A TCP port.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Port(pub(super) u16);

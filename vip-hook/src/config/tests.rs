@@ -88,6 +88,18 @@ fn every_key_is_in_the_shipped_file_and_its_example_is_valid() {
     assert_eq!(config.socket_group.as_deref(), Some("redoubt"));
 }
 
+#[test]
+fn keys_of_http_that_could_have_no_effect_are_refused() {
+    for (keys, why) in [
+        ("http-bind: [10.0.0.1]", "http-port: is missing"),
+        ("http-port: 9123\nhttp-tls: yes", "http-tls: needs the section tls"),
+        ("http-port: 9123\nhttp-bind: []", "http-bind: expected 1 to 16"),
+    ] {
+        let error = Config::parse(&format!("{keys}\n{SMALL}")).unwrap_err();
+        assert!(error.contains(why), "{error}");
+    }
+}
+
 /// Whether a line is a commented-out key: it has no space after the `#`, while a sentence has.
 fn is_key(line: &str) -> bool {
     line.split_once(':').is_some_and(|(key, _)| key.bytes().all(|b| b.is_ascii_lowercase() || b == b'-'))
@@ -382,6 +394,7 @@ fn a_file_of_the_first_release_loads_whole() {
         without_agent: WithoutAgent::Retry,
         tls: None,
         certificates: Shared::default(),
+        http: Http::default(),
         masters: vec![shop, new],
     };
     assert_eq!(config, expected);

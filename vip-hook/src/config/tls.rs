@@ -73,11 +73,8 @@ impl Config {
     /// # Errors
     /// The key, the file, the cause and the fix.
     pub fn read_tls_files(&self) -> Result<Option<Checked>, String> {
-        self.tls
-            .as_ref()
-            .map(|settings| Checked::read(settings, Purpose::Client))
-            .transpose()
-            .map_err(in_keys)
+        let purpose = if self.http.tls { Purpose::Member } else { Purpose::Client };
+        self.tls.as_ref().map(|settings| Checked::read(settings, purpose)).transpose().map_err(in_keys)
     }
 
     /// Puts those files in force, and starts the thread that renews them.

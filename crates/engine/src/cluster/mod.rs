@@ -112,6 +112,12 @@ impl Member {
         self.published.push(Published { sharded, channel: channel.into(), message: message.into() });
     }
 
+    /// The text of CLUSTER INFO.
+    pub fn describe_state(&self) -> String {
+        let over_limit = self.bus.links().over_limit;
+        self.visit(|cluster, _| cluster.describe_state(over_limit))
+    }
+
     /// Bytes that wait to be sent to other nodes.
     pub fn unsent_bytes(&self) -> usize {
         let size = |p: &Published| cluster::codec::HEADER_LEN + p.channel.len() + p.message.len();

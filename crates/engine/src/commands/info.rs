@@ -13,11 +13,13 @@ use redoubt_wire::resp::reply::Reply;
 
 use super::{COMMANDS, Cx, Row, table};
 use crate::Engine;
+use crate::clients::NO_CLIENT;
 use crate::error::Handled;
 use crate::facts::{
     FileMode, LoadProgress, Purpose, REDIS_VERSION, REDOUBT_VERSION, RunningSnapshot, ShutdownPhase,
 };
 use crate::load::Loading;
+use crate::session::Session;
 
 /// The rows of this family.
 pub const ROWS: &[Row] = &[(&table::INFO, info)];
@@ -69,7 +71,13 @@ impl Lines {
 
 /// INFO [section …].
 fn info(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let mut wanted: BTreeSet<Vec<u8>> = args[1..].iter().map(|name| name.to_ascii_lowercase()).collect();
+    reply.verbatim("txt", sections(cx, &args[1..]).as_bytes());
+    Ok(())
+}
+
+/// The text of the sections with these names.
+fn sections(cx: &Cx<'_>, names: &[&[u8]]) -> String {
+    let mut wanted: BTreeSet<Vec<u8>> = names.iter().map(|name| name.to_ascii_lowercase()).collect();
     if wanted.is_empty() {
         wanted.insert(b"default".to_vec());
     }
@@ -87,8 +95,7 @@ fn info(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             write(cx, &mut out);
         }
     }
-    reply.verbatim("txt", out.text.as_bytes());
-    Ok(())
+    out.text
 }
 
 fn server(cx: &Cx<'_>, out: &mut Lines) {
@@ -146,7 +153,10 @@ fn clients(cx: &Cx<'_>, out: &mut Lines) {
         ("client_recent_max_output_buffer", &census.peak_output),
         ("blocked_clients", &census.blocked),
         ("tracking_clients", &keys.trackers),
+        ("pubsub_clients", &census.subscribed),
+        ("watching_clients", &census.watching),
         ("clients_in_timeout_table", &census.waits_with_deadline),
+        ("total_watched_keys", &keys.watched),
         ("total_blocking_keys", &keys.blocking),
         ("total_blocking_keys_on_nokey", &keys.blocking_on_loss),
     ]);
@@ -275,6 +285,7 @@ fn stats(cx: &Cx<'_>, out: &mut Lines) {
         ("expire_cycle_cpu_milliseconds", &(s.expire_cycle_ns / 1_000_000)),
         ("evicted_keys", &s.evicted_keys),
         ("evicted_clients", &s.evicted_clients),
+        ("evicted_scripts", &s.evicted_scripts),
         ("total_eviction_exceeded_time", &((s.over_limit_ns + over_limit_ns) / 1_000_000)),
         ("current_eviction_exceeded_time", &(over_limit_ns / 1_000_000)),
         ("keyspace_hits", &s.keyspace_hits),
@@ -305,6 +316,8 @@ fn stats(cx: &Cx<'_>, out: &mut Lines) {
         ("acl_access_denied_tls_cert", &denials.certificates),
         ("io_threaded_reads_processed", &(s.reads_processed * by_threads)),
         ("io_threaded_writes_processed", &(s.writes_processed * by_threads)),
+        ("client_query_buffer_limit_disconnections", &s.closed_for_input),
+        ("client_output_buffer_limit_disconnections", &s.closed_for_output),
         ("eventloop_cycles", &s.cycles.count),
         ("eventloop_duration_sum", &(s.cycles.ns / 1000)),
         ("eventloop_duration_cmd_sum", &command_us),
@@ -399,6 +412,15 @@ fn keyspace(cx: &Cx<'_>, out: &mut Lines) {
 }
 
 impl Engine {
+    /// The text of `INFO everything` at the Unix time `now_ms`, for the driver. It counts neither as a client nor as a command.
+    pub fn info_text(&mut self, now_ms: i64) -> String {
+        self.running.now_ms = now_ms;
+        let user = self.clients.acl.users().default_user().clone();
+        let mut session = Session::new(NO_CLIENT, "", Default::default(), -1, user, now_ms);
+        let command = COMMANDS.find(b"info").expect("INFO has its row");
+        sections(&Cx::new(self, &mut session, command, false), &[b"everything"])
+    }
+
     /// The data of INFO's replication section.
     pub fn replication_info(&self) -> ReplicationInfo {
         let settings = ReplicaSettings {
@@ -430,6 +452,36 @@ mod tests {
         assert_eq!(titles(&h.run("INFO all")).len(), by_default.len() + 2);
         assert_eq!(titles(&h.run("INFO keyspace CPU keyspace")), ["CPU", "Keyspace"]);
         assert_eq!(h.run("INFO nothing"), "$0\r\n\r\n");
+    }
+
+    #[test]
+    fn subscribers_and_watched_keys_are_counted() {
+        let mut h = Harness::new();
+        let (watcher, subscriber) = (h.connect(), h.connect());
+        let counts = |h: &mut Harness| {
+            let info = h.run("INFO clients");
+            ["pubsub_clients:", "watching_clients:", "total_watched_keys:"].map(|name| {
+                info.lines().find_map(|line| line.strip_prefix(name)?.parse::<u32>().ok()).unwrap()
+            })
+        };
+        h.run_as(subscriber, "SUBSCRIBE a b");
+        h.run_as(watcher, "WATCH x y x");
+        h.run("WATCH y z");
+        h.run("SET y changed");
+        assert_eq!(counts(&mut h), [1, 2, 3]);
+        h.run("UNWATCH");
+        assert_eq!(counts(&mut h), [1, 1, 2]);
+        h.engine.disconnect(watcher);
+        h.engine.disconnect(subscriber);
+        assert_eq!(counts(&mut h), [0, 0, 0]);
+    }
+
+    #[test]
+    fn scripts_that_leave_the_cache_are_counted() {
+        let mut h = Harness::new();
+        (0..=10_000).for_each(|n| drop(h.run(&format!("EVAL 'return {n}' 0"))));
+        let info = h.run("INFO");
+        assert!(info.contains("evicted_scripts:500\r") && info.contains("cached_scripts:9501\r"), "{info}");
     }
 
     #[test]

@@ -173,6 +173,8 @@ pub(super) fn info_section(cx: &Cx<'_>, out: &mut Lines) {
         ("mem_clients_normal", &b.normal),
         ("mem_cluster_links", &cx.member().map_or(0, |member| member.unsent_bytes())),
         ("mem_aof_buffer", &unwritten_bytes(cx)),
+        // Tables grow by one bucket at a time, so there is never a second one.
+        ("mem_overhead_db_hashtable_rehashing", &0),
         ("mem_allocator", &"jemalloc"),
         ("active_defrag_running", &0),
         ("lazyfree_pending_objects", &cx.keyspace().freeing().pending_objects()),

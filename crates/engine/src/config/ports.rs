@@ -71,7 +71,7 @@ impl Config {
 
 /// Whether a directive concerns the listeners or TLS.
 pub fn is_of_network(name: &str) -> bool {
-    matches!(name, "port" | "bind" | "cluster-port") || name.starts_with("tls-")
+    matches!(name, "port" | "bind" | "cluster-port") || name.starts_with("tls-") || name.starts_with("http-")
 }
 
 #[cfg(test)]

@@ -155,6 +155,15 @@ directives! {
     /// Seconds between two checks whether the files of TLS have changed; 0 never checks.
     "tls-auto-reload-interval" tls_auto_reload_interval_secs: u32 = 1, int(0, INT_MAX);
 
+    // HTTP.
+
+    /// TCP port for metrics and health checks over HTTP; 0 listens on none. Redoubt's own.
+    "http-port" http_port: u16 = 0, int(0, 65535);
+    /// Addresses of `http-port`, written as for `bind`; empty for those of `bind`. Redoubt's own.
+    "http-bind" [MULTI_ARG] http_bind: Vec<String> = Vec::new(), Addresses { max: 16 };
+    /// `http-port` takes only TLS, with the node's certificate and its `tls-auth-clients`. Redoubt's own.
+    "http-tls" http_tls: bool = false, YesNo;
+
     // Process.
 
     /// Threads that serve clients.

@@ -101,9 +101,6 @@ impl Cache {
 
     fn add(&mut self, body: &[u8], seed: u64, limit: usize) -> Result<usize, CommandError> {
         let (flags, source) = ScriptFlags::of_script(body)?;
-        if self.count() - self.pinned >= MOST_UNPINNED {
-            self.drop_oldest();
-        }
         let vm = self.vm.get_or_insert_with(|| Vm::new(Family::Scripts, seed));
         let code = vm.compile(source, flags, limit)?;
         let (sha, body) = (sha_of(body), Arc::<[u8]>::from(body));
@@ -115,8 +112,10 @@ impl Cache {
         Ok(index)
     }
 
-    fn drop_oldest(&mut self) {
-        let Some(vm) = &mut self.vm else { return };
+    /// Drops the oldest scripts if there are too many. Returns how many it has dropped.
+    fn make_room(&mut self) -> usize {
+        let is_full = self.count() - self.pinned >= MOST_UNPINNED;
+        let Some(vm) = self.vm.as_mut().filter(|_| is_full) else { return 0 };
         let unpinned = self.scripts.iter().filter(|(_, script)| !script.is_pinned);
         let mut ages: Vec<_> = unpinned.map(|(index, script)| (script.last_call, index)).collect();
         for (_, index) in ages.select_nth_unstable(DROPPED_AT_ONCE).0 {
@@ -126,6 +125,7 @@ impl Cache {
             self.body_bytes -= script.body.len();
             vm.release(script.code);
         }
+        DROPPED_AT_ONCE
     }
 }
 
@@ -136,6 +136,7 @@ impl Engine {
             Some(index) => *index,
             None => {
                 let (seed, limit) = (rand::RngCore::next_u64(&mut self.rng), self.lua_limit());
+                self.figures.stats.evicted_scripts += self.scripts.cache.make_room() as u64;
                 self.scripts.cache.add(body, seed, limit)?
             }
         };

@@ -4,6 +4,7 @@
 
 mod change;
 mod failure;
+mod figures;
 mod global;
 mod insync;
 mod show;
@@ -11,6 +12,7 @@ mod specs;
 mod trust;
 mod vouch;
 
+pub use figures::MasterFigures;
 use redoubt_wire::commands::help;
 use redoubt_wire::commands::spec::CommandSpec;
 use redoubt_wire::resp::reply::{Protocol, Reply};

@@ -63,7 +63,7 @@ impl Core {
         }
     }
 
-    fn fields(&self, m: usize, target: &Target, now: Ms) -> Fields {
+    pub(super) fn fields(&self, m: usize, target: &Target, now: Ms) -> Fields {
         let mut fields = Fields(Vec::new());
         let master = &self.masters[m];
         let behind = self.behind(m, target);
@@ -177,13 +177,22 @@ impl Core {
 
     pub(super) fn ckquorum(&mut self, call: &mut Call) -> Answer {
         let Some(m) = self.named(call) else { return Answer::Now };
+        match self.check_quorum(m, call.now) {
+            Ok(text) => call.reply.simple(&text),
+            Err(text) => call.reply.error(&text),
+        }
+        Answer::Now
+    }
+
+    /// The reply to SENTINEL CKQUORUM, which is an error if no failover is possible.
+    pub(super) fn check_quorum(&self, m: usize, now: Ms) -> Result<String, String> {
         let master = &self.masters[m];
         let usable =
-            |(id, peer): &(&String, &Peer)| !peer.me.s_down() && self.answers_questions(master, id, call.now);
+            |(id, peer): &(&String, &Peer)| !peer.me.s_down() && self.answers_questions(master, id, now);
         let usable = usize::from(!self.fails_to_save()) + master.peers.iter().filter(usable).count();
         let quorum = usable >= master.cfg.quorum as usize;
         let voters = master.peers.len() + 1;
-        let set = self.check_set(m, call.now);
+        let set = self.check_set(m, now);
         let majority = set.is_ok() && (master.insync.in_force().is_some() || usable > voters / 2);
         let mut told = Vec::new();
         if quorum && majority {
@@ -196,8 +205,8 @@ impl Core {
             told.push("Not enough available Sentinels to reach the majority and authorize a failover".into());
         }
         // Add the problems that may stop a failover even with a quorum.
-        told.extend(self.standing_refusals(master, call.now));
-        told.extend(self.present_twin(call.now));
+        told.extend(self.standing_refusals(master, now));
+        told.extend(self.present_twin(now));
         told.extend(set.unwrap_or_else(|why| vec![why]));
         if self.fails_to_save() {
             told.insert(
@@ -207,11 +216,10 @@ impl Core {
         }
         let text = format!("{usable} usable Sentinels. {}", told.join(". "));
         if quorum && majority && !self.fails_to_save() {
-            call.reply.simple(&format!("OK {text}"));
+            Ok(format!("OK {text}"))
         } else {
-            call.reply.error(&format!("NOQUORUM {text}"));
+            Err(format!("NOQUORUM {text}"))
         }
-        Answer::Now
     }
 
     pub(super) fn info_cache(&mut self, call: &mut Call) -> Answer {

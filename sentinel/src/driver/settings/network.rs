@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use redoubt_net::http;
 use redoubt_net::tls::{self, AuthClients, Checked, ClientUser, Purpose, SetupError};
 use redoubt_wire::directives::{ConfigError, Directive};
 use redoubt_wire::quoting::quote;
@@ -11,7 +12,16 @@ use super::{flag, number};
 use crate::core::StateLine;
 
 /// The directives that [`Network`] takes besides those of [`tls::Settings`].
-const OWN: [&str; 5] = ["port", "bind", "tls-port", "tls-replication", "tls-dh-params-file"];
+const OWN: [&str; 8] = [
+    "port",
+    "bind",
+    "tls-port",
+    "tls-replication",
+    "tls-dh-params-file",
+    "http-port",
+    "http-bind",
+    "http-tls",
+];
 
 /// Where the Sentinel listens, and which of its connections are encrypted.
 #[derive(Clone, Debug)]
@@ -28,6 +38,12 @@ pub struct Network {
     pub tls: tls::Settings,
     /// `tls-dh-params-file`, which only leads to a warning.
     dh_params_file: String,
+    /// The port for metrics and health checks; 0: none.
+    http_port: u16,
+    /// The addresses of that port; those of `bind` if there are none.
+    http_bind: Vec<String>,
+    /// That port takes only TLS.
+    http_tls: bool,
 }
 
 impl Default for Network {
@@ -39,6 +55,9 @@ impl Default for Network {
             tls_replication: false,
             tls: tls::Settings::default(),
             dh_params_file: String::new(),
+            http_port: 0,
+            http_bind: Vec::new(),
+            http_tls: false,
         }
     }
 }
@@ -65,7 +84,7 @@ impl Network {
         if !Network::names().any(|known| known == name) {
             return Ok(false);
         }
-        let takes_words = matches!(name, "bind" | "tls-protocols" | "tls-expected-peer-name");
+        let takes_words = matches!(name, "bind" | "http-bind" | "tls-protocols" | "tls-expected-peer-name");
         if directive.args.is_empty() || directive.args.len() > 1 && !takes_words {
             return Err("wrong number of arguments".into());
         }
@@ -84,6 +103,9 @@ impl Network {
             "bind" => self.bind = text.split_whitespace().map(str::to_owned).collect(),
             "tls-replication" => self.tls_replication = flag(&text)?,
             "tls-dh-params-file" => self.dh_params_file = text.into_owned(),
+            "http-port" => self.http_port = number(&text, 0, 65535)? as u16,
+            "http-bind" => self.http_bind = text.split_whitespace().map(str::to_owned).collect(),
+            "http-tls" => self.http_tls = flag(&text)?,
             _ => self.tls.set(name, value)?,
         }
         Ok(())
@@ -104,6 +126,9 @@ impl Network {
             "bind" => self.bind.join(" ").into(),
             "tls-replication" => yes_no(self.tls_replication),
             "tls-dh-params-file" => self.dh_params_file.clone().into(),
+            "http-port" => self.http_port.to_string().into(),
+            "http-bind" => self.http_bind.join(" ").into(),
+            "http-tls" => yes_no(self.http_tls),
             "tls-cert-file" => path(&tls.cert_file),
             "tls-key-file" => path(&tls.key_file),
             "tls-key-file-pass" => secret(&tls.key_file_pass),
@@ -136,10 +161,11 @@ impl Network {
 
     /// One directive as a line of the Sentinel's file.
     pub(crate) fn line(&self, name: &str) -> StateLine {
+        let hosts =
+            |hosts: &[String]| hosts.iter().map(|host| quote(host.as_bytes())).collect::<Vec<_>>().join(" ");
         let value = match name {
-            "bind" if !self.bind.is_empty() => {
-                self.bind.iter().map(|host| quote(host.as_bytes())).collect::<Vec<_>>().join(" ")
-            }
+            "bind" if !self.bind.is_empty() => hosts(&self.bind),
+            "http-bind" if !self.http_bind.is_empty() => hosts(&self.http_bind),
             _ => quote(&self.get(name)),
         };
         StateLine { key: name.into(), text: format!("{name} {value}"), only_if_present: false }
@@ -155,9 +181,15 @@ impl Network {
         if self.port == 0 { self.tls_port } else { self.port }
     }
 
+    /// Where the Sentinel listens for HTTP.
+    pub(crate) fn http_address(&self) -> http::Address<'_> {
+        let bind = if self.http_bind.is_empty() { &self.bind } else { &self.http_bind };
+        http::Address { bind, port: self.http_port, tls: self.http_tls }
+    }
+
     /// Reads and checks the files of TLS, if any connection uses it.
     pub(crate) fn read_files(&self) -> Result<Option<Checked>, SetupError> {
-        let purpose = match (self.tls_port != 0, self.tls_replication) {
+        let purpose = match (self.tls_port != 0 || self.http_tls, self.tls_replication) {
             (false, false) => return Ok(None),
             (false, true) => Purpose::Client,
             (true, false) => Purpose::Server,
@@ -169,7 +201,11 @@ impl Network {
     /// As [`Network::read_files`], for the start. An error blames its directive's line, or the line that turns TLS on.
     pub(crate) fn read_files_of(&self, directives: &[Directive]) -> Result<Option<Checked>, String> {
         self.read_files().map_err(|error| {
-            let cause = if self.tls_port == 0 { "tls-replication" } else { "tls-port" };
+            let cause = match (self.tls_port, self.http_tls) {
+                (0, false) => "tls-replication",
+                (0, true) => "http-tls",
+                _ => "tls-port",
+            };
             let last = |name: &str| directives.iter().rfind(|directive| directive.name == name);
             match last(error.directive).or_else(|| last(cause)) {
                 Some(directive) => blame(directive, error.to_string()).to_string(),

@@ -35,9 +35,7 @@ pub(super) fn list_keys(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> H
 
 /// INFO.
 pub(super) fn info(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let member = cx.member()?;
-    let over_limit = member.bus.links().over_limit;
-    reply.verbatim("txt", member.visit(|cluster, _| cluster.describe_state(over_limit)).as_bytes());
+    reply.verbatim("txt", cx.member()?.describe_state().as_bytes());
     Ok(())
 }
 

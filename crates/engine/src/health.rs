@@ -1,0 +1,89 @@
+//! Whether the node does the work of its role right now: the answers behind `/ready`, `/master` and `/replica`.
+//!
+//! The answers come from the state that the gates read, so a node passes exactly when a client's command would. A full memory
+//! is no failure here: such a master still serves reads, and the deletions that make room.
+
+use redoubt_wire::slots::SLOT_COUNT;
+
+use super::error::{self, CommandError, Handled};
+use super::insync::refused;
+use super::load::Loading;
+use super::{Engine, Role};
+
+impl Engine {
+    /// Fails unless this is a master that takes writes, or a replica that follows its master and takes reads.
+    pub fn check_ready(&self, now_ms: i64) -> Handled {
+        if self.dataset.loading == Loading::Exclusive {
+            return Err(error::LOADING);
+        }
+        if self.figures.facts.process.shutdown.is_some() {
+            return fail("This node is shutting down.");
+        }
+        if self.cluster.as_ref().is_some_and(|member| !member.map.ok) {
+            return fail("CLUSTERDOWN The cluster is down");
+        }
+        match (&self.role, self.clients.pauses.holds(now_ms)) {
+            (Role::Replica { link_up: false, .. }, _) => fail("This replica has no link to its master."),
+            (_, Some(true)) => fail("All commands are paused."),
+            (Role::Replica { .. }, _) => Ok(()),
+            (Role::Master, Some(false)) => fail("Writes are paused."),
+            (Role::Master, None) => {
+                self.may_write()?;
+                self.replication.feed.insync.may_serve().map_err(refused)
+            }
+        }
+    }
+
+    /// Fails unless this is a master that takes writes, in a cluster for at least one slot.
+    pub fn check_master(&self, now_ms: i64) -> Handled {
+        if !self.is_master() {
+            return fail("This node is a replica.");
+        }
+        self.check_ready(now_ms)?;
+        match &self.cluster {
+            Some(member) if !(0..SLOT_COUNT).any(|slot| member.map.is_of_my_shard(slot)) => {
+                fail("This master has no slots.")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails unless this is a replica that follows its master and takes reads.
+    pub fn check_replica(&self, now_ms: i64) -> Handled {
+        if self.is_master() { fail("This node is a master.") } else { self.check_ready(now_ms) }
+    }
+}
+
+fn fail(why: &'static str) -> Handled {
+    Err(CommandError(why.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Harness;
+
+    #[test]
+    fn a_master_that_takes_no_writes_fails_its_check() {
+        type Cause = fn(&mut Harness);
+        let troubles: [(Cause, &str); 6] = [
+            (|h| drop(h.run("CONFIG SET min-replicas-to-write 1")), "NOREPLICAS"),
+            (|h| drop(h.run("CLIENT PAUSE 1000 WRITE")), "paused"),
+            (|h| drop(h.run("REPLICAOF 127.0.0.1 1")), "is a replica"),
+            (|h| h.engine.dataset.save_failed = true, "MISCONF"),
+            (|h| h.engine.dataset.loading = Loading::Exclusive, "LOADING"),
+            (|h| h.engine.replication.feed.set_guard(), "master"),
+        ];
+        for (cause, why) in troubles {
+            let mut h = Harness::new();
+            assert_eq!(h.engine.check_master(h.now_ms), Ok(()));
+            cause(&mut h);
+            let error = h.engine.check_master(h.now_ms).unwrap_err();
+            assert!(error.0.contains(why), "{why}: {error:?}");
+            assert!(
+                h.engine.check_ready(h.now_ms).is_err() && h.engine.check_replica(h.now_ms).is_err(),
+                "{why}"
+            );
+        }
+    }
+}
