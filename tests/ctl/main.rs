@@ -5,6 +5,7 @@ mod repeats;
 
 mod backup;
 mod hosts;
+mod monitoring;
 mod settings;
 mod status;
 
