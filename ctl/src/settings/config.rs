@@ -47,7 +47,7 @@ const IDENTITY: [&str; 8] = [
     "*announce-client-ip*",
     "*announce-hostname",
     "*nodename",
-    "bind*",
+    "*bind*",
     "port",
     "replicaof",
 ];
@@ -348,7 +348,9 @@ mod tests {
 
     #[test]
     fn only_addresses_are_a_members_identity() {
-        for name in ["bind", "port", "replica-announce-ip", "announce-port", "cluster-announce-bus-port"] {
+        for name in
+            ["bind", "http-bind", "port", "replica-announce-ip", "announce-port", "cluster-announce-bus-port"]
+        {
             assert!(matches(&IDENTITY, name), "{name}");
         }
         for name in ["announce-hostnames", "tls-port", "replica-announced", "maxmemory"] {
