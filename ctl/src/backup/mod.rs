@@ -100,6 +100,9 @@ fn demand_all_data(deployment: &Deployment) -> Result {
             (Some(Absence::Down(why) | Absence::Refused(why)), _) => why.clone(),
             (None, Some(replica)) => format!("It has lost data that {} still has.", replica.member),
             (None, None) if !master.acts_as_master() => "It acts as a replica.".into(),
+            (None, None) if master.member.info.get("master_rejoin_guard") == "waiting" => {
+                "It was restarted, and a replica may hold more.".into()
+            }
             (None, None) => continue,
         };
         return Err(printable(&format!(
@@ -107,5 +110,9 @@ fn demand_all_data(deployment: &Deployment) -> Result {
             master.member
         )));
     }
-    Ok(())
+    let doubts = ["slots-uncovered", "slots-disputed", "second-master"];
+    match deployment.findings().into_iter().find(|finding| doubts.contains(&finding.name)) {
+        Some(found) => Err(printable(&format!("The backup could lack keys. {} {}", found.text, found.fix))),
+        None => Ok(()),
+    }
 }

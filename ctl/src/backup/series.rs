@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use chrono::{NaiveDateTime, Utc};
 use redoubt_admin::Result;
-use redoubt_admin::backup::{Entry, SUMMARY, Summary, TABLE, cannot_write, share_a_node, table_in};
+use redoubt_admin::backup::{
+    Entry, SUMMARY, Summary, TABLE, cannot_write, local_host_of, share_a_node, table_in,
+};
 
 /// The start of the name of a backup that `restore` takes of what it replaces.
 pub const BEFORE_RESTORE: &str = "before-restore-";
@@ -29,8 +31,19 @@ pub struct Series {
 /// A backup that `redoubtctl backup` has made, and that still has its name.
 pub struct Backup {
     pub path: PathBuf,
-    pub table: Vec<Entry>,
+    table: Vec<Entry>,
     summary: Summary,
+}
+
+impl Backup {
+    /// Whether both backups are of one deployment.
+    pub fn is_like(&self, other: &Backup) -> bool {
+        self.is_of(&other.table, other.summary.local_host.as_deref())
+    }
+
+    fn is_of(&self, table: &[Entry], local_host: Option<&str>) -> bool {
+        share_a_node(&self.table, table) && self.summary.local_host.as_deref() == local_host
+    }
 }
 
 impl Series {
@@ -109,7 +122,8 @@ pub fn list(folder: &Path) -> Vec<Backup> {
 
 /// Those of the `earlier` backups, the newest first, that may go when a new one of the nodes in `table` is there.
 pub fn surplus(mut earlier: Vec<Backup>, table: &[Entry], keep: u32, new_one_has_keys: bool) -> Vec<Backup> {
-    earlier.retain(|backup| share_a_node(&backup.table, table) && is_as_written(backup));
+    let local_host = local_host_of(table);
+    earlier.retain(|backup| backup.is_of(table, local_host.as_deref()) && is_as_written(backup));
     // The backups of a deployment that was emptied by mistake must not push out the last one with data.
     let last_with_keys =
         earlier.iter().position(|backup| backup.summary.keys != Some(0)).filter(|_| !new_one_has_keys);
@@ -189,6 +203,19 @@ mod tests {
         assert_eq!(surplus_in(folder, &newest, 1, true), [newest.as_path(), oldest.as_path()]);
         assert_eq!(surplus_in(folder, &newest, 2, true), [oldest]);
         assert!(surplus_in(folder, &newest, 3, true).is_empty());
+    }
+
+    #[test]
+    fn equal_addresses_on_two_machines_are_two_deployments() {
+        let scratch = tempfile::tempdir().unwrap();
+        for day in [1, 2] {
+            write(scratch.path(), day, 6379, 5);
+        }
+        let mut backups = list(scratch.path());
+        assert!(backups[0].is_like(&backups[1]));
+        backups[0].summary.local_host = Some("one".into());
+        backups[1].summary.local_host = Some("other".into());
+        assert!(!backups[0].is_like(&backups[1]));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use chrono::DateTime;
 use redoubt_admin::Result;
 use redoubt_admin::backup::source::Source;
-use redoubt_admin::backup::{SUMMARY, Summary, TABLE, share_a_node};
+use redoubt_admin::backup::{SUMMARY, Summary, TABLE};
 use redoubt_admin::deployment::Deployment;
 use redoubt_admin::terminal::printable;
 
@@ -50,9 +50,7 @@ impl Origin {
         let backups = series::list(&path);
         match (&manifests[..], series::named_by_time(&path).first()) {
             ([manifest], None) => Origin::of_append_only_file(ctl, manifest.clone()),
-            ([], Some(newest))
-                if backups.windows(2).all(|two| share_a_node(&two[0].table, &two[1].table)) =>
-            {
+            ([], Some(newest)) if backups.windows(2).all(|two| two[0].is_like(&two[1])) => {
                 Origin::of_backup(ctl, newest.clone())
             }
             ([], None) => Err(format!(

@@ -18,6 +18,7 @@ pub mod take;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -138,6 +139,19 @@ pub fn share_a_node(ours: &[Entry], theirs: &[Entry]) -> bool {
     ours.iter().any(|a| theirs.iter().any(|b| is_same(a, b)))
 }
 
+/// The name of this machine, if `table` knows a node only by a loopback address, which means another node on each machine.
+pub fn local_host_of(table: &[Entry]) -> Option<String> {
+    let is_local = |entry: &Entry| {
+        let is_loopback = entry.host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback());
+        (is_loopback || entry.host.eq_ignore_ascii_case("localhost"))
+            && NodeId::parse(entry.name.as_bytes()).is_none()
+    };
+    if !table.iter().any(is_local) {
+        return None;
+    }
+    fs::read_to_string("/proc/sys/kernel/hostname").ok().map(|name| name.trim().to_owned())
+}
+
 /// The content of `backup.json`.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Summary {
@@ -147,6 +161,9 @@ pub struct Summary {
     pub keys: Option<u64>,
     /// The name that `redoubtctl backup` gave the folder. `--keep` deletes only a backup that still has this name.
     pub name: Option<String>,
+    /// The machine that the loopback addresses in `nodes.json` refer to: see [`local_host_of`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub local_host: Option<String>,
     /// The other files, by name.
     pub files: BTreeMap<String, Seal>,
 }
@@ -194,7 +211,8 @@ impl Summary {
                 Err(error) => error.to_string(),
             };
             return Err(format!(
-                "Cannot read {}: {why}. Take another copy, or another backup.",
+                "Cannot read {}: {why}. Take another copy, or another backup. If redis-cli or an older release has \
+                 since written a backup into this folder, remove {SUMMARY}: the sums are then not checked.",
                 path.display()
             ));
         }
@@ -212,6 +230,7 @@ pub(crate) fn publish(directory: &Path, table: &[Entry], summary: &mut Summary) 
         let name = file.file_name().unwrap_or_default().to_string_lossy();
         summary.files.insert(name.into_owned(), Seal::of(&partial(file))?);
     }
+    summary.local_host = local_host_of(table);
     summary.time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     write_json(&partial(&summary_path), summary)?;
     files.push(summary_path);
