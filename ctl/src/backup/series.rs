@@ -110,6 +110,14 @@ pub fn named_by_time(folder: &Path) -> Vec<PathBuf> {
     paths
 }
 
+/// The backups that restores have taken into `folder`, the oldest first.
+pub fn before_restores(folder: &Path) -> Vec<PathBuf> {
+    let named = folders_in(folder).filter(|(name, _)| name.strip_prefix(BEFORE_RESTORE).is_some_and(is_time));
+    let mut paths: Vec<PathBuf> = named.map(|(_, path)| path).collect();
+    paths.sort();
+    paths
+}
+
 /// The regular backups in `folder`, the newest first.
 pub fn list(folder: &Path) -> Vec<Backup> {
     let read = |path: PathBuf| {

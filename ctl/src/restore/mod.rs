@@ -23,7 +23,7 @@ use redoubt_persist::rdb::{EncodeOptions, dump_libraries};
 use redoubt_wire::slots::SLOT_COUNT;
 
 use crate::args::Target;
-use crate::backup::series::{BEFORE_RESTORE, Series};
+use crate::backup::series::{BEFORE_RESTORE, Series, before_restores};
 use crate::backup::{self, PAUSE_MS};
 use crate::ctl::Ctl;
 
@@ -61,7 +61,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     if !ctl.agree_to(&plan(&planned, &origin, &contents, backups, args.merge))? {
         return Ok(());
     }
-    let mut saved = None;
+    let (mut saved, older) = (None, backups.map(before_restores).unwrap_or_default());
     let mut deployment = survey_again(ctl, &planned).map_err(unchanged)?;
     if let Some(folder) = backups.filter(|_| holds_data(&deployment)) {
         let taken = Series::lock(folder)
@@ -73,7 +73,15 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     }
     replace(ctl, &deployment, &origin, &contents, args).map_err(|error| {
         let way_back = saved.map(|path| format!(" The earlier data are in {}.", path.display()));
-        format!("{error}\nThe restore is not complete: run it again.{}", way_back.unwrap_or_default())
+        let mut text =
+            format!("{error}\nThe restore is not complete: run it again.{}", way_back.unwrap_or_default());
+        if !older.is_empty() {
+            text.push_str(
+                "\nIf this run repeats one that failed, the data from before that one are in one of: ",
+            );
+            text.push_str(&joined(older.iter().map(|path| path.display()), ", "));
+        }
+        text
     })
 }
 

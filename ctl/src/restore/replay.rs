@@ -26,6 +26,9 @@ const MANIFEST: &str = ".manifest";
 const DATABASES: u32 = 4096;
 /// The target's own limit is checked later, on the values that result.
 const LONGEST_ARGUMENT: u64 = 1 << 40;
+/// A replay leaves the machine this much memory, or a twentieth of its memory if that is less.
+const SPARE_MEMORY_KIB: u64 = 512 * 1024;
+const NO_MEMORY: &str = "this machine is running out of memory";
 
 /// Whether a file is named as a manifest. One that a rewrite has not yet put into force does not count.
 pub fn is_manifest(file: &Path) -> bool {
@@ -35,6 +38,8 @@ pub fn is_manifest(file: &Path) -> bool {
 
 /// Replays the files that a manifest names, or a single file. Returns a snapshot in a temporary file without a name.
 pub fn into_snapshot(ctl: &Ctl, file: &Path) -> Result<File> {
+    // If memory runs out all the same, as under a container's limit, the kernel is to end this process and not a node.
+    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     let files = if is_manifest(file) { files_of(file)? } else { vec![file.to_owned()] };
     let config = Config { databases: DATABASES, proto_max_bulk_len: LONGEST_ARGUMENT, ..Config::default() };
     let mut engine = Engine::new(config, rand::random(), || 0);
@@ -43,11 +48,11 @@ pub fn into_snapshot(ctl: &Ctl, file: &Path) -> Result<File> {
     let bar = ctl.out.progress(bytes, "bytes");
     for path in &files {
         load(&mut engine, path, &bar).map_err(|why| {
-            format!(
-                "Cannot read {}: {}. `redoubt-node check-aof --fix` on a copy keeps what comes before a damaged place.",
-                path.display(),
-                printable(&why)
-            )
+            let fix = match why.as_str() {
+                NO_MEMORY => "Run the restore on a machine with as much free memory as the node needed.",
+                _ => "`redoubt-node check-aof --fix` on a copy keeps what comes before a damaged place.",
+            };
+            format!("Cannot read {}: {}. {fix}", path.display(), printable(&why))
         })?;
     }
     engine.give_up_data();
@@ -97,6 +102,7 @@ fn load(engine: &mut Engine, path: &Path, bar: &ProgressBar) -> Result {
             Step::Annotation(_) => {}
             Step::More => {
                 drop((engine.take_outputs(), engine.take_trash()));
+                demand_memory()?;
                 match scanner.read_from(&mut file).map_err(text)? {
                     0 => break,
                     read => bar.inc(read as u64),
@@ -118,6 +124,7 @@ fn load_snapshot(engine: &mut Engine, path: &Path) -> Result<u64> {
     let options = ReadOptions::with_limits(engine.settings.value_limits());
     let mut loader = RdbLoader::open(path, &options).map_err(text)?;
     for items in loader.by_ref() {
+        demand_memory()?;
         for item in items.map_err(text)? {
             match item {
                 Item::Key(key) => match engine.load_base_key(key, 0) {
@@ -134,6 +141,37 @@ fn load_snapshot(engine: &mut Engine, path: &Path) -> Result<u64> {
     Ok(loader.progress().read)
 }
 
+/// Fails before the replay takes the memory that a node on this machine needs.
+fn demand_memory() -> Result {
+    let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    if is_memory_low(&meminfo) { Err(NO_MEMORY.into()) } else { Ok(()) }
+}
+
+fn is_memory_low(meminfo: &str) -> bool {
+    let kib = |name: &str| {
+        let rest = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
+        rest.split_whitespace().next()?.parse::<u64>().ok()
+    };
+    let found = kib("MemAvailable:").zip(kib("MemTotal:"));
+    found.is_some_and(|(available, total)| available < SPARE_MEMORY_KIB.min(total / 20))
+}
+
 fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_memory_to_spare_depends_on_the_machine() {
+        for (total, available, is_low) in
+            [(1_000_000, 40_000, true), (1_000_000, 60_000, false), (64_000_000, 600_000, false)]
+        {
+            let meminfo = format!("MemTotal:  {total} kB\nMemFree:  1 kB\nMemAvailable:  {available} kB\n");
+            assert_eq!(is_memory_low(&meminfo), is_low, "{meminfo}");
+        }
+        assert!(!is_memory_low(""));
+    }
 }
