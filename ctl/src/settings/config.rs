@@ -268,10 +268,17 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
     }
     carry_out(ctl, &steps, is_secret(name).then_some(&value), || match IN_SYNC.contains(&name) {
         true => settle_set(ctl, deployment, &members, name, &value),
-        false => Ok(()),
+        false => connect_anew(ctl, deployment, kind),
     })?;
     report(ctl, &format!("`{name}` is {shown}"), &members);
     Ok(())
+}
+
+/// Fails if a member takes no new connection. The open ones outlive a wrong port or certificate, and can take it back.
+fn connect_anew(ctl: &Ctl, deployment: &Deployment, kind: Kind) -> Result {
+    reach(ctl, deployment, kind)
+        .and_then(|members| members.iter().try_for_each(|one| one.link.call("INFO server").map(drop)))
+        .map_err(|error| format!("With that value a new connection fails. {error}"))
 }
 
 /// A master that starts with a set in its file serves nobody until the Sentinels have recorded one. So the files wait

@@ -154,8 +154,22 @@ pub fn on<'a>(deployment: &'a Deployment, hosts: &[Reached<'a>]) -> Result<Vec<L
     Ok(logins)
 }
 
+/// The hosts from which others than members and this link are connected to a member as `user`.
+pub fn client_hosts(host: &Reached<'_>, user: &str) -> Result<Vec<String>> {
+    let own_id = host.link.try_call("CLIENT ID")?.as_integer().map(|id| id.to_string());
+    let mut hosts = Vec::new();
+    for client in clients_of(host)? {
+        let is_member =
+            field(&client, "name").starts_with("sentinel-") || field(&client, "flags").contains(['S', 'M']);
+        if field(&client, "user") == user && !is_member && client.get("id") != own_id.as_ref() {
+            hosts.extend(field(&client, "addr").rsplit_once(':').map(|(ip, _)| ip.to_owned()));
+        }
+    }
+    Ok(hosts)
+}
+
 /// The lines of CLIENT LIST.
-pub fn clients_of(host: &Reached<'_>) -> Result<Vec<Fields>> {
+fn clients_of(host: &Reached<'_>) -> Result<Vec<Fields>> {
     let client = |line: &str| {
         let pairs = line.split(' ').filter_map(|pair| pair.split_once('='));
         let wanted = pairs.filter(|(name, _)| ["id", "addr", "name", "user", "flags"].contains(name));

@@ -2,7 +2,8 @@
 //!
 //! `add` gives all members the new password, and only then moves the deployment's own logins to it. `drop-old` moves them
 //! once more, since a Sentinel does not reveal its password, and then takes all other passwords away. At no moment does a
-//! running member or a file have a login that another member refuses, so either step may be killed and run again.
+//! running member or a file have a login that another member refuses, so either step may be killed and run again. For
+//! that reason a first password goes the other way round: a user with `nopass` takes any, so the logins move first.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -147,6 +148,11 @@ impl<'a> Rotation<'a> {
         holders.map(|one| (one, rules::of(one.member, self.user).unwrap_or_default()))
     }
 
+    /// Whether the user needs no password on some member. There AUTH takes any password, but only with the user's name.
+    fn is_first(&self) -> bool {
+        self.holders().any(|(_, rules)| rules::has(rules, "nopass"))
+    }
+
     fn places(&self) -> String {
         let count = |kind: &Kind| format!("{} {}", kind.members(self.deployment).len(), kind.name());
         joined(self.kinds.iter().map(count), " and ")
@@ -154,7 +160,7 @@ impl<'a> Rotation<'a> {
 
     fn add(&self, file: Option<OwnFile>) -> Result {
         let (ctl, user, hash) = (self.ctl, self.user, rules::hash(&self.password));
-        if self.holders().any(|(_, rules)| rules::has(rules, "nopass")) {
+        if self.is_first() {
             warn(
                 ctl,
                 format!(
@@ -164,16 +170,25 @@ impl<'a> Rotation<'a> {
         }
         let first =
             format!("Add the new password to the user {user} on {}, and in their files.", self.places());
-        if !ctl.agree_to(&[vec![printable(&first)], self.moves(file.as_ref())].concat())? {
+        let mut plan = self.moves(file.as_ref());
+        plan.insert(if self.is_first() { plan.len() } else { 0 }, printable(&first));
+        if !ctl.agree_to(&plan)? {
             return Ok(());
         }
-        let steps = self.holders().map(|(one, rules)| {
+        let (mut before_logins, mut after_logins) = (Vec::new(), Vec::new());
+        for (one, rules) in self.holders() {
             // A password that the user has already moves to the end of the list, since `drop-old` keeps the last one.
             let again = rules::hashes(rules).any(|own| own == hash).then(|| format!("!{hash}"));
-            user::step(one, user, Some(&again.into_iter().chain([format!("#{hash}")]).collect::<Vec<_>>()))
-        });
-        carry_out(ctl, &steps.collect::<Result<Vec<_>>>()?, None, || self.try_password())?;
+            let added: Vec<String> = again.into_iter().chain([format!("#{hash}")]).collect();
+            // A first password ends `nopass`, which the logins need until they have moved.
+            let steps = if rules::has(rules, "nopass") { &mut after_logins } else { &mut before_logins };
+            steps.push(user::step(one, user, Some(added.as_slice()))?);
+        }
+        carry_out(ctl, &before_logins, None, || self.try_password())?;
         self.move_logins(file)?;
+        if !after_logins.is_empty() {
+            carry_out(ctl, &after_logins, None, || self.try_password())?;
+        }
         report(ctl, &format!("The user {user} has the new password"), self.holders().map(|(one, _)| one));
         self.name_the_rest()?;
         if self.holders().any(|(_, rules)| rules::hashes(rules).any(|own| own != hash)) {
@@ -194,6 +209,7 @@ impl<'a> Rotation<'a> {
                 one.member
             )));
         }
+        user::warn_of_agents(ctl, self.deployment, self.holders().map(|(one, _)| one), user)?;
         let last = format!(
             "Take all other passwords from the user {user} on {}, and in their files.",
             self.places()
@@ -259,8 +275,10 @@ impl<'a> Rotation<'a> {
         let [user_name, password_name] = login.purpose.directives();
         let mut steps = vec![config::step(self.deployment, one, password_name, &self.password)?];
         // A member that has sent no password so far may name another user, which would count from now on.
-        if self.user == DEFAULT_USER && (login.password.is_none() || login.named_user != DEFAULT_USER) {
-            steps.insert(0, config::step(self.deployment, one, user_name, "")?);
+        let may_name_another = login.password.is_none() || login.named_user != DEFAULT_USER;
+        if self.user == DEFAULT_USER && (may_name_another || self.is_first()) {
+            let name = if self.is_first() { DEFAULT_USER } else { "" };
+            steps.insert(0, config::step(self.deployment, one, user_name, name)?);
         }
         carry_out(self.ctl, &steps, Some(&self.password), || Ok(()))?;
         if one.kind == Kind::Sentinels { self.until_linked(one, login.purpose) } else { Ok(()) }
@@ -306,6 +324,11 @@ impl<'a> Rotation<'a> {
         if has_address && !access.addresses.is_empty() && !access.addresses.iter().any(is_ours) {
             return Ok(None);
         }
+        if !deployment.name.is_empty()
+            && access.master_name.as_ref().is_some_and(|name| *name != deployment.name)
+        {
+            return Ok(None);
+        }
         let works = |login: &link::Login, kind: Kind| {
             let password = login.password.as_deref().unwrap_or_default();
             login.user.as_deref().unwrap_or(DEFAULT_USER) == self.user
@@ -313,6 +336,9 @@ impl<'a> Rotation<'a> {
         };
         let mut lines = Vec::new();
         if works(&access.login, Kind::Nodes) {
+            if self.is_first() {
+                lines.push(("user", self.user));
+            }
             lines.push(("password", self.password.as_str()));
         }
         // Without a login of their own, the Sentinels get that of the nodes.
@@ -339,14 +365,7 @@ impl<'a> Rotation<'a> {
     fn name_the_rest(&self) -> Result {
         let (mut hosts, out) = (BTreeSet::new(), &self.ctl.out);
         for (one, _) in self.holders() {
-            let own_id = one.link.try_call("CLIENT ID")?.as_integer().map(|id| id.to_string());
-            for client in logins::clients_of(one)? {
-                let is_member = field(&client, "name").starts_with("sentinel-")
-                    || field(&client, "flags").contains(['S', 'M']);
-                if field(&client, "user") == self.user && !is_member && client.get("id") != own_id.as_ref() {
-                    hosts.extend(field(&client, "addr").rsplit_once(':').map(|(host, _)| host.to_owned()));
-                }
-            }
+            hosts.extend(logins::client_hosts(one, self.user)?);
         }
         let connected = if hosts.is_empty() {
             "none is connected now".into()
@@ -363,7 +382,8 @@ impl<'a> Rotation<'a> {
         if self.holders().any(|(one, _)| watches_more(one.member)) {
             out.say("  - Sentinels that watch only other masters with these ones");
         }
-        out.say("  - redoubtctl.conf on other hosts, REDISCLI_AUTH in scripts, and passwords on members' command lines");
+        out.say("  - the folder that `redoubtctl init` wrote: deployment.json, and application/password");
+        out.say("  - redoubtctl.conf on other hosts or for other masters, REDISCLI_AUTH in scripts, and passwords on members' command lines");
         out.record("client_hosts", hosts);
         Ok(())
     }

@@ -111,14 +111,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
             if is_diff { verdict(ctl, "users", rows.len(), left_out) } else { Ok(()) }
         }
         Action::Set { name, rules, password_file, sentinels, gaps } => {
-            // Passwords travel as hashes, so that no error and no log can quote them.
-            let hashed = |rule: &str| match rule.split_at_checked(1) {
-                Some((">", password)) => format!("#{}", rules::hash(password)),
-                Some(("<", password)) => format!("!{}", rules::hash(password)),
-                _ => rule.to_owned(),
-            };
-            let mut rules: Vec<String> =
-                rules.iter().flat_map(|words| words.split_whitespace()).map(hashed).collect();
+            let mut rules = hashed_rules(rules);
             if let Some(file) = password_file {
                 let file = Some(file.as_path()).filter(|file| file.as_os_str() != "-");
                 rules.push(format!("#{}", rules::hash(&read_secret(ctl, file, "the user's password")?)));
@@ -141,6 +134,25 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
             change(ctl, deployment, Kind::of_flag(is_sentinel), gaps, name, Some(&rules))
         }
     }
+}
+
+/// The rules in the arguments of `user set`. Passwords travel as hashes, so that no error and no log can quote them.
+fn hashed_rules(arguments: &[String]) -> Vec<String> {
+    let hashed = |rule: &str| match rule.split_at_checked(1) {
+        Some((">", password)) => format!("#{}", rules::hash(password)),
+        Some(("<", password)) => format!("!{}", rules::hash(password)),
+        _ => rule.to_owned(),
+    };
+    let mut all = Vec::new();
+    for argument in arguments {
+        // A password may have spaces.
+        if argument.starts_with(['>', '<']) {
+            all.push(hashed(argument));
+        } else {
+            all.extend(argument.split_whitespace().map(hashed));
+        }
+    }
+    all
 }
 
 fn rows(deployment: &Deployment) -> Vec<Row<'_>> {
@@ -192,7 +204,19 @@ fn change(
     };
     let mut removed = rules.into_iter().flatten().filter_map(|rule| rule.strip_prefix('!'));
     if removed.any(|hash| !members.iter().any(|one| has(one.member, hash))) {
-        return Err(format!("The user {name} does not have a password that is to be removed."));
+        let missing = printable(&format!("The user {name} does not have a password that is to be removed."));
+        warn(ctl, format!("{missing} An interrupted run may have left it in the members' files."));
+        if !ctl.agree_to(&[format!(
+            "Change no rule, and have {} {} write their files.",
+            members.len(),
+            kind.name()
+        )])? {
+            return Err(missing);
+        }
+        let save =
+            |on| Step { on, command: words(["PING"]), undo: Some(words(["PING"])), saves: Saves::Users };
+        carry_out(ctl, &members.iter().map(save).collect::<Vec<_>>(), None, || Ok(()))?;
+        return Err(format!("{missing} No rule was changed, and the files now have the users as they run."));
     }
     if rules.is_none() && members.iter().all(|one| rules::of(one.member, name).is_none()) {
         warn(ctl, format!("None of the {} runs with a user {name}.", kind.name()));
@@ -216,6 +240,9 @@ fn change(
             format!("The user {name} will differ between members. Begin with `reset`, or use `user copy`."),
         );
     }
+    if rules.is_none() {
+        warn_of_agents(ctl, deployment, &members, name)?;
+    }
     let (count, mut seen) = (format!("{} {}", members.len(), kind.name()), Vec::new());
     let first = match rules {
         Some(_) => {
@@ -229,6 +256,33 @@ fn change(
     }
     carry_out(ctl, &steps, None, || Ok(()))?;
     report(ctl, &format!("The user {name} is {}", if rules.is_some() { "set" } else { "deleted" }), &members);
+    Ok(())
+}
+
+/// Warns if the agents of virtual IPs may log in to `members` as this user. Nothing tells them from other clients.
+pub(super) fn warn_of_agents<'a, 'b: 'a>(
+    ctl: &Ctl,
+    deployment: &Deployment,
+    members: impl IntoIterator<Item = &'a Reached<'b>>,
+    name: &str,
+) -> Result {
+    if deployment.virtual_ips.is_empty() {
+        return Ok(());
+    }
+    let mut hosts = BTreeSet::new();
+    for one in members {
+        hosts.extend(logins::client_hosts(one, name)?);
+    }
+    if !hosts.is_empty() {
+        warn(
+            ctl,
+            format!(
+                "The user {name} is connected from {}. An agent that can no longer log in drops the virtual IP. First \
+                 check vip-hook.yaml on each host.",
+                joined(&hosts, ", ")
+            ),
+        );
+    }
     Ok(())
 }
 
@@ -328,6 +382,13 @@ mod tests {
 
     use super::*;
     use crate::args::{Cli, Verb};
+
+    #[test]
+    fn a_password_with_a_space_is_one_rule() {
+        let found = hashed_rules(&["on +get", ">two words", "<two words", " -@all"].map(String::from));
+        let hash = rules::hash("two words");
+        assert_eq!(found.join(","), format!("on,+get,#{hash},!{hash},-@all"));
+    }
 
     #[test]
     fn rules_with_a_dash_and_options_may_stand_in_any_order() {
