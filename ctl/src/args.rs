@@ -33,6 +33,9 @@ pub enum Verb {
     /// Show the members, what is wrong, and which host's loss would stop service or cost data
     Status(crate::status::Arguments),
 
+    /// Show what happened: failovers with their causes and losses, restarts, stalls and full synchronisations
+    History(crate::history::Arguments),
+
     /// Say whether a host may be stopped now
     CanStop(crate::can_stop::Arguments),
 

@@ -8,6 +8,7 @@ mod args;
 mod backup;
 mod can_stop;
 mod ctl;
+mod history;
 mod restore;
 mod settings;
 mod status;
@@ -40,6 +41,8 @@ fn main() -> ExitCode {
 fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
     match verb {
         Verb::Status(args) => status::run(ctl.at(&args.target)?, &args),
+
+        Verb::History(args) => history::run(ctl.at(&args.target)?, &args),
 
         Verb::CanStop(args) => can_stop::run(ctl.at(&args.target)?, &args),
 

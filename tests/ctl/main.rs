@@ -9,6 +9,8 @@ mod monitoring;
 mod settings;
 mod status;
 
+mod history;
+
 mod layouts;
 
 use std::ffi::OsStr;

@@ -299,7 +299,7 @@ impl Cluster {
         if takeover == Takeover::Alone {
             self.log(Level::Notice, "Taking over the master (user request).".into());
             self.bump_epoch();
-            self.take_over();
+            self.take_over(false);
         } else {
             self.begin_take_over(master, takeover == Takeover::Forced);
         }

@@ -125,6 +125,9 @@ impl Cluster {
         if told.master.is_some() && told.master == before.master {
             return;
         }
+        if told.master.is_none() {
+            self.record_victory();
+        }
         self.promote_if_due();
         self.announce();
     }

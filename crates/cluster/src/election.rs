@@ -53,7 +53,7 @@ const HURRIED_ATTEMPTS: u32 = 6;
 #[derive(Debug, Default)]
 pub(super) struct Election {
     /// The time since which there has been a reason to run for election.
-    since: Option<Ms>,
+    pub since: Option<Ms>,
     /// The last logged rank among the sibling replicas.
     rank: Option<usize>,
     /// The last logged reason for not running for election.
@@ -245,7 +245,7 @@ impl Cluster {
             me.config_epoch = epoch;
             self.log(Level::Notice, format!("configEpoch set to {epoch} after successful failover"));
         }
-        self.take_over();
+        self.take_over(true);
     }
 
     pub(super) fn vote_refused(&mut self, from: Key, epoch: u64, reason: Refusal) {

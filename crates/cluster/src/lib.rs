@@ -38,6 +38,7 @@ mod election;
 mod epochs;
 mod failure;
 mod gossip;
+mod history;
 mod links;
 mod manual_failover;
 mod members;
@@ -288,6 +289,8 @@ pub enum Output {
     },
     /// Write a line of the log.
     Log(LogLine),
+    /// Add an event to the node's history.
+    Record(redoubt_history::Event),
 }
 
 /// The state machine of one node's cluster membership. See the module documentation.
@@ -320,6 +323,7 @@ pub struct Cluster {
     election: election::Election,
     search: search::Search,
     hand_over: manual_failover::HandOver,
+    course: history::Course,
     state: state::State,
     disk: disk::Disk,
     map: slot_map::Published,
@@ -359,6 +363,7 @@ impl Cluster {
             election: election::Election::default(),
             search: search::Search::new(conf.is_some()),
             hand_over: manual_failover::HandOver::None,
+            course: history::Course::default(),
             state: state::State::new(now.ms),
             disk: disk::Disk::default(),
             map: slot_map::Published::default(),

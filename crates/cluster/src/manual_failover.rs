@@ -12,6 +12,8 @@
 //! A master that shuts down can ask a replica to begin. It sends the message of step 1 in the opposite direction, which
 //! Redis ignores.
 
+use redoubt_history::Cause;
+
 use super::id::NodeId;
 use super::members::Key;
 use super::message::{Body, Heartbeat};
@@ -21,7 +23,7 @@ use super::{Cluster, Level, Ms, NEVER, Now, Output};
 const GIVE_MS: Ms = 5000;
 /// The replica's timeout. It is shorter than the master's, so that its claim is written and announced before the master
 /// accepts writes again. Only a disk or a network that stalls for the difference breaks that.
-const TAKE_MS: Ms = 4500;
+pub(super) const TAKE_MS: Ms = 4500;
 /// The maximum time for which clients are held if they are never released, in multiples of [`GIVE_MS`].
 const HOLD: Ms = 2;
 /// The interval at which the master resends its paused offset.
@@ -57,6 +59,8 @@ impl Cluster {
         let until = self.now.ms + TAKE_MS;
         self.hand_over = HandOver::Taking { until, master_offset: None, forced };
         self.wake_at(until);
+        let cause = if forced { Cause::Forced } else { Cause::Switchover };
+        (self.course.asked, self.course.caught_up_at) = (Some((cause, self.now.ms)), None);
         let what = if forced { "Forced failover" } else { "Manual failover" };
         self.log(Level::Notice, format!("{what} user request accepted."));
         if !forced && let Some(conn) = self.members[master].reachable() {
@@ -86,6 +90,7 @@ impl Cluster {
         if is_ours && self.hand_over == HandOver::None && self.master_heard_at != NEVER {
             self.log(Level::Notice, "The master shuts down, and asks this replica to take over.".into());
             self.begin_take_over(from, false);
+            self.course.asked = Some((Cause::Shutdown, self.now.ms));
         }
     }
 
@@ -166,6 +171,7 @@ impl Cluster {
         {
             // The offset is reached, so continue as in a forced failover.
             self.hand_over = HandOver::Taking { until, forced: true, master_offset: None };
+            self.course.caught_up_at = Some(self.now.ms);
             let text = "All master replication stream processed, manual failover can start.";
             self.log(Level::Notice, text.into());
         }

@@ -73,6 +73,7 @@ impl Cluster {
             let former_master = self.members[sender].master();
             self.note_role(sender, header);
             self.weigh_claims(sender, header);
+            self.witness(sender, former_master);
             self.resolve_collision(sender, header.config_epoch);
             self.take_gossip(sender, gossip);
             self.take_extensions(sender, extensions);
@@ -248,8 +249,10 @@ impl Cluster {
             // We already learned the new master's epoch from a message without claims.
             let mut slots = old.slots.common(&header.slots);
             slots.extend(&new.slots.without(&self.table.unclaimed));
+            let former_master = new.master();
             self.set_master_role(master);
             self.take_claims(master, header.config_epoch, &slots);
+            self.witness(master, former_master);
         }
     }
 

@@ -14,7 +14,7 @@ use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::SLOT_COUNT;
 
 use super::id::NodeId;
-use super::members::{Key, Role};
+use super::members::{Key, Node, Role};
 use super::membership::Claim;
 use super::message::{Body, Header};
 use super::mistakes::Mistake;
@@ -188,9 +188,11 @@ impl Cluster {
         if key == self.me || self.members[key].config_epoch >= config_epoch {
             return;
         }
+        let former_master = self.members[key].master();
         self.set_master_role(key);
         self.raise_epoch(key, config_epoch);
         self.take_claims(key, config_epoch, slots);
+        self.witness(key, former_master);
     }
 
     /// Gives a node those of its claimed slots that it may have, and applies the consequences to this node.
@@ -293,6 +295,7 @@ impl Cluster {
         }
         self.end_hand_over();
         self.election = Default::default();
+        self.course.won = None;
         self.changed();
         self.follow_master();
     }
@@ -301,20 +304,26 @@ impl Cluster {
     pub(super) fn follow_master(&mut self) {
         let Some(master) = self.members[self.me].master().map(|master| &self.members[master]) else { return };
         if master.has_address() {
-            // A master may lack the wanted kind of port. Its other one keeps the link's address, and the log then says what is wrong.
-            let port = match (master.tcp_port, master.tls_port) {
-                (0, port) | (port, 0) => port,
-                (_, port) if self.config.tls_replication => port,
-                (port, _) => port,
-            };
+            let port = self.replication_port(master);
             self.out.push_back(Output::Follow { node: master.id, ip: master.ip.clone(), port });
             self.disk.following = true;
         }
     }
 
+    /// The port at which a replica follows `master`. A master may lack the wanted kind of port. Its other one keeps the
+    /// link's address, and the log then says what is wrong.
+    pub(super) fn replication_port(&self, master: &Node) -> u16 {
+        match (master.tcp_port, master.tls_port) {
+            (0, port) | (port, 0) => port,
+            (_, port) if self.config.tls_replication => port,
+            (port, _) => port,
+        }
+    }
+
     /// Takes over our master's slots, under an epoch that we already hold.
-    pub(super) fn take_over(&mut self) {
+    pub(super) fn take_over(&mut self, was_elected: bool) {
         let Some(master) = self.members[self.me].master() else { return };
+        self.note_victory(master, was_elected);
         let slots = self.members[master].slots.clone();
         self.set_master_role(self.me);
         self.assign(&slots, Some(self.me));

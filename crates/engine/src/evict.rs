@@ -13,6 +13,7 @@ use rand::seq::IteratorRandom;
 use redoubt_keyspace::object::Object;
 
 use super::Engine;
+use super::latency_monitor::LatencyEvent;
 use super::load::Loading;
 use super::lru::lfu_decayed;
 use crate::config::{KeyspaceEvents, MaxmemoryPolicy};
@@ -107,6 +108,16 @@ impl Engine {
         if excess > 0 {
             self.figures.stats.over_limit_since_ns.get_or_insert(start);
         }
+        let room = self.evict_bytes(excess, start);
+        if self.settings.config.latency_monitor_threshold_ms > 0 {
+            let ms = (self.driver.ticks)().saturating_sub(start) / 1_000_000;
+            self.sample_latency(LatencyEvent::EvictionCycle, ms);
+        }
+        room
+    }
+
+    /// Evicts `excess` bytes, in a time slice that began at `start`.
+    fn evict_bytes(&mut self, mut excess: usize, start: u64) -> Room {
         loop {
             for _ in 0..EVICTIONS_PER_STEP {
                 if excess == 0 {

@@ -264,6 +264,10 @@ pub struct FileFigures {
     pub synced: AtomicU64,
     /// The replication offset at the synced position; 0 if it is not known.
     pub synced_offset: AtomicU64,
+    /// The longest write since the latency monitor last looked, in ms.
+    pub longest_write_ms: AtomicU64,
+    /// The longest sync that replies waited for since the latency monitor last looked, in ms.
+    pub longest_sync_ms: AtomicU64,
     /// DEBUG AOF-FLUSH-SLEEP: the delay before each write, in µs.
     pub flush_sleep_us: AtomicU64,
     /// The OS error number that keeps the file from being written or synced; 0 for none.

@@ -40,6 +40,7 @@ mod health;
 pub mod holds;
 pub mod insync;
 pub mod key_index;
+pub mod latency_monitor;
 pub mod limits;
 pub mod load;
 mod look_ahead;

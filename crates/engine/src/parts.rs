@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use redoubt_history::Journal;
 use redoubt_keyspace::Keyspace;
 use redoubt_wire::resp::http;
 use redoubt_wire::resp::reply::Protocol;
@@ -19,6 +20,7 @@ use crate::evict::Eviction;
 use crate::facts::Facts;
 use crate::holds::Holds;
 use crate::key_index::KeyIndex;
+use crate::latency_monitor::LatencyMonitor;
 use crate::load::Loading;
 use crate::own_expiry::OwnExpiring;
 use crate::pause::Pauses;
@@ -161,7 +163,7 @@ impl Default for DebugSwitches {
     }
 }
 
-/// The figures that INFO, SLOWLOG, COMMANDLOG and LATENCY report.
+/// The figures that INFO, SLOWLOG, COMMANDLOG, LATENCY and HISTORY report.
 #[derive(Debug)]
 pub struct Figures {
     /// Counters for INFO.
@@ -170,6 +172,10 @@ pub struct Figures {
     pub facts: Facts,
     /// Commands that were slow or large.
     pub command_logs: CommandLogs,
+    /// Work that took long.
+    pub(crate) latency: LatencyMonitor,
+    /// The node's history. The driver adds to it, and the engine only shows it.
+    pub history: Journal,
 }
 
 impl Default for Figures {
@@ -178,6 +184,8 @@ impl Default for Figures {
             stats: Stats::new(COMMANDS.rows().len()),
             facts: Facts::default(),
             command_logs: CommandLogs::default(),
+            latency: LatencyMonitor::new(),
+            history: Journal::default(),
         }
     }
 }

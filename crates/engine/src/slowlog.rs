@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::commands::Command;
 use super::commands::spec::Flags;
 use super::config::Config;
+use super::latency_monitor::LatencyEvent;
 use super::session::Session;
 use super::{Engine, redact};
 
@@ -117,7 +118,7 @@ fn shortened(args: &[&[u8]]) -> Vec<Vec<u8>> {
 }
 
 impl Engine {
-    /// Enters a command that took `us` µs into the logs whose thresholds it reaches.
+    /// Enters a command that took `us` µs into the logs whose thresholds it reaches, and into the latency monitor.
     #[inline(always)]
     pub(super) fn log_command(
         &mut self,
@@ -133,6 +134,7 @@ impl Engine {
         if reaches(Measure::Duration, us)
             || reaches(Measure::Request, most_request_bytes as u64)
             || reaches(Measure::Reply, reply_bytes as u64)
+            || self.is_latency(us / 1000)
         {
             self.add_to_logs(session, command, args, us, reply_bytes);
         }
@@ -147,6 +149,8 @@ impl Engine {
         us: u64,
         reply_bytes: usize,
     ) {
+        let event = if command.has(Flags::FAST) { LatencyEvent::FastCommand } else { LatencyEvent::Command };
+        self.sample_latency(event, us / 1000);
         if command.has(Flags::SKIP_SLOWLOG) {
             return;
         }

@@ -70,6 +70,7 @@ impl Feed {
             // The replica may hold more than we do, which a snapshot of ours would destroy.
             return Err("NOMASTERLINK Can't SYNC while this former master waits to be confirmed (master-rejoin-guard)".into());
         }
+        self.record_full_sync(request);
         self.next_id += 1;
         self.join(now_ms, id, replica);
         if self.replicas.len() == 1 && self.backlog.is_none() {

@@ -56,6 +56,9 @@ impl Feed {
                     && self.try_partial(request.peer_ip, replid, offset).is_none()
             });
         self.stats.partial_err += u64::from(offers && !replid.starts_with(b"?"));
+        if offers {
+            self.record_full_sync(request);
+        }
         offers
     }
 

@@ -153,6 +153,8 @@ pub enum FeedOutput {
     },
     /// Write this line to the log.
     Log(LogLine),
+    /// Add this event to the node's history.
+    Record(redoubt_history::Event),
 }
 
 /// Why a replica's connection is closed.

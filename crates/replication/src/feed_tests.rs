@@ -31,6 +31,7 @@ impl Bench {
                     self.log.push(line.text);
                     continue;
                 }
+                FeedOutput::Record(_) => continue,
                 FeedOutput::Send { bytes, .. } => String::from_utf8_lossy(&bytes).into_owned(),
                 FeedOutput::StartStream { replica, reader } => {
                     let text = format!("stream from {}", reader.offset());

@@ -69,6 +69,7 @@ mod feed_tests;
 mod figures;
 mod guard;
 mod handshake;
+mod history;
 pub mod hold;
 pub mod info;
 mod insync;

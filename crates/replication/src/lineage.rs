@@ -167,6 +167,17 @@ impl Lineage {
         histories.any(|(replid, end)| has_last_change(replid) && self.changed_at <= end)
     }
 
+    /// The bytes of the stream, up to the last change, that a node lacks which holds each of `histories` up to its
+    /// offset. `None` if none of them is ours.
+    pub fn bytes_beyond(&self, histories: impl Iterator<Item = (ReplId, u64)>) -> Option<u64> {
+        let own_end = |replid| {
+            let former = self.earlier.iter().chain(&self.second).rfind(|(former, _)| *former == replid);
+            if replid == self.replid { Some(self.offset) } else { former.map(|(_, limit)| limit - 1) }
+        };
+        let common_end = histories.filter_map(|(replid, end)| Some(own_end(replid)?.min(end))).max()?;
+        Some(self.changed_at.saturating_sub(common_end))
+    }
+
     /// Starts a new history on promotion, which shares everything up to here with the old one.
     pub fn shift(&mut self, rng: &mut impl RngCore) {
         self.rename(ReplId::random(rng));

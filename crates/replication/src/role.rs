@@ -14,6 +14,7 @@ use redoubt_wire::log::Level;
 
 use super::failover::{DIFFERS, Failover};
 use super::feed::{Feed, FeedConfig, Upstream};
+use super::history::Copying;
 use super::hold::Custody;
 use super::info::LinkState;
 use super::lineage::ReplId;
@@ -78,6 +79,7 @@ pub struct Replication {
     pub(super) files_differ: bool,
     /// A key of the snapshot that is being loaded was left out.
     pub(super) load_is_incomplete: bool,
+    pub(super) copying: Option<Copying>,
     pub(super) failover: Option<Failover>,
     start: Start,
 }
@@ -159,6 +161,7 @@ impl Replication {
             files_differ: false,
             load_is_incomplete: false,
             custody: Custody::default(),
+            copying: None,
             failover: None,
             start: Start::Over,
         };
@@ -389,6 +392,7 @@ impl Replication {
                 Some(MasterEvent::Continued)
             }
             Some(LinkEvent::StartLoad { payload, lineage }) => {
+                self.begin_copy(now_ms, lineage);
                 let ours = self.feed.lineage.replid();
                 let same_history = lineage.is_some_and(|(replid, _)| replid == ours);
                 Some(MasterEvent::StartLoad { framing: payload, same_history })
@@ -455,6 +459,7 @@ impl Replication {
         }
         feed.create_backlog();
         self.stream = StreamReader::at_db(db);
+        self.record_copy(now_ms);
         self.settle();
         true
     }

@@ -337,6 +337,8 @@ impl World {
                     }
                 }
                 Output::SetLogLevel { .. }
+                | Output::Record(_)
+                | Output::ShowHistory { .. }
                 | Output::RunScript { .. }
                 | Output::KillScript { .. }
                 | Output::PersistScripts { .. } => {}

@@ -15,6 +15,7 @@ use redoubt_cluster::nodes_conf::NodesConf;
 use redoubt_cluster::{Cluster, ConnId, Input, Ms, NEVER, Now, Output, codec};
 use redoubt_engine::cluster::{Bus, LinkFigures};
 use redoubt_engine::config::Config;
+use redoubt_history::Journal;
 use redoubt_net::dial;
 use redoubt_net::listen::{Accepted, Ports, Takes};
 use redoubt_net::stream::Stream;
@@ -41,6 +42,7 @@ pub struct ClusterBus {
     certificates: Certificates,
     ports: Mutex<Ports>,
     disk: mpsc::Sender<(u64, String)>,
+    history: Journal,
     /// The sequence number of the last write of `nodes.conf`, and its result.
     written: watch::Sender<(u64, Result<(), String>)>,
     /// The time from which the engine has to ask for orders: 0 if there are some, else when the timers are long
@@ -82,6 +84,7 @@ impl ClusterBus {
         runtime: Handle,
         certificates: &Certificates,
         disk: mpsc::Sender<(u64, String)>,
+        history: &Journal,
     ) -> Arc<ClusterBus> {
         let settings = Settings::of(config);
         let state = State {
@@ -101,6 +104,7 @@ impl ClusterBus {
             runtime,
             certificates: certificates.clone(),
             disk,
+            history: history.clone(),
             written: watch::Sender::new((0, Ok(()))),
             ask_at: AtomicU64::new(0),
             offset: AtomicU64::new(0),
@@ -279,6 +283,7 @@ impl ClusterBus {
                 // The send cannot fail: the writer thread lives as long as the process.
                 Output::Persist { seq, text } => drop(self.disk.send((seq, text))),
                 Output::Log(line) => line.write(),
+                Output::Record(event) => self.history.add(event),
                 order => {
                     state.orders.push(order);
                     self.ask_at.store(0, Relaxed);

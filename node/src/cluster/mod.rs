@@ -19,6 +19,7 @@ pub use bus::ClusterBus;
 use file::NodesFile;
 use redoubt_cluster::nodes_conf::NodesConf;
 use redoubt_engine::config::{Config, MasterAddress};
+use redoubt_history::Journal;
 use redoubt_net::tls::Certificates;
 
 use super::shared::Shared;
@@ -38,7 +39,11 @@ pub struct Opened {
 
 /// Reads `nodes.conf` and writes it back, and listens on the bus's port. If the file says that the node is a replica, `config`
 /// says so too afterwards.
-pub async fn open(config: &mut Config, certificates: &Certificates) -> Result<Opened, String> {
+pub async fn open(
+    config: &mut Config,
+    certificates: &Certificates,
+    history: &Journal,
+) -> Result<Opened, String> {
     config.bus_port()?;
     let path = config.dir.join(&config.cluster_config_file);
     let (file, conf) = NodesFile::open(&path, config.tls_cluster)?;
@@ -56,7 +61,7 @@ pub async fn open(config: &mut Config, certificates: &Certificates) -> Result<Op
     })?;
     let runtime = runtime.await.map_err(|_| "The thread of the cluster bus has ended")??;
     let (disk, writes) = mpsc::channel();
-    let bus = ClusterBus::new(config, conf, runtime, certificates, disk);
+    let bus = ClusterBus::new(config, conf, runtime, certificates, disk, history);
     bus.listen(config)?;
     let writer = bus.clone();
     spawn("cluster-file", move || {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redoubt_engine::evict::Room;
+use redoubt_engine::latency_monitor::LatencyEvent;
 use redoubt_engine::session::Class;
 
 use super::facts::EngineRates;
@@ -43,6 +44,7 @@ pub async fn run(shared: Arc<Shared>) {
             let mut core = shared.lock();
             core.engine.running.now_ms = now_ms;
             core.engine.retry_due_waits();
+            core.engine.sample_file_latency();
             close_idle(&mut core, now_ms);
             if std::mem::replace(&mut checked_second, now_ms / 1000) != now_ms / 1000 {
                 core.engine.close_unproven(now_ms);
@@ -122,7 +124,9 @@ fn expire_turn(shared: &Shared, db: usize, now_ms: i64) -> bool {
         let (sampled, expired) = core.engine.expire_step(db, BUCKETS_PER_STEP);
         goes_on = expired * 100 > sampled * acceptable;
     }
-    core.engine.figures.stats.expire_cycle_ns += clock::monotonic_ns() - start;
+    let spent_ns = clock::monotonic_ns() - start;
+    core.engine.figures.stats.expire_cycle_ns += spent_ns;
+    core.engine.sample_latency(LatencyEvent::ExpireCycle, spent_ns / 1_000_000);
     let _ = shared.deliver(&mut core);
     goes_on
 }

@@ -5,6 +5,7 @@ pub mod config;
 pub(crate) mod crash;
 pub mod cron;
 pub mod facts;
+pub mod history;
 pub(crate) mod network;
 pub mod open_files;
 pub mod shutdown;

@@ -133,6 +133,8 @@ impl Shared {
         self.stop_accepting();
         self.flush_replicas();
         self.remove_files();
+        let history = self.visit().engine.figures.history.clone();
+        history.stop();
         warning!("Redis is now ready to exit, bye bye...");
         std::process::exit(0);
     }

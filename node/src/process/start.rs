@@ -22,7 +22,7 @@ use redoubt_wire::service::{LOADING, PidFile, Service, daemonize};
 use redoubt_wire::{log, notice, warning};
 
 use super::config::{log_format, log_level};
-use super::{acl, cron, facts, network, shutdown};
+use super::{acl, cron, facts, history, network, shutdown};
 use crate::clock;
 use crate::connection::busy_script::ScriptHost;
 use crate::connection::listener;
@@ -295,8 +295,11 @@ async fn run(
     http_server.listen(http::address(&config))?;
     let port = if listeners.tcp.addresses().is_empty() { 0 } else { config.shown_port() };
     notice!("Running mode={}, port={port}.", if config.cluster_enabled { "cluster" } else { "standalone" });
-    let member =
-        if config.cluster_enabled { Some(cluster::open(&mut config, &certificates).await?) } else { None };
+    let journal = history::open(&config);
+    let member = match config.cluster_enabled {
+        true => Some(cluster::open(&mut config, &certificates, &journal).await?),
+        false => None,
+    };
     // In a cluster the node knows its role only now.
     let stored = Stored::look(&config, restores);
     leftovers::clear_snapshots(&config);
@@ -312,6 +315,7 @@ async fn run(
     let described = network::addresses(&config).describe();
     let mut engine = Engine::new(config, rand::random(), clock::monotonic_ns);
     engine.start_with_users(users);
+    engine.figures.history = journal;
     engine.figures.facts.process =
         facts::process(config_file.as_deref(), described, service.supervisor(), now_ms);
     engine.figures.facts.process.tls = Some(Arc::new(network::ShownCertificates(certificates.clone())));
@@ -387,6 +391,7 @@ async fn run(
     let status = watchdog::status(&shared.lock());
     shared.service.ready(&status);
     tokio::spawn(cron::run(shared.clone()));
+    tokio::spawn(history::watch(shared.clone()));
     tokio::spawn(replication::run(shared.clone()));
     shutdowns.await.map_err(|fault| format!("A fault of this program ended it: {fault}"))?;
     Ok(ExitCode::SUCCESS)

@@ -208,6 +208,7 @@ impl Core {
             }
             FeedOutput::Close { replica, reason } => self.close_replica(replica, reason),
             FeedOutput::Log(line) => line.write(),
+            FeedOutput::Record(event) => self.engine.figures.history.add(event),
         }
     }
 

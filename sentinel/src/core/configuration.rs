@@ -76,6 +76,7 @@ impl Core {
         self.event(Level::Warning, "+failover-state-reconf-slaves", m, &Target::Master, "");
         self.reconfigure_clients(m, cause, &old, &new, now);
         self.announce_switch(m, &old, &new);
+        self.record_failover(m, cause, &old, &new, now);
         self.publish_to_all(m, now);
     }
 
@@ -99,6 +100,7 @@ impl Core {
                 self.event(Level::Warning, "+config-update-from", m, &Target::Peer(from.to_string()), "");
             }
             self.announce_switch(m, &told, addr);
+            self.record_failover(m, led, &told, addr, now);
         }
         if !self.masters[m].me.addr.same(addr) {
             self.switch_address(m, addr.clone(), now);

@@ -246,6 +246,7 @@ impl Core {
         let limit = self.timers.election_timeout.min(self.masters[m].cfg.failover_timeout_ms);
         let timeout = self.pause(failures).min(limit);
         self.masters[m].failover = Some(Failover::new(cause, epoch, now, timeout));
+        self.masters[m].candidacy.course.stood(now);
         self.event(Level::Warning, "+try-failover", m, &Target::Master, "");
         self.stand(m, epoch, now);
     }

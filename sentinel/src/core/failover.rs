@@ -56,6 +56,7 @@ impl Core {
     }
 
     fn elected(&mut self, m: usize, now: Ms) {
+        self.masters[m].candidacy.course.elected(now);
         self.event(Level::Warning, "+elected-leader", m, &Target::Master, "");
         if self.crash_after_election {
             self.crash();
@@ -128,6 +129,9 @@ impl Core {
         }
         if self.send_slaveof(m, &target, None) {
             if !sent {
+                if cause.is_coordinated() {
+                    self.masters[m].candidacy.course.caught_up(now);
+                }
                 self.event(Level::Notice, "+failover-state-wait-promotion", m, &target, "");
                 self.enter(m, FailoverState::WaitPromotion, now);
             }

@@ -33,6 +33,7 @@ mod failover;
 mod forget;
 mod forms;
 mod hello;
+mod history;
 mod introductions;
 mod invariants;
 mod links;
@@ -123,8 +124,8 @@ pub enum Input {
         /// The reply or push.
         value: Value,
     },
-    /// A client sent SENTINEL, PUBLISH or ROLE. Exactly one [`Output::Reply`] answers it, perhaps later:
-    /// the driver hands over the client's next command only then.
+    /// A client sent SENTINEL, PUBLISH or ROLE. Exactly one [`Output::Reply`] or [`Output::ShowHistory`] answers it,
+    /// perhaps later: the driver hands over the client's next command only then.
     Command {
         /// The client.
         client: ClientId,
@@ -210,6 +211,15 @@ pub enum Output {
         level: Level,
         /// The line.
         text: String,
+    },
+    /// Add an event to the history.
+    Record(redoubt_history::Event),
+    /// Answer a client with the history.
+    ShowHistory {
+        /// The client.
+        client: ClientId,
+        /// The protocol of the reply.
+        protocol: Protocol,
     },
     /// Change the level of the log.
     SetLogLevel {

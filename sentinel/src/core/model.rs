@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::config::MasterConfig;
+use super::history::Course;
 use super::insync::{InSync, Report};
 use super::link::LinkKey;
 use super::overtaken::{Comeback, Guard, Hold};
@@ -469,6 +470,8 @@ pub struct Candidacy {
     pub nobody_since: Option<Ms>,
     /// Set while the master asks to be replaced.
     pub leaving: Option<Leaving>,
+    /// The times of our last attempt, for the history.
+    pub course: Course,
 }
 
 /// A monitored master.

@@ -6,6 +6,7 @@ mod configuration;
 mod differing;
 mod election;
 mod forgot;
+mod history;
 mod lone;
 mod names;
 mod orders;

@@ -5,10 +5,12 @@
 //! moved forward by the gap. A gap beyond the TILT trigger makes the Sentinel abstain from verdicts for the TILT
 //! period, as Redis does.
 
+use redoubt_history::{Event, STALL_MS};
+
 use super::model::{Master, Target};
 use super::timers::{HEARTBEAT_MS, LATENESS_SLACK_MS, Ms, Timers};
 use super::vouch::Vouched;
-use super::{Core, Level};
+use super::{Core, Level, Output};
 
 /// The time of the last clock reading, and the TILT state.
 #[derive(Debug)]
@@ -37,6 +39,9 @@ impl Core {
         self.tilt.last_look = self.tilt.last_look.max(now);
         if late > LATENESS_SLACK_MS {
             self.postpone_silence(late, now);
+        }
+        if late >= STALL_MS {
+            self.out.push_back(Output::Record(Event::Stall { duration_ms: late }));
         }
         if late > self.timers.tilt_trigger {
             self.tilt.since = Some(now);

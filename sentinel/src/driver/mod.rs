@@ -38,8 +38,10 @@ use acl::Acl;
 use clients::Clients;
 use links::Links;
 use listener::Sockets;
+use redoubt_history::Journal;
 use redoubt_net::tls::Certificate;
 use redoubt_wire::resp;
+use redoubt_wire::resp::reply::Reply;
 use redoubt_wire::service::Service;
 use resolver::Resolver;
 use server::{NewClient, Terms};
@@ -106,6 +108,7 @@ pub(crate) struct Driver {
     disk: disk::Disk,
     scripts_file: ScriptsFile,
     scripts_writes: u64,
+    history: Journal,
     events: Events,
     started: Instant,
     exit_code: Option<i32>,
@@ -145,6 +148,7 @@ impl Driver {
             state_file,
             disk: disk::Disk::default(),
             scripts_writes: 0,
+            history: Journal::default(),
             events,
             started: Instant::now(),
             exit_code: None,
@@ -162,6 +166,7 @@ impl Driver {
 
     /// Runs until told to stop. Returns the exit code.
     pub(crate) async fn run(mut self, mut queue: UnboundedReceiver<Event>) -> i32 {
+        self.history = Journal::open(self.state_file.path(), true);
         self.carry_out();
         self.service.ready(&self.core.status());
         tokio::spawn(disk::watch(self.state_file.clone(), self.events.clone()));
@@ -197,6 +202,7 @@ impl Driver {
             self.facts.sample(self.clients.commands_processed, now);
             if let Some(code) = self.exit_code {
                 self.keep_scripts();
+                self.history.stop();
                 self.service.stopping();
                 return code;
             }
@@ -267,6 +273,12 @@ impl Driver {
                     self.watchdog.hasten(now);
                 }
                 Output::Log { level, text } => log(level, &text),
+                Output::Record(event) => self.history.add(event),
+                Output::ShowHistory { client, protocol } => {
+                    let (mut reply, now) = (Reply::new(protocol), self.now());
+                    self.history.answer(redoubt_history::unix_ms(), &mut reply);
+                    self.clients.finish_request(client, &reply.buf, now);
+                }
                 Output::SetLogLevel { level } => {
                     if let Some(level) = redoubt_wire::log::Level::from_name(level.as_bytes()) {
                         redoubt_wire::log::set_level(level);

@@ -88,10 +88,15 @@ fn as_root_a_file_that_is_a_mount_point_is_written_in_place() {
     assert_eq!(fs::metadata(&s.file).unwrap().permissions().mode() & 0o777, 0o640);
     let told = fs::read_to_string(log).unwrap();
     assert_eq!(told.matches("It is written in place instead").count(), 1, "{told}");
+    wait_for("the history's file", || dir.path().join("sentinel.conf.history").exists());
     let mut files: Vec<_> =
         fs::read_dir(dir.path()).unwrap().flatten().map(|file| file.file_name()).collect();
     files.sort();
-    assert_eq!(files, [".sentinel.conf.reserve", "log", "sentinel.conf"], "no copy stays beside it");
+    assert_eq!(
+        files,
+        [".sentinel.conf.reserve", "log", "sentinel.conf", "sentinel.conf.history"],
+        "no copy stays beside it"
+    );
 }
 
 #[test]

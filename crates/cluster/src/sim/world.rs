@@ -331,7 +331,7 @@ impl World {
                 self.note(host, &line.text);
             }
             Output::DropKeys { slots } => self.hosts[host].data.drop_slots(&slots),
-            Output::DropData | Output::Deliver { .. } => {}
+            Output::DropData | Output::Deliver { .. } | Output::Record(_) => {}
         }
     }
 

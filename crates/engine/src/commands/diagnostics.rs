@@ -1,4 +1,6 @@
-//! SLOWLOG, COMMANDLOG and LATENCY: reports on slow and large commands.
+//! SLOWLOG, COMMANDLOG, LATENCY and HISTORY: reports on slow and large commands, and on the node's past.
+
+mod latency;
 
 use redoubt_wire::resp::reply::Reply;
 
@@ -14,14 +16,15 @@ pub const ROWS: &[Row] = &[
     (&table::COMMANDLOG_HELP, |_, args, reply| help(args, COMMANDLOG_HELP, reply)),
     (&table::COMMANDLOG_LEN, |cx, args, reply| log_len(cx, measure(args[2])?, reply)),
     (&table::COMMANDLOG_RESET, |cx, args, reply| log_reset(cx, measure(args[2])?, reply)),
+    (&table::HISTORY, history),
     (&table::LATENCY, container),
-    (&table::LATENCY_DOCTOR, latency_doctor),
-    (&table::LATENCY_GRAPH, latency_graph),
+    (&table::LATENCY_DOCTOR, latency::doctor),
+    (&table::LATENCY_GRAPH, latency::graph),
     (&table::LATENCY_HELP, |_, args, reply| help(args, LATENCY_HELP, reply)),
     (&table::LATENCY_HISTOGRAM, latency_histogram),
-    (&table::LATENCY_HISTORY, no_events),
-    (&table::LATENCY_LATEST, no_events),
-    (&table::LATENCY_RESET, latency_reset),
+    (&table::LATENCY_HISTORY, latency::history),
+    (&table::LATENCY_LATEST, latency::latest),
+    (&table::LATENCY_RESET, latency::reset),
     (&table::SLOWLOG, container),
     (&table::SLOWLOG_GET, slowlog_get),
     (&table::SLOWLOG_HELP, |_, args, reply| help(args, SLOWLOG_HELP, reply)),
@@ -115,22 +118,10 @@ fn log_reset(cx: &mut Cx<'_>, measure: Measure, reply: &mut Reply) -> Handled {
     Ok(())
 }
 
-/// LATENCY HISTORY and LATEST: this version records no events.
-fn no_events(_cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    reply.array(0);
+/// HISTORY.
+fn history(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
+    cx.history().answer(cx.now_ms() as u64, reply);
     Ok(())
-}
-
-/// LATENCY RESET [event …].
-fn latency_reset(_cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    reply.integer(0);
-    Ok(())
-}
-
-/// LATENCY GRAPH event.
-fn latency_graph(_cx: &mut Cx<'_>, args: &[&[u8]], _reply: &mut Reply) -> Handled {
-    let event = String::from_utf8_lossy(args[2]);
-    Err(CommandError::new(format!("ERR No samples available for event '{event}'")))
 }
 
 /// LATENCY HISTOGRAM [command …]: a container stands for its subcommands, and unknown names are left out.
@@ -159,12 +150,6 @@ fn latency_histogram(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Hand
             reply.integer(calls as i64);
         }
     }
-    Ok(())
-}
-
-/// LATENCY DOCTOR.
-fn latency_doctor(_cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    reply.verbatim("txt", b"This version records no latency events; see SLOWLOG for slow commands.");
     Ok(())
 }
 

@@ -1,5 +1,5 @@
-//! Names of all commands and subcommands of Redis 8.8 and Valkey 9.1, including those that this node lacks. One is
-//! Redoubt's own: `cluster|handover`, which nodes send each other.
+//! Names of all commands and subcommands of Redis 8.8 and Valkey 9.1, including those that this node lacks. Two are
+//! Redoubt's own: `history`, and `cluster|handover`, which nodes send each other.
 //!
 //! ACL rules may name any of them: real configurations and ACL files do. A rule on a command that this node lacks is
 //! kept, for Redis to read and for the day when the command is added.
@@ -35,9 +35,9 @@ pub static NAMES: &[&str] = &[
     "function|stats", "geoadd", "geodist", "geohash", "geopos", "georadius", "georadius_ro",
     "georadiusbymember", "georadiusbymember_ro", "geosearch", "geosearchstore", "get", "getbit", "getdel",
     "getex", "getrange", "getset", "hdel", "hello", "hexists", "hexpire", "hexpireat", "hexpiretime", "hget",
-    "hgetall", "hgetdel", "hgetex", "hincrby", "hincrbyfloat", "hkeys", "hlen", "hmget", "hmset", "hotkeys",
-    "hotkeys|get", "hotkeys|help", "hotkeys|reset", "hotkeys|start", "hotkeys|stop", "hpersist", "hpexpire",
-    "hpexpireat", "hpexpiretime", "hpttl", "hrandfield", "hscan", "hset", "hsetex", "hsetnx", "hstrlen",
+    "hgetall", "hgetdel", "hgetex", "hincrby", "hincrbyfloat", "history", "hkeys", "hlen", "hmget", "hmset",
+    "hotkeys", "hotkeys|get", "hotkeys|help", "hotkeys|reset", "hotkeys|start", "hotkeys|stop", "hpersist",
+    "hpexpire", "hpexpireat", "hpexpiretime", "hpttl", "hrandfield", "hscan", "hset", "hsetex", "hsetnx", "hstrlen",
     "httl", "hvals", "incr", "incrby", "incrbyfloat", "increx", "info", "keys", "lastsave", "latency",
     "latency|doctor", "latency|graph", "latency|help", "latency|histogram", "latency|history",
     "latency|latest", "latency|reset", "lcs", "lindex", "linsert", "llen", "lmove", "lmpop", "lolwut", "lpop",

@@ -58,10 +58,11 @@ fn exec(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     cx.unwatch_all();
     let tx = std::mem::take(&mut cx.session.tx);
     reply.array(tx.queue.len());
-    for queued in &tx.queue {
-        let args = queued.args();
-        cx.call_queued(queued.command, &args, reply);
-    }
+    cx.sample_as_one_command(|cx| {
+        for queued in &tx.queue {
+            cx.call_queued(queued.command, &queued.args(), reply);
+        }
+    });
     Ok(())
 }
 

@@ -64,9 +64,6 @@ fixed! {
     Warn "the log starts with one line, on a terminal too" {
         "always-show-logo" = "no",
     }
-    Warn "single events are not recorded in this version; SLOWLOG and LATENCY HISTOGRAM are" {
-        "latency-monitor-threshold" = "0",
-    }
     Warn "large values and whole databases are always freed in the background" {
         "lazyfree-lazy-user-del" = "yes",
         "lazyfree-lazy-user-flush" = "yes",

@@ -454,6 +454,8 @@ directives! {
     "lua-memory-limit" lua_memory_limit: u64 = 1024 * MIB, mem(0, LONG_MAX);
     /// Microseconds from which a command enters the slow log; 0 logs all, -1 none.
     "slowlog-log-slower-than" | "commandlog-execution-slower-than" slowlog_log_slower_than_us: i64 = 10000, int(-1, LONG_MAX);
+    /// Milliseconds from which the latency monitor samples a piece of work; 0 turns it off.
+    "latency-monitor-threshold" latency_monitor_threshold_ms: u64 = 0, int(0, LONG_MAX);
     /// Records how long commands take, for LATENCY HISTOGRAM and INFO latencystats.
     "latency-tracking" latency_tracking: bool = true, YesNo;
     /// The percentiles that INFO latencystats shows.

@@ -279,6 +279,7 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("busy-reply-threshold", "10"),
     ("lua-memory-limit", "1mb"),
     ("slowlog-log-slower-than", "-1"),
+    ("latency-monitor-threshold", "100"),
     ("latency-tracking", "no"),
     ("latency-tracking-info-percentiles", "0 99.99"),
     ("slowlog-max-len", "1"),

@@ -321,6 +321,7 @@ impl World {
         let now = self.now;
         match output {
             FeedOutput::Log(line) => self.nodes[who].log.push(line.text),
+            FeedOutput::Record(_) => {}
             FeedOutput::Append(bytes) => {
                 self.nodes[who].repl.feed.append_bare(now, bytes);
                 self.note(who);

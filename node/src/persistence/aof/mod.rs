@@ -212,11 +212,15 @@ impl Aof {
         let end = writer.end();
         let until = end.min(self.next_switch.load(Ordering::Acquire));
         let sleep_us = self.figures.flush_sleep_us.load(Ordering::Relaxed);
+        let start_ns = clock::monotonic_ns();
         if sleep_us > 0 && writer.written() < until {
             std::thread::sleep(std::time::Duration::from_micros(sleep_us));
         }
         let now_s = self.stamps.load(Ordering::Relaxed).then(|| clock::unix_ms() / 1000);
         let result = writer.write(until, now_s);
+        if let ms @ 1.. = clock::monotonic_ns().saturating_sub(start_ns) / 1_000_000 {
+            self.figures.longest_write_ms.fetch_max(ms, Ordering::Relaxed);
+        }
         self.postponed_ms.store(0, Ordering::Release);
         self.figures.size.store(self.other_bytes.load(Ordering::Relaxed) + writer.size(), Ordering::Relaxed);
         self.figures.pending.store(end - writer.written(), Ordering::Relaxed);

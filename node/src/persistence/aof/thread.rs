@@ -90,6 +90,10 @@ impl State {
             aof.figures.syncing.store(true, Ordering::Release);
             let result = file.sync_data();
             aof.figures.syncing.store(false, Ordering::Release);
+            if always {
+                let ms = self.last_sync.elapsed().as_millis() as u64;
+                aof.figures.longest_sync_ms.fetch_max(ms, Ordering::Relaxed);
+            }
             self.synced = written;
             match result {
                 Ok(()) => synced(shared, written, place, self.last_sync.elapsed()),

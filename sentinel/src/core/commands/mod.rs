@@ -32,6 +32,8 @@ enum Answer {
     AfterWrite(u64, Vec<u8>),
     /// A host name is being looked up; the command runs again when the lookup ends.
     AfterLookup(String),
+    /// The driver replies, since it keeps the history.
+    FromHistory,
 }
 
 /// A call of a subcommand.
@@ -70,6 +72,7 @@ const SUBCOMMANDS: &[Subcommand] = rows! {
     GET_MASTER_ADDR_BY_NAME "<master-name>" Core::get_master_addr;
     GET_PRIMARY_ADDR_BY_NAME "<primary-name>" Core::get_master_addr;
     HELP "" Core::help;
+    HISTORY "" |_, _| Answer::FromHistory;
     INFO_CACHE "<master-name> [...]" Core::info_cache;
     INSYNC "<master-name>" Core::insync;
     IS_MASTER_DOWN_BY_ADDR "<ip> <port> <current-epoch> <runid>" Core::is_master_down;
@@ -115,6 +118,7 @@ impl Core {
         let bytes = call.reply.buf;
         match answer {
             Answer::Now => self.out.push_back(Output::Reply { client, bytes }),
+            Answer::FromHistory => self.out.push_back(Output::ShowHistory { client, protocol }),
             Answer::AfterWrite(seq, failed) => {
                 self.defer(seq, Deferred::Reply { client, done: bytes, failed })
             }

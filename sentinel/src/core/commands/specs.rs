@@ -42,6 +42,7 @@ pub static SENTINEL: CommandSpec = command(
     &GET_MASTER_ADDR_BY_NAME,
     &GET_PRIMARY_ADDR_BY_NAME,
     &HELP,
+    &HISTORY,
     &INFO_CACHE,
     &INSYNC,
     &IS_MASTER_DOWN_BY_ADDR,
@@ -232,6 +233,15 @@ pub(super) static SLAVES: CommandSpec =
     sub("slaves", 3, "2.8.0", "O(N) in the replicas", "Shows the state of a master's replicas.")
         .args(&[MASTER])
         .deprecated("5.0.0", "`SENTINEL REPLICAS`");
+
+/// SENTINEL HISTORY, a Redoubt extension.
+pub(super) static HISTORY: CommandSpec = sub(
+    "history",
+    2,
+    "7.2.0",
+    "O(N) in the records",
+    "Lists the failovers, restarts and stalls that this Sentinel remembers.",
+);
 
 /// SENTINEL TRUST, a Redoubt extension. A Sentinel sends its password only after it.
 pub(super) static TRUST: CommandSpec =

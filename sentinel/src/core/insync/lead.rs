@@ -74,6 +74,7 @@ impl Core {
             (change.purpose, change.draft) = (purpose, Some(draft.clone()));
         }
         if let (Purpose::Replace(_), Some((_, target))) = (purpose, self.sole_user(draft.plan.node)) {
+            self.masters[m].candidacy.course.elected(now);
             self.event(Level::Warning, "+elected-leader", m, &Target::Master, "");
             if self.crash_after_election {
                 self.crash();
@@ -265,6 +266,7 @@ impl Core {
                     self.poll_yielder(m, old.0, now, due);
                     return Ok(false);
                 }
+                self.masters[m].candidacy.course.caught_up(now);
                 Phase::Ask
             }
             (Phase::Ask, _) => {

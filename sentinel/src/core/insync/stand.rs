@@ -242,6 +242,7 @@ impl Core {
         let others = of_nodes.chain([self.epoch, master.insync.promised_elsewhere, self.highest_named(m)]);
         let epoch = others.filter(|epoch| *epoch < HIGHEST_EPOCH).fold(master.leader_epoch, u64::max) + 1;
         self.promise(m, epoch);
+        self.masters[m].candidacy.course.stood(now);
         if let Some(change) = &mut self.masters[m].insync.change {
             (change.epoch, change.purpose) = (epoch, plan.purpose);
         }

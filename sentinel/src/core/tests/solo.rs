@@ -65,6 +65,7 @@ pub(super) struct Solo {
     pub(super) events: Vec<(Ms, String, String)>,
     /// The logged warnings, including events.
     pub(super) warnings: Vec<String>,
+    pub(super) records: Vec<redoubt_history::Event>,
     pub(super) connects: Vec<(Ms, String)>,
     pub(super) lookups: Vec<(Ms, String)>,
     /// The state as it was written last.
@@ -125,6 +126,7 @@ impl Solo {
             sent: Vec::new(),
             events: Vec::new(),
             warnings: Vec::new(),
+            records: Vec::new(),
             connects: Vec::new(),
             lookups: Vec::new(),
             lines: Vec::new(),
@@ -191,6 +193,7 @@ impl Solo {
                     self.finish_writes();
                 }
                 Output::Log { level: Level::Warning, text } => self.warnings.push(text),
+                Output::Record(event) => self.records.push(event),
                 Output::Resolve { host } => self.lookups.push((self.now, host)),
                 Output::Reply { client, bytes } => drop(self.own.insert(client.0, bytes)),
                 _ => {}

@@ -7,6 +7,7 @@ use crate::config::Config;
 use crate::error::{CommandError, Handled};
 use crate::facts::{Facts, Persistence, ShutdownPhase};
 use crate::key_index::KeyFigures;
+use crate::latency_monitor::{LatencyEvent, LatencyMonitor};
 use crate::load::Loading;
 use crate::parts::DebugSwitches;
 use crate::request::Output;
@@ -34,6 +35,29 @@ impl Cx<'_> {
     /// The commands that were slow or large.
     pub(crate) fn command_logs(&self) -> &CommandLogs {
         &self.engine.figures.command_logs
+    }
+
+    /// The samples of work that took long.
+    pub(crate) fn latency(&self) -> &LatencyMonitor {
+        &self.engine.figures.latency
+    }
+
+    /// The samples of work that took long, to be reset.
+    pub(crate) fn latency_mut(&mut self) -> &mut LatencyMonitor {
+        &mut self.engine.figures.latency
+    }
+
+    /// Runs commands that are timed one by one, and samples their sum too: other clients wait for all of them.
+    pub(crate) fn sample_as_one_command(&mut self, commands: impl FnOnce(&mut Self)) {
+        let start_ns = self.engine.running.last_tick;
+        commands(self);
+        let ms = self.engine.running.last_tick.saturating_sub(start_ns) / 1_000_000;
+        self.engine.sample_latency(LatencyEvent::Command, ms);
+    }
+
+    /// The node's failovers, restarts, stalls and full synchronisations.
+    pub(crate) fn history(&self) -> &redoubt_history::Journal {
+        &self.engine.figures.history
     }
 
     /// The sums over all clients, this one included.

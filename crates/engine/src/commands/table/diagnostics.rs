@@ -63,6 +63,18 @@ pub static COMMANDLOG_RESET: CommandSpec = command(
 .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
 .args(&[LOG_TYPE]);
 
+/// The spec of `HISTORY`, which is Redoubt's own.
+pub static HISTORY: CommandSpec = command(
+    "history",
+    1,
+    Group::Server,
+    "7.2.0",
+    "O(N) in the records",
+    "Lists the failovers, restarts, stalls and full synchronisations that this node remembers.",
+)
+.flags(flags![ADMIN NOSCRIPT LOADING STALE])
+.tips(&["nondeterministic_output"]);
+
 /// The spec of `LATENCY`.
 pub static LATENCY: CommandSpec = command(
     "latency",

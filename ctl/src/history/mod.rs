@@ -1,0 +1,201 @@
+//! `history`: what happened in a deployment, from the records of all its members.
+//!
+//! This file asks the members and prints. `timeline.rs` merges their records, `words.rs` puts an entry into words, and
+//! `moment.rs` reads the times of `--since` and `--until`.
+
+mod moment;
+mod timeline;
+mod words;
+
+use std::time::Duration;
+
+use chrono::{DateTime, Local, SecondsFormat};
+use redoubt_admin::Result;
+use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, field};
+use redoubt_admin::link::{Address, Link, Login, fields, is_error};
+use redoubt_admin::terminal::printable;
+use redoubt_history::{Event, Record, clipped, unix_ms};
+use redoubt_net::tls::Certificates;
+use serde_json::{Value, json};
+use timeline::Entry;
+
+use crate::args::Target;
+use crate::ctl::Ctl;
+use crate::table::table;
+
+/// The members that are asked at the same time.
+const AT_ONCE: usize = 32;
+/// A member's clock is reported if it is off by this much, since it then puts its records out of order.
+const CLOCK_SLACK_MS: u64 = 1000;
+
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    #[command(flatten)]
+    pub target: Target,
+    /// Only from this time on: an age (90s, 30m, 2h, 7d), or a local time (03:00, 2026-12-24, "2026-12-24 03:00")
+    #[arg(long, value_name = "TIME", value_parser = moment::parse)]
+    since: Option<u64>,
+    /// Only before this time
+    #[arg(long, value_name = "TIME", value_parser = moment::parse)]
+    until: Option<u64>,
+}
+
+/// What one member remembers, and what limits its worth.
+#[derive(Debug, Default)]
+struct Answer {
+    records: Vec<Record>,
+    notes: Vec<String>,
+}
+
+pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
+    let period = args.since.unwrap_or(0)..args.until.unwrap_or(u64::MAX);
+    if period.is_empty() {
+        return Err(
+            "--since is not before --until. Write both with a date, such as \"2026-12-24 03:00\".".into()
+        );
+    }
+    let deployment = ctl.survey()?;
+    let (mut records, mut notes, mut answered) = (Vec::new(), Vec::new(), 0);
+    for (member, answer) in deployment.members().zip(ask_all(ctl, &deployment)) {
+        answered += usize::from(answer.is_ok());
+        let answer = answer.unwrap_or_else(|why| Answer { notes: vec![why], ..Answer::default() });
+        notes.extend(answer.notes.into_iter().map(|text| (member, text)));
+        let ours = answer.records.into_iter().filter(|record| concerns(&deployment, record));
+        records.extend(ours.map(|record| (member.address.clone(), record)));
+    }
+    // The period is applied last, since a later record may tell what a failover has lost.
+    let mut entries = timeline::merge(records);
+    entries.retain(|entry| period.contains(&entry.record.time_ms));
+    ctl.out.record("events", entries.iter().map(as_json).collect::<Vec<_>>());
+    let note_as_json =
+        |(member, text): &(&Member, String)| json!({"member": member.to_string(), "text": text});
+    ctl.out.record("notes", notes.iter().map(note_as_json).collect::<Vec<_>>());
+    if !entries.is_empty() && !ctl.out.is_json() {
+        ctl.out.say(table(&["TIME", "EVENT", "MEMBER", "DETAILS"], entries.iter().map(row)));
+    } else if entries.is_empty() && answered > 0 {
+        ctl.out.say("Nothing is on record for that time.");
+    }
+    for (member, text) in &notes {
+        ctl.out.say(printable(&format!("*** {member} {text}")));
+    }
+    match answered {
+        0 => Err("No member has given its records. Look at the members' logs instead.".into()),
+        _ => Ok(()),
+    }
+}
+
+/// Whether a record is about this deployment: a Sentinel may watch other masters too.
+fn concerns(deployment: &Deployment, record: &Record) -> bool {
+    match &record.event {
+        Event::Failover(failover) if deployment.mode == Mode::Sentinel => {
+            failover.master == clipped(&deployment.name)
+        }
+        _ => true,
+    }
+}
+
+/// The answer of each member, in their order. An error completes a sentence that begins with the member's address.
+fn ask_all(ctl: &Ctl, deployment: &Deployment) -> Vec<Result<Answer>> {
+    let sentinel_login = ctl.sentinel_login.as_ref().unwrap_or(&ctl.login);
+    let logins = deployment.nodes.iter().map(|_| &ctl.login).chain(std::iter::repeat(sentinel_login));
+    let members: Vec<(&Member, &Login)> = deployment.members().zip(logins).collect();
+    let (tls, timeout) = (ctl.tls.as_ref(), ctl.timeout);
+    let ask_some = |some: &[(&Member, &Login)]| -> Vec<Result<Answer>> {
+        std::thread::scope(|scope| {
+            let threads: Vec<_> = some
+                .iter()
+                .map(|&(member, login)| {
+                    std::thread::Builder::new().spawn_scoped(scope, move || ask(member, login, tls, timeout))
+                })
+                .collect();
+            let answers = threads.into_iter().map(|thread| {
+                let thread = thread.map_err(|error| format!("was not asked: {error}. See `ulimit -u`."))?;
+                thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            });
+            answers.collect()
+        })
+    };
+    members.chunks(AT_ONCE).flat_map(ask_some).collect()
+}
+
+fn ask(member: &Member, login: &Login, tls: Option<&Certificates>, timeout: Duration) -> Result<Answer> {
+    let missing = |why: &String| format!("has not given its records. {why}");
+    match &member.absence {
+        Some(Absence::Down(why)) => return Err(format!("is down, so its records are missing. {why}")),
+        Some(Absence::Refused(why)) => return Err(missing(why)),
+        None if !member.is_redoubt() => {
+            return Err(format!("runs {}, which keeps no records. See its log.", member.version()));
+        }
+        None => {}
+    }
+    let link = Link::open_if_allowed(&member.address, &[login], tls, timeout).map_err(|why| missing(&why))?;
+    let asked_ms = unix_ms();
+    let command = if member.info.get("sentinel_masters").is_empty() { "HISTORY" } else { "SENTINEL HISTORY" };
+    let reply = link.try_call(command).map_err(|why| missing(&why))?;
+    let answered_ms = unix_ms();
+    if is_error(&reply, "ERR unknown") {
+        return Err(format!("lacks {command}: it is of an earlier version, or has renamed it. See its log."));
+    }
+    let reply = fields(&link.accept(reply).map_err(|why| missing(&why))?);
+    let lines = field(&reply, "records").lines();
+    let records: Vec<Record> = lines.clone().filter_map(|line| Record::parse(line.as_bytes())).collect();
+    let mut notes = Vec::new();
+    if let unread @ 1.. = lines.count() - records.len() {
+        notes.push(format!("has {unread} records that this version of redoubtctl cannot read. Update it."));
+    }
+    let why = field(&reply, "unsaved");
+    if !why.is_empty() {
+        notes.push(format!("will forget its records at a restart. {why}."));
+    }
+    notes.extend(field(&reply, "time-ms").parse().ok().and_then(|ms| clock_note(ms, asked_ms, answered_ms)));
+    Ok(Answer { records, notes })
+}
+
+/// The note on a member that read its clock between `asked_ms` and `answered_ms` of ours, if that clock is off.
+fn clock_note(member_ms: u64, asked_ms: u64, answered_ms: u64) -> Option<String> {
+    let (ms, side) = match member_ms > answered_ms {
+        true => (member_ms - answered_ms, "ahead of"),
+        false => (asked_ms.saturating_sub(member_ms), "behind"),
+    };
+    let off = words::duration(ms);
+    (ms >= CLOCK_SLACK_MS)
+        .then(|| format!("has a clock that is {off} {side} this machine's, and so are its times."))
+}
+
+/// The member that an entry is about: for a failover the new master, else the one that recorded it.
+fn subject(entry: &Entry) -> String {
+    match &entry.record.event {
+        Event::Failover(failover) => failover.to.clone(),
+        _ => entry.seen_by.first().map(Address::to_string).unwrap_or_default(),
+    }
+}
+
+fn local(time_ms: u64) -> DateTime<Local> {
+    i64::try_from(time_ms).ok().and_then(DateTime::from_timestamp_millis).unwrap_or_default().into()
+}
+
+fn row(entry: &Entry) -> Vec<String> {
+    let time = local(entry.record.time_ms).format("%F %T%.3f").to_string();
+    vec![time, words::name(&entry.record.event).into(), subject(entry), words::details(&entry.record.event)]
+}
+
+fn as_json(entry: &Entry) -> Value {
+    let mut object = json!(entry.record);
+    object["time"] = local(entry.record.time_ms).to_rfc3339_opts(SecondsFormat::Millis, false).into();
+    object["member"] = subject(entry).into();
+    object["seen_by"] = entry.seen_by.iter().map(Address::to_string).collect();
+    object["text"] = words::details(&entry.record.event).into();
+    object
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_answer_is_not_taken_for_a_wrong_clock() {
+        assert_eq!([10_000, 14_000, 19_000].map(|ms| clock_note(ms, 10_000, 19_000)), [None, None, None]);
+        assert!(clock_note(21_000, 10_000, 19_000).unwrap().contains("2.00 s ahead"));
+        assert!(clock_note(7_000, 10_000, 19_000).unwrap().contains("3.00 s behind"));
+    }
+}

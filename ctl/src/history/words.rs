@@ -1,0 +1,81 @@
+//! An event in words, for a line that begins with the member's address.
+
+use redoubt_admin::terminal::joined;
+use redoubt_history::{Cause, Event, Failover, Lacked, LastRun, SyncReason};
+
+/// The event's name, as in its record.
+pub fn name(event: &Event) -> &'static str {
+    match event {
+        Event::Failover(_) => "failover",
+        Event::Start { .. } => "start",
+        Event::Stop => "stop",
+        Event::Stall { .. } => "stall",
+        Event::FullSync { .. } => "full-sync",
+        Event::Copied { .. } => "copied",
+    }
+}
+
+/// What the member did.
+pub fn details(event: &Event) -> String {
+    match event {
+        Event::Failover(failover) => of_failover(failover),
+        Event::Start { version, last_run } => {
+            let after = match last_run {
+                LastRun::Unknown => "with no earlier run on record",
+                LastRun::Clean => "after a clean stop",
+                LastRun::Unclean => "with no stop on record: a crash, a kill or a power cut",
+            };
+            format!("started version {version} {after}")
+        }
+        Event::Stop => "stopped on request".into(),
+        Event::Stall { duration_ms } => format!("stood still for at least {}", duration(*duration_ms)),
+        Event::FullSync { replica, reason } => {
+            let why = match reason {
+                SyncReason::NoHistory => "had no data to continue from",
+                SyncReason::OtherHistory => "had data of another history",
+                SyncReason::Ahead => "was ahead of this master",
+                SyncReason::Backlog => "had missed more than the backlog held (repl-backlog-size)",
+            };
+            format!("has to send all data to {replica}, which {why}")
+        }
+        Event::Copied { master, duration_ms, lacked_bytes, .. } => {
+            let given_up = match lacked_bytes {
+                Some(bytes @ 1..) => format!(", and gave up {bytes} bytes that this master lacked"),
+                _ => String::new(),
+            };
+            format!("copied all data of {master} in {}{given_up}", duration(*duration_ms))
+        }
+    }
+}
+
+fn of_failover(failover: &Failover) -> String {
+    let Failover { from, was_down, cause, phases, lacked, .. } = failover;
+    let why = match cause {
+        Some(Cause::Down) => ", which was down",
+        Some(Cause::Refused) => ", which was down and refused connections",
+        Some(Cause::Restarted) => ", which had restarted and may have lost data",
+        Some(Cause::Shutdown) => ", which was shutting down",
+        Some(Cause::Switchover) => " in a planned switchover",
+        Some(Cause::Forced) => " in a forced failover",
+        Some(Cause::Takeover) => " by CLUSTER FAILOVER TAKEOVER",
+        Some(Cause::AcceptLoss) => " by SENTINEL FAILOVER ACCEPT-LOSS",
+        None if *was_down => ", which a witness saw down (the leader's record is missing)",
+        None => " for an unknown cause (the leader's record is missing)",
+    };
+    let lacked = match lacked {
+        Lacked::Unknown => "unknown".into(),
+        Lacked::Nothing => "nothing".into(),
+        Lacked::AtLeast(bytes) => format!("at least {bytes} bytes"),
+    };
+    let mut text = format!("replaced {from}{why}; lacked: {lacked}");
+    if !phases.is_empty() {
+        let each = phases.iter().map(|phase| format!("{} {}", phase.name, duration(phase.duration_ms)));
+        text += &format!("; {}", joined(each, ", "));
+    }
+    text
+}
+
+/// A length of time, such as `12 ms` or `5.03 s`.
+pub fn duration(ms: u64) -> String {
+    if ms < 1000 { format!("{ms} ms") } else { format!("{}.{:02} s", ms / 1000, ms % 1000 / 10) }
+}

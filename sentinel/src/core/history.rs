@@ -1,0 +1,114 @@
+//! The record of a failover for `redoubtctl history`.
+//!
+//! Every Sentinel that takes a new master's address emits one. Only the leader adds the cause, the phases and what the
+//! new master lacked, since the others would have to guess.
+
+use redoubt_history::{Event, Failover, Lacked, Phase};
+
+use super::model::{Addr, Cause, Instance, Master};
+use super::timers::Ms;
+use super::{Core, Output};
+
+/// The times of our last attempt at a failover.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Course {
+    stood_at: Option<Ms>,
+    elected_at: Option<Ms>,
+    /// When the successor was found to have all writes of the paused master.
+    caught_up_at: Option<Ms>,
+}
+
+impl Course {
+    pub(super) fn stood(&mut self, now: Ms) {
+        *self = Course { stood_at: Some(now), ..Course::default() };
+    }
+
+    pub(super) fn elected(&mut self, now: Ms) {
+        self.elected_at = Some(now);
+    }
+
+    pub(super) fn caught_up(&mut self, now: Ms) {
+        self.caught_up_at = Some(now);
+    }
+}
+
+impl Core {
+    /// Emits the record of a change of master, which we led if there is a cause. To be called while the entry still
+    /// has the old master, with the verdicts on it.
+    pub(super) fn record_failover(&mut self, m: usize, led: Option<Cause>, old: &Addr, new: &Addr, now: Ms) {
+        let (master, hostnames) = (&self.masters[m], self.globals.announce_hostnames);
+        let mut failover = Failover {
+            master: master.name().to_owned(),
+            epoch: master.config_epoch,
+            from: old.name(hostnames),
+            to: new.name(hostnames),
+            was_down: master.instance_at(old).is_some_and(|instance| instance.s_down()),
+            ..Failover::default()
+        };
+        if let Some(cause) = led {
+            failover.cause = Some(self.cause_on_record(m, cause));
+            failover.phases = self.phases(m, cause, now);
+            failover.lacked = self.lacked(m, new);
+        }
+        self.out.push_back(Output::Record(Event::Failover(Box::new(failover))));
+    }
+
+    fn cause_on_record(&self, m: usize, cause: Cause) -> redoubt_history::Cause {
+        use redoubt_history::Cause as OnRecord;
+        let refuses =
+            self.links.get(&self.masters[m].me.link).is_some_and(|link| link.refused_since.is_some());
+        match cause {
+            Cause::Down if refuses => OnRecord::Refused,
+            Cause::Down => OnRecord::Down,
+            Cause::Overtaken => OnRecord::Restarted,
+            Cause::Operator => OnRecord::Forced,
+            Cause::Coordinated => OnRecord::Switchover,
+            Cause::Handover => OnRecord::Shutdown,
+            Cause::AcceptLoss => OnRecord::AcceptLoss,
+        }
+    }
+
+    fn phases(&self, m: usize, cause: Cause, now: Ms) -> Vec<Phase> {
+        let master = &self.masters[m];
+        let Course { stood_at: Some(stood_at), elected_at: Some(elected_at), caught_up_at } =
+            master.candidacy.course
+        else {
+            return Vec::new();
+        };
+        let mut ends = vec![("election", elected_at)];
+        ends.extend(caught_up_at.map(|at| ("catch-up", at)));
+        ends.push(("promotion", now));
+        let answered_at = self.links.get(&master.me.link).map(|link| link.available_at);
+        match (answered_at, master.me.s_down_since, master.o_down_since) {
+            (Some(answered_at), Some(s_down), Some(o_down))
+                if cause == Cause::Down && [answered_at, s_down, o_down, elected_at].is_sorted() =>
+            {
+                ends.splice(0..0, [("detection", s_down), ("agreement", o_down)]);
+                Phase::series(answered_at, &ends)
+            }
+            _ => Phase::series(stood_at, &ends),
+        }
+    }
+
+    fn lacked(&self, m: usize, new: &Addr) -> Lacked {
+        let master = &self.masters[m];
+        if master.candidacy.course.caught_up_at.is_some() {
+            return Lacked::Nothing;
+        }
+        // A promoted node tells at which offset it left its former history.
+        let left = master.instance_at(new).and_then(|new| new.position.as_ref()?.before.as_ref());
+        match (&master.me.position, left) {
+            (Some(seen), Some((replid, reached))) if seen.replid == *replid => {
+                Lacked::by_offsets(seen.offset, *reached)
+            }
+            _ => Lacked::Unknown,
+        }
+    }
+}
+
+impl Master {
+    fn instance_at(&self, addr: &Addr) -> Option<&Instance> {
+        let replicas = self.replicas.values().map(|replica| &replica.me);
+        std::iter::once(&self.me).chain(replicas).find(|instance| instance.addr.same(addr))
+    }
+}
