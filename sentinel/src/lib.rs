@@ -18,6 +18,7 @@
 //! In `core/tests/`, `solo.rs` lets a test play all the peers of one Sentinel, message by message. The lab simulates
 //! whole deployments.
 
+mod check_config;
 pub mod core;
 mod driver;
 mod program;

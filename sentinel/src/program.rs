@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use redoubt_net::listen::MOST_HANDSHAKES;
 use redoubt_net::tls::{Certificates, Checked};
-use redoubt_wire::directives::{CommandLine, Directive};
+use redoubt_wire::directives::check::Check;
+use redoubt_wire::directives::{CommandLine, ConfigError, Directive};
 use redoubt_wire::service::{LOADING, PidFile, Service, daemonize};
 use redoubt_wire::{log, replace};
 use tokio::signal::unix::{SignalKind, signal};
@@ -36,6 +37,8 @@ One line is enough to begin with:
 Options are directives that follow those of the file:
   --port 5000 --loglevel verbose --sentinel announce-ip 10.0.0.7
 
+--check-config     lists every problem of FILE and of the files that it names,
+                   and starts nothing: redoubt-sentinel --check-config FILE
 -h, --help         this text
 -v, -V, --version  the version
 
@@ -60,6 +63,9 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
             ));
         }
         _ => {}
+    }
+    if let Some(code) = Check::run(&args, crate::check_config::examine) {
+        return code;
     }
     match start(args) {
         Ok(code) => u8::try_from(code).map_or(ExitCode::FAILURE, ExitCode::from),
@@ -92,18 +98,13 @@ fn start(args: Vec<OsString>) -> Result<i32, String> {
     let recovered = replace::recover(&file).map_err(|e| format!("{}: {e}", file.display()))?;
     let mut directives = command_line.load(&mut io::stdin().lock()).map_err(|e| e.to_string())?;
     leave_to_the_file(&mut directives, &named);
-    // Change to `dir` first: relative paths of scripts and of the log start from there.
-    for directive in directives.iter().filter(|d| d.name == "dir") {
-        let dir = directive.args.first().map(|a| String::from_utf8_lossy(a).into_owned()).unwrap_or_default();
-        std::env::set_current_dir(&dir)
-            .map_err(|e| directive.error(format!("Can't chdir to '{dir}': {e}")).to_string())?;
-    }
+    enter(&directives).map_err(|e| e.to_string())?;
     let mut config = Config::new(executable);
     let settings = Settings::load(&directives, &mut config).map_err(|e| e.to_string())?;
     check_writable(&file)?;
     let tls_files = settings.network.read_files_of(&directives)?;
     let state_file = StateFile::new(file.clone(), usual_lines(&settings, &directives, &named));
-    let resolved = resolve_names(&config, &directives)?;
+    let resolved = resolve_names(&config, &directives).map_err(|e| e.to_string())?;
     config.refuse_virtual_masters(&resolved)?;
     open_log(&settings, &directives)?;
     let service = Service::start(settings.supervised, LOADING);
@@ -154,6 +155,19 @@ fn start(args: Vec<OsString>) -> Result<i32, String> {
         log::warning!("{message}");
         if log::reaches_stderr() { Ok(FAILED) } else { Err(message) }
     })
+}
+
+/// Changes to `dir`. That comes first, since relative paths of scripts and of the log start there.
+pub(crate) fn enter(directives: &[Directive]) -> Result<(), ConfigError> {
+    for directive in directives.iter().filter(|d| d.name == "dir") {
+        let dir = directive.args.first().map(|a| String::from_utf8_lossy(a).into_owned()).unwrap_or_default();
+        std::env::set_current_dir(&dir).map_err(|e| {
+            directive.error(format!(
+                "Can't chdir to '{dir}': {e}. Make the directory, or correct the directive 'dir'."
+            ))
+        })?;
+    }
+    Ok(())
 }
 
 fn open_log(settings: &Settings, directives: &[Directive]) -> Result<(), String> {
@@ -282,7 +296,7 @@ fn watch_signals(events: &Events) -> Result<(), String> {
 
 /// Removes the directives that the command line or an included file repeats at every start and `file` itself has held
 /// since the first: a master's address, which a failover changes, and those that may appear only once.
-fn leave_to_the_file(directives: &mut Vec<Directive>, file: &Path) {
+pub(crate) fn leave_to_the_file(directives: &mut Vec<Directive>, file: &Path) {
     let lower = |word: &Vec<u8>| word.to_ascii_lowercase();
     let key = |d: &Directive| match (d.name.as_str(), d.args.as_slice()) {
         ("sentinel", [option, master, ..]) if lower(option) == b"monitor" => {
@@ -314,27 +328,33 @@ fn check_writable(file: &Path) -> Result<(), String> {
 
 /// The addresses of the host names in the configuration, as far as they are found soon. With
 /// `resolve-hostnames` a name without an address is looked up until it has one, as in Redis.
-fn resolve_names(config: &Config, directives: &[Directive]) -> Result<BTreeMap<String, String>, String> {
+pub(crate) fn resolve_names(
+    config: &Config,
+    directives: &[Directive],
+) -> Result<BTreeMap<String, String>, ConfigError> {
     let mut names = BTreeSet::new();
     for master in &config.masters {
         let others = master.replicas.iter().map(|r| &r.0).chain(master.sentinels.iter().map(|s| &s.0));
-        for host in std::iter::once(&master.host).chain(others).filter(|h| h.parse::<IpAddr>().is_err()) {
-            if !config.globals.resolve_hostnames {
-                let names_it = |d: &&Directive| d.args.iter().any(|arg| arg == host.as_bytes());
-                let text = "Can't resolve instance hostname.\nGive its address, or set 'sentinel resolve-hostnames yes'.";
-                return Err(match directives.iter().find(names_it) {
-                    Some(directive) => directive.error(text).to_string(),
-                    None => text.into(),
-                });
-            }
-            names.insert(host.clone());
+        names.extend(
+            std::iter::once(&master.host).chain(others).filter(|h| h.parse::<IpAddr>().is_err()).cloned(),
+        );
+    }
+    let refuse = |host: &String| {
+        let text =
+            "Can't resolve instance hostname.\nGive its address, or set 'sentinel resolve-hostnames yes'.";
+        match directives.iter().find(|d| d.args.iter().any(|arg| arg == host.as_bytes())) {
+            Some(directive) => directive.error(text),
+            None => ConfigError::Whole { message: text.into() },
         }
+    };
+    if !config.globals.resolve_hostnames {
+        ConfigError::of_all(names.iter().map(refuse).collect())?;
     }
     let names: Vec<String> = names.into_iter().collect();
     Ok(resolver::look_up_all(&names, FIRST_LOOKUP))
 }
 
-fn executable(path: &str) -> bool {
+pub(crate) fn executable(path: &str) -> bool {
     nix::unistd::access(path, nix::unistd::AccessFlags::X_OK).is_ok()
 }
 

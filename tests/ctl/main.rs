@@ -4,6 +4,7 @@
 mod repeats;
 
 mod backup;
+mod check_config;
 mod hosts;
 mod monitoring;
 mod settings;

@@ -1,6 +1,7 @@
 //! The life of the process: its start and shutdown, timers, limits, and what systemd hears of it.
 
 pub mod acl;
+mod check_config;
 pub mod config;
 pub(crate) mod crash;
 pub mod cron;

@@ -23,6 +23,11 @@ pub fn addresses(config: &Config) -> Addresses<'_> {
 
 /// Reads and checks the files of TLS. Returns `None` if nothing uses TLS.
 pub fn read_certificates(config: &Config) -> Result<Option<Checked>, SetupError> {
+    tls_settings(config)?.map(|(settings, purpose)| Checked::read(&settings, purpose)).transpose()
+}
+
+/// The settings of TLS, and what the node needs them for. Returns `None` if nothing uses TLS.
+pub(super) fn tls_settings(config: &Config) -> Result<Option<(Settings, Purpose)>, SetupError> {
     let serves = config.tls_port != 0 || config.http_tls || config.tls_cluster && config.cluster_enabled;
     let purpose = match (serves, config.tls_replication || config.tls_cluster) {
         (false, false) => return Ok(None),
@@ -35,7 +40,7 @@ pub fn read_certificates(config: &Config) -> Result<Option<Checked>, SetupError>
         let value = row(directive.as_bytes()).expect("each directive of TLS has its row").show(config);
         settings.set(directive, &value).map_err(|why| SetupError { directive, why })?;
     }
-    Checked::read(&settings, purpose).map(Some)
+    Ok(Some((settings, purpose)))
 }
 
 /// The node's certificates, as the engine sees them.

@@ -16,6 +16,7 @@ use redoubt_engine::config::Config;
 use redoubt_engine::load::Loading;
 use redoubt_net::tls::Certificates;
 use redoubt_wire::acl::Users;
+use redoubt_wire::directives::check::Check;
 use redoubt_wire::directives::{CommandLine, Directive};
 use redoubt_wire::replace::{Recovered, recover};
 use redoubt_wire::service::{LOADING, PidFile, Service, daemonize};
@@ -43,6 +44,8 @@ const USAGE: &str = "usage: redoubt-node [FILE] [-] [--name value ...]
 
     --restore      these files are a backup that you have chosen: the replicas
                    copy this master instead of taking over (docs/restore.md)
+    --check-config lists every problem of FILE and of the files that it names,
+                   and starts nothing: redoubt-node --check-config FILE
     --sentinel     run as a Sentinel, as redoubt-sentinel FILE does; so does
                    a link to this program that is named redis-sentinel
     cluster        make, check, fix and reshape a cluster, as
@@ -77,6 +80,9 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
             return ExitCode::SUCCESS;
         }
         _ => {}
+    }
+    if let Some(code) = Check::run(&args, super::check_config::examine) {
+        return code;
     }
     match start(args) {
         Ok(code) => code,
@@ -116,7 +122,7 @@ fn start(mut args: Vec<OsString>) -> Result<ExitCode, String> {
     config.fit_to_cluster(&directives).map_err(|e| format!("\n{e}"))?;
     config.check_insync(&directives).map_err(|e| format!("\n{e}"))?;
     COMMANDS.call_by(loaded.renames);
-    enter(&config.dir, &directives)?;
+    enter(&config.dir).map_err(|why| blame("dir", &directives, why))?;
     config.dir = std::env::current_dir().map_err(|e| format!("The working directory has no name: {e}"))?;
     let users = acl::origin(&config, &loaded.users).users(&CATALOG).map_err(|why| format!("\n{why}"))?;
     let checked = network::read_certificates(&config)
@@ -178,7 +184,7 @@ fn start(mut args: Vec<OsString>) -> Result<ExitCode, String> {
 
 /// The default of `shutdown-on-sigterm` that a service's unit gives by environment variable. On the command line it
 /// would override the user's file.
-fn defaults_of_unit() -> Result<Vec<Directive>, String> {
+pub(super) fn defaults_of_unit() -> Result<Vec<Directive>, String> {
     const NAME: &str = "REDOUBT_SHUTDOWN_ON_SIGTERM";
     let words = std::env::var(NAME).unwrap_or_default();
     if words.is_empty() {
@@ -190,14 +196,13 @@ fn defaults_of_unit() -> Result<Vec<Directive>, String> {
     checked.map_err(|error| format!("The environment variable {NAME} is wrong: {}", error.brief()))
 }
 
-/// Changes to the working directory; if that fails, the message blames the directive that named it.
-fn enter(dir: &Path, directives: &[Directive]) -> Result<(), String> {
+/// Changes to the working directory.
+pub(super) fn enter(dir: &Path) -> Result<(), String> {
     std::env::set_current_dir(dir).map_err(|e| {
-        let why = format!(
+        format!(
             "Can't chdir to '{}': {e}. Make the directory, or correct the directive 'dir'.",
             dir.display()
-        );
-        blame("dir", directives, why)
+        )
     })
 }
 

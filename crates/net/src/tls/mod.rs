@@ -105,6 +105,44 @@ impl Checked {
     pub fn read(settings: &Settings, purpose: Purpose) -> Result<Checked, SetupError> {
         Loaded::read(settings.clone().with_absolute_paths(), purpose).map(Checked)
     }
+
+    /// Every error in `settings`, where [`Checked::read`] returns the first. For that, each part is also read alone.
+    pub fn problems(settings: &Settings, purpose: Purpose) -> Vec<SetupError> {
+        let Settings {
+            cert_file,
+            key_file,
+            key_file_pass,
+            ca_cert_file,
+            ca_cert_dir,
+            ciphers,
+            ciphersuites,
+            ..
+        } = settings.clone();
+        let Settings { client_cert_file, client_key_file, client_key_file_pass, .. } = settings.clone();
+        let none = || Settings { insecure: true, ..Settings::default() };
+        let parts = [
+            Settings { cert_file, key_file, key_file_pass, ..none() },
+            Settings { client_cert_file, client_key_file, client_key_file_pass, ..none() },
+            Settings { ca_cert_file, ..none() },
+            Settings { ca_cert_dir, ..none() },
+            Settings { ciphers, ..none() },
+            Settings { ciphersuites, ..none() },
+        ];
+        let Err(first) = Checked::read(settings, purpose) else { return Vec::new() };
+        // A key is read only after its certificate, so its file is tried apart.
+        let keys = [("tls-key-file", &settings.key_file), ("tls-client-key-file", &settings.client_key_file)];
+        let of_keys = keys
+            .into_iter()
+            .filter_map(|(directive, path)| files::File { directive, path: path.as_deref()? }.blocks().err());
+        let mut errors = vec![first];
+        for error in parts.iter().filter_map(|part| Checked::read(part, Purpose::Client).err()).chain(of_keys)
+        {
+            if errors.iter().all(|known| known.directive != error.directive) {
+                errors.push(error);
+            }
+        }
+        errors
+    }
 }
 
 impl Certificates {

@@ -5,10 +5,13 @@ use std::path::Path;
 
 use super::catalog::Catalog;
 use super::users::Users;
+use crate::directives::check::Check;
 use crate::directives::{Directive, decoded};
 use crate::quoting::quote;
 use crate::replace::{Recovered, recover};
 use crate::{notice, warning};
+
+const LINES_AND_FILE: &str = "Configuring Redis with users defined in redis.conf and at the same setting an ACL file path is invalid. This setup is very likely to lead to configuration errors and security holes, please define either an ACL file or declare users directly in your redis.conf, but not both.";
 
 /// Where the users of a program come from.
 #[derive(Clone, Copy, Debug)]
@@ -30,10 +33,9 @@ impl Origin<'_> {
     /// The line or the file that is invalid, and why; or that both `user` lines and a file are given.
     pub fn users(&self, catalog: &'static Catalog) -> Result<Users, String> {
         if self.file.is_some() && !self.lines.is_empty() {
-            return Err("Configuring Redis with users defined in redis.conf and at the same setting an ACL file path is invalid. This setup is very likely to lead to configuration errors and security holes, please define either an ACL file or declare users directly in your redis.conf, but not both.".into());
+            return Err(LINES_AND_FILE.into());
         }
-        let lines: Vec<&Directive> =
-            self.lines.iter().filter(|line| self.successor(line).is_none()).collect();
+        let lines = self.lines_in_force();
         let words = lines.iter().map(|line| line.args.as_slice());
         let users = Users::from_lines(catalog, self.all_channels, self.requirepass, words);
         let mut users = users.map_err(|(at, why)| lines[at].error(why).to_string())?;
@@ -42,6 +44,31 @@ impl Origin<'_> {
             loaded.map_err(|errors| format!("Aborting Redis startup because of ACL errors: {errors}"))?;
         }
         Ok(users)
+    }
+
+    /// Notes every line that [`Origin::users`] would refuse, and the errors of the file. Writes nothing.
+    pub fn check(&self, catalog: &'static Catalog, check: &mut Check) {
+        let mut lines = self.lines_in_force();
+        let mut users = loop {
+            let words = lines.iter().map(|line| line.args.as_slice());
+            match Users::from_lines(catalog, self.all_channels, self.requirepass, words) {
+                Ok(users) => break users,
+                Err((at, why)) => check.add(lines.remove(at).error(why)),
+            }
+        };
+        let Some(file) = self.file else { return };
+        let mut problems = Vec::from_iter((!self.lines.is_empty()).then(|| LINES_AND_FILE.to_owned()));
+        problems.extend(match std::fs::read(file) {
+            Ok(text) => users.load(&decoded(&text), &file.to_string_lossy()).err(),
+            Err(error) => Some(format!("{}. Make the file, or correct 'aclfile'.", unreadable(file, &error))),
+        });
+        if !problems.is_empty() {
+            check.blame("aclfile", problems.join("\n"));
+        }
+    }
+
+    fn lines_in_force(&self) -> Vec<&Directive> {
+        self.lines.iter().filter(|line| self.successor(line).is_none()).collect()
     }
 
     /// The later line of another file that redefines the same user. So a file can change a user of a file that it
@@ -87,7 +114,7 @@ impl Origin<'_> {
 /// # Errors
 /// The reason why the file can't be read.
 pub fn read(file: &Path) -> Result<Vec<u8>, String> {
-    let told = |error: io::Error| format!("Error loading ACLs, opening file '{}': {error}", file.display());
+    let told = |error: io::Error| unreadable(file, &error);
     if let Some(Recovered { found_text }) = recover(file).map_err(told)? {
         warning!(
             "Finished an interrupted ACL SAVE of {}. What stood there is kept as {}",
@@ -103,6 +130,10 @@ pub fn read(file: &Path) -> Result<Vec<u8>, String> {
         );
     }
     Ok(text)
+}
+
+fn unreadable(file: &Path, error: &io::Error) -> String {
+    format!("Error loading ACLs, opening file '{}': {error}", file.display())
 }
 
 /// The number of the first line that is not UTF-8 text.

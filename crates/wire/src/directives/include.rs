@@ -4,13 +4,13 @@
 //! the process, or the last `dir` directive before. A name with a wildcard may match nothing;
 //! a name without one must exist.
 
+use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
-use std::{fs, io};
 
 use super::error::{os_text, unreadable};
-use super::{ConfigError, Directive, parse_text, yaml};
+use super::{ConfigError, Directive, parse_lines, parse_text, yaml};
 
 /// The maximum nesting of includes: beyond this, a file includes itself or nobody can follow.
 const MAX_DEPTH: usize = 16;
@@ -25,9 +25,22 @@ static STARTED_IN: OnceLock<PathBuf> = OnceLock::new();
 /// # Errors
 /// A file that cannot be read, or all lines of a file that cannot be parsed.
 pub fn load(path: &Path) -> Result<Vec<Directive>, ConfigError> {
-    let directives =
-        read(path, path).map_err(|reason| ConfigError::Unreadable { file: path.to_path_buf(), reason })?;
-    resolve_includes(directives?)
+    let text =
+        fs::read(path).map_err(|reason| ConfigError::Unreadable { file: path.to_path_buf(), reason })?;
+    resolve_includes(parse(path, &text)?)
+}
+
+/// Like [`load`], but goes on after a line or an included file that cannot be read.
+///
+/// # Errors
+/// The file itself cannot be read, or is YAML that cannot be parsed.
+pub(super) fn load_leniently(path: &Path) -> Result<Reread, ConfigError> {
+    let mut resolver = Resolver { skipped: Some(Vec::new()), ..Resolver::default() };
+    let text =
+        fs::read(path).map_err(|reason| ConfigError::Unreadable { file: path.to_path_buf(), reason })?;
+    let directives = resolver.parse(path, &text)?;
+    resolver.resolve(directives, 0)?;
+    Ok(Reread { directives: resolver.resolved, errors: resolver.skipped.unwrap_or_default() })
 }
 
 /// Whether the file's name says that it is YAML, or JSON, which is YAML too.
@@ -41,7 +54,7 @@ pub(super) fn resolve_includes(directives: Vec<Directive>) -> Result<Vec<Directi
     if let Ok(directory) = std::env::current_dir() {
         STARTED_IN.get_or_init(|| directory);
     }
-    let mut resolver = Resolver { working_directory: PathBuf::new(), resolved: Vec::new() };
+    let mut resolver = Resolver::default();
     resolver.resolve(directives, 0)?;
     Ok(resolver.resolved)
 }
@@ -61,7 +74,7 @@ pub struct Reread {
 /// The text cannot be parsed.
 pub fn reread(path: &Path, text: &[u8]) -> Result<Reread, ConfigError> {
     let working_directory = STARTED_IN.get().cloned().unwrap_or_default();
-    let mut resolver = Resolver { working_directory, resolved: Vec::new() };
+    let mut resolver = Resolver { working_directory, ..Resolver::default() };
     let mut errors = Vec::new();
     for directive in parse(path, text)? {
         let known = resolver.resolved.len();
@@ -73,27 +86,42 @@ pub fn reread(path: &Path, text: &[u8]) -> Result<Reread, ConfigError> {
     Ok(Reread { directives: resolver.resolved, errors })
 }
 
-/// The outer error is that the file cannot be read, the inner that it cannot be understood.
-fn read(path: &Path, shown_as: &Path) -> io::Result<Result<Vec<Directive>, ConfigError>> {
-    Ok(parse(shown_as, &fs::read(path)?))
-}
-
 fn parse(path: &Path, text: &[u8]) -> Result<Vec<Directive>, ConfigError> {
     if is_yaml(path) { yaml::parse_yaml(text, path) } else { parse_text(text, path) }
 }
 
+#[derive(Default)]
 struct Resolver {
     /// The directory set by `dir` so far; empty while it is the process's own directory.
     working_directory: PathBuf,
     resolved: Vec<Directive>,
+    /// If this list is there, errors go into it and the reading goes on.
+    skipped: Option<Vec<ConfigError>>,
 }
 
 impl Resolver {
+    fn fail(&mut self, error: ConfigError) -> Result<(), ConfigError> {
+        let Some(skipped) = &mut self.skipped else { return Err(error) };
+        skipped.push(error);
+        Ok(())
+    }
+
+    fn parse(&mut self, path: &Path, text: &[u8]) -> Result<Vec<Directive>, ConfigError> {
+        let Some(skipped) = self.skipped.as_mut().filter(|_| !is_yaml(path)) else {
+            return parse(path, text);
+        };
+        let (directives, errors) = parse_lines(text, path);
+        skipped.extend(errors);
+        Ok(directives)
+    }
+
     fn resolve(&mut self, directives: Vec<Directive>, depth: usize) -> Result<(), ConfigError> {
         for directive in directives {
             match (directive.name.as_str(), directive.args.as_slice()) {
-                ("include", [pattern]) => self.include(&directive, pattern, depth)?,
-                ("include", _) => return Err(directive.error("wrong number of arguments")),
+                ("include", [pattern]) => {
+                    self.include(&directive, pattern, depth).or_else(|error| self.fail(error))?
+                }
+                ("include", _) => self.fail(directive.error("wrong number of arguments"))?,
                 (name, args) => {
                     if let ("dir", [path]) = (name, args) {
                         self.working_directory.push(Path::new(std::ffi::OsStr::from_bytes(path)));
@@ -107,11 +135,14 @@ impl Resolver {
 
     fn include(&mut self, directive: &Directive, pattern: &[u8], depth: usize) -> Result<(), ConfigError> {
         if depth == MAX_DEPTH {
-            return Err(directive.error(format!("include nested more than {MAX_DEPTH} files deep")));
+            // A file that includes itself several times would be read ever more often, so this ends the leniency.
+            let earlier = self.skipped.take().unwrap_or_default();
+            let error = directive.error(format!("include nested more than {MAX_DEPTH} files deep"));
+            return ConfigError::of_all(earlier.into_iter().chain([error]).collect());
         }
         for file in self.files(directive, pattern)? {
-            let directives =
-                read(&file, &file).map_err(|reason| directive.error(unreadable(&file, &reason)))??;
+            let text = fs::read(&file).map_err(|reason| directive.error(unreadable(&file, &reason)))?;
+            let directives = self.parse(&file, &text)?;
             self.resolve(directives, depth + 1)?;
         }
         Ok(())

@@ -6,6 +6,7 @@
 //! the list; so is the rule that a later directive replaces an earlier one of the same name.
 //! Only `include` is resolved here.
 
+pub mod check;
 mod command_line;
 mod encoding;
 mod error;
@@ -72,6 +73,13 @@ impl Directive {
 /// # Errors
 /// All lines whose quotes are unbalanced.
 pub fn parse_text(text: &[u8], file: &Path) -> Result<Vec<Directive>, ConfigError> {
+    let (directives, errors) = parse_lines(text, file);
+    ConfigError::of_all(errors)?;
+    Ok(directives)
+}
+
+/// The directives of the lines that can be parsed, and the errors of the others.
+fn parse_lines(text: &[u8], file: &Path) -> (Vec<Directive>, Vec<ConfigError>) {
     let text = decoded(text);
     let file: Arc<Path> = file.into();
     let (mut directives, mut errors) = (Vec::new(), Vec::new());
@@ -81,8 +89,7 @@ pub fn parse_text(text: &[u8], file: &Path) -> Result<Vec<Directive>, ConfigErro
             Err(error) => errors.push(error),
         }
     }
-    ConfigError::of_all(errors)?;
-    Ok(directives)
+    (directives, errors)
 }
 
 /// The directive of one line, which is the `number`th of its file; a comment or a blank line has none.

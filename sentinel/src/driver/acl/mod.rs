@@ -19,6 +19,7 @@ use redoubt_wire::acl::{
     Call, Change, ChannelUses, Context, Denials, Denied, Event, KeyUses, Log, Reason, User, Users, answers,
 };
 use redoubt_wire::commands::spec::{CommandSpec, Flags};
+use redoubt_wire::directives::check::Check;
 use redoubt_wire::replace::replace;
 use redoubt_wire::resp::reply::{Protocol, Reply};
 use redoubt_wire::session::acl::{self, AclHost, Job};
@@ -51,6 +52,22 @@ pub(crate) enum FileDone {
     Saved(ClientId, Result<(), String>),
 }
 
+/// Lends `work` the origin of the users.
+fn with_origin<T>(settings: &Settings, requirepass: Option<&[u8]>, work: impl FnOnce(Origin<'_>) -> T) -> T {
+    let mut lines = settings.lines.clone();
+    if requirepass.is_some() || settings.file.is_some() {
+        // Every rewritten file has the default user's line. A password or ACL file that was added later takes
+        // precedence over it.
+        lines.retain(|line| line.args.join(&b' ') != USUAL_DEFAULT_USER.as_bytes());
+    }
+    work(Origin {
+        lines: &lines,
+        file: settings.file.as_deref(),
+        requirepass,
+        all_channels: settings.all_channels,
+    })
+}
+
 impl Acl {
     /// The users that a Sentinel starts with.
     ///
@@ -58,20 +75,9 @@ impl Acl {
     /// The line or the file that is invalid, and why; or that both `user` lines and a file are given.
     pub(crate) fn at_start(settings: &Settings, requirepass: Option<&str>) -> Result<Acl, String> {
         let requirepass = requirepass.map(str::as_bytes);
-        let mut lines = settings.lines.clone();
-        if requirepass.is_some() || settings.file.is_some() {
-            // Every rewritten file has the default user's line. A password or ACL file that was added later takes
-            // precedence over it.
-            lines.retain(|line| line.args.join(&b' ') != USUAL_DEFAULT_USER.as_bytes());
-        }
-        let origin = Origin {
-            lines: &lines,
-            file: settings.file.as_deref(),
-            requirepass,
-            all_channels: settings.all_channels,
-        };
-        let users = origin.users(&CATALOG)?;
-        origin.warn(&users);
+        let users = with_origin(settings, requirepass, |origin| {
+            origin.users(&CATALOG).inspect(|users| origin.warn(users))
+        })?;
         Ok(Acl {
             users,
             requirepass: requirepass.map(<[u8]>::to_vec),
@@ -79,6 +85,11 @@ impl Acl {
             log: Log::default(),
             log_limit: settings.log_limit,
         })
+    }
+
+    /// Notes everything for which [`Acl::at_start`] would fail.
+    pub(crate) fn check(settings: &Settings, requirepass: Option<&str>, check: &mut Check) {
+        with_origin(settings, requirepass.map(str::as_bytes), |origin| origin.check(&CATALOG, check));
     }
 
     /// The user that a new client is logged in as.

@@ -189,13 +189,17 @@ impl Network {
 
     /// Reads and checks the files of TLS, if any connection uses it.
     pub(crate) fn read_files(&self) -> Result<Option<Checked>, SetupError> {
-        let purpose = match (self.tls_port != 0 || self.http_tls, self.tls_replication) {
-            (false, false) => return Ok(None),
-            (false, true) => Purpose::Client,
-            (true, false) => Purpose::Server,
-            (true, true) => Purpose::Member,
-        };
-        Checked::read(&self.tls, purpose).map(Some)
+        self.purpose().map(|purpose| Checked::read(&self.tls, purpose)).transpose()
+    }
+
+    /// What the Sentinel needs TLS for, if any connection uses it.
+    pub(crate) fn purpose(&self) -> Option<Purpose> {
+        match (self.tls_port != 0 || self.http_tls, self.tls_replication) {
+            (false, false) => None,
+            (false, true) => Some(Purpose::Client),
+            (true, false) => Some(Purpose::Server),
+            (true, true) => Some(Purpose::Member),
+        }
     }
 
     /// As [`Network::read_files`], for the start. An error blames its directive's line, or the line that turns TLS on.
