@@ -30,6 +30,13 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {
+    /// Write the files of each host of a new deployment, or of a further host
+    Init(Box<crate::init::Arguments>),
+    /// Make the empty nodes and the Sentinel of a host members
+    Add(crate::add::Arguments),
+    /// Take a host or a member out of the deployment, alive or dead
+    Remove(crate::remove::Arguments),
+
     /// Show the members, what is wrong, and which host's loss would stop service or cost data
     Status(crate::status::Arguments),
 

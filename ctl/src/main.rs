@@ -4,11 +4,15 @@
 //! found, prints that, and then takes the steps that are still missing. So a verb that was killed can be run again.
 
 mod access;
+mod add;
 mod args;
 mod backup;
 mod can_stop;
 mod ctl;
 mod history;
+mod init;
+mod membership;
+mod remove;
 mod restore;
 mod settings;
 mod status;
@@ -40,6 +44,10 @@ fn main() -> ExitCode {
 
 fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
     match verb {
+        Verb::Init(args) => init::run(ctl, &args),
+        Verb::Add(args) => add::run(ctl.at(&args.target)?, &args),
+        Verb::Remove(args) => remove::run(ctl.at(&args.target)?, &args),
+
         Verb::Status(args) => status::run(ctl.at(&args.target)?, &args),
 
         Verb::History(args) => history::run(ctl.at(&args.target)?, &args),

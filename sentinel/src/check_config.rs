@@ -52,5 +52,9 @@ pub(crate) fn examine(check: &mut Check) {
         check.blame(error.directive, error.to_string());
     }
     settings.logfile.iter().for_each(|path| check.needs_to_write("logfile", path));
+    let http = network.http_address();
+    if http.port != 0 && *http.bind != *network.bind {
+        check.needs_addresses("http-bind", http.bind);
+    }
     check.needs_to_listen(&network.bind, network.shown_port() != 0, settings.unixsocket.as_deref());
 }

@@ -8,6 +8,7 @@ mod check_config;
 mod hosts;
 mod monitoring;
 mod settings;
+mod setup;
 mod status;
 
 mod history;

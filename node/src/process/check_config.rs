@@ -46,5 +46,8 @@ pub(super) fn examine(check: &mut Check) {
     if !config.logfile.as_os_str().is_empty() {
         check.needs_to_write("logfile", &config.logfile);
     }
+    if config.http_port != 0 {
+        check.needs_addresses("http-bind", &config.http_bind);
+    }
     check.needs_to_listen(&config.bind, config.shown_port() != 0, config.unixsocket.as_deref());
 }

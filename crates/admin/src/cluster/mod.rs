@@ -77,6 +77,13 @@ pub fn run_with(
 }
 
 impl Admin {
+    /// Runs a verb as a step of another one, with this login and terminal. `words` are what follows `cluster`.
+    pub fn cluster_verb(&self, words: &[impl AsRef<str>]) -> Result {
+        let words = ["redoubtctl", "cluster"].into_iter().chain(words.iter().map(AsRef::as_ref));
+        let parsed = args::parse(words.map(OsString::from).collect()).expect("the second word is `cluster`");
+        self.carry_out(parsed.map_err(|error| error.to_string())?.verb)
+    }
+
     fn carry_out(&self, verb: Verb) -> Result {
         match verb {
             Verb::Create(args) => create::run(self, &args),

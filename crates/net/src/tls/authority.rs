@@ -1,4 +1,4 @@
-//! A certificate authority in memory, for the lab's deployments and for tests.
+//! A certificate authority in memory, for `redoubtctl init`, the lab's deployments and tests.
 
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
-    IsCa, KeyPair, KeyUsagePurpose,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyPair, KeyUsagePurpose,
 };
 
 use super::Settings;
@@ -18,7 +18,10 @@ const BACKDATED: Duration = Duration::from_secs(3600);
 
 /// An authority with a P-256 key, valid for ten years.
 #[derive(Debug)]
-pub struct Authority(CertifiedIssuer<'static, KeyPair>);
+pub struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    certificate: String,
+}
 
 /// A certificate for both sides of a connection, and its key.
 #[derive(Clone, Debug)]
@@ -35,13 +38,31 @@ impl Authority {
         let mut params = params(name, &[], SystemTime::now() + 10 * YEAR)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let issuer = new_key().and_then(|key| CertifiedIssuer::self_signed(params, key));
-        issuer.map(Authority).map_err(io::Error::other)
+        let key = new_key().map_err(io::Error::other)?;
+        let certificate = params.self_signed(&key).map_err(io::Error::other)?.pem();
+        Ok(Authority { issuer: Issuer::new(params, key), certificate })
+    }
+
+    /// An authority that exists already, from its certificate and its key as PEM.
+    pub fn open(certificate: &str, key: &str) -> io::Result<Authority> {
+        let key = KeyPair::from_pem(key).map_err(io::Error::other)?;
+        let block = pem::parse(certificate).map_err(io::Error::other)?;
+        let (_, parsed) = x509_parser::parse_x509_certificate(block.contents()).map_err(io::Error::other)?;
+        if *parsed.public_key().subject_public_key.data != *key.public_key_raw() {
+            return Err(io::Error::other("the key does not belong to the certificate"));
+        }
+        let issuer = Issuer::from_ca_cert_pem(certificate, key).map_err(io::Error::other)?;
+        Ok(Authority { issuer, certificate: certificate.into() })
     }
 
     /// The authority's own certificate, as PEM.
     pub fn certificate(&self) -> String {
-        self.0.pem()
+        self.certificate.clone()
+    }
+
+    /// The authority's key, as PEM.
+    pub fn key(&self) -> String {
+        self.issuer.key().serialize_pem()
     }
 
     /// Issues a certificate for a year, with the common name `name` and the host names or IP addresses `hosts`.
@@ -58,7 +79,7 @@ impl Authority {
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let key = new_key().map_err(io::Error::other)?;
-        let certificate = params.signed_by(&key, &self.0).map_err(io::Error::other)?;
+        let certificate = params.signed_by(&key, &self.issuer).map_err(io::Error::other)?;
         Ok(Issued { certificate: certificate.pem(), key: key.serialize_pem() })
     }
 
@@ -106,7 +127,7 @@ mod tests {
     fn all_keys_are_p256() {
         let authority = Authority::new("ca").unwrap();
         let issued = KeyPair::from_pem(&authority.issue("node", &[]).unwrap().key).unwrap();
-        for key in [authority.0.key(), &issued] {
+        for key in [authority.issuer.key(), &issued] {
             assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
         }
     }

@@ -131,14 +131,21 @@ impl Check {
                 "Configured to not listen anywhere. Set 'port' or 'tls-port' and 'bind', or 'unixsocket'.",
             );
         }
+        if has_port {
+            self.needs_addresses("bind", bind);
+        }
+    }
+
+    /// Requires that this host has each address of a directive such as `bind` that is not optional.
+    pub fn needs_addresses(&mut self, name: &str, bind: &[String]) {
         let is_foreign = |word: &&str| {
             let bound = word.parse::<IpAddr>().map(|address| UdpSocket::bind((address, 0)));
             matches!(bound, Ok(Err(error)) if error.kind() == ErrorKind::AddrNotAvailable)
         };
         let foreign: Vec<&str> = bind.iter().map(String::as_str).filter(is_foreign).collect();
-        if has_port && !foreign.is_empty() {
+        if !foreign.is_empty() {
             let list = foreign.join(", ");
-            self.blame("bind", format!("This host does not have {list}. Correct it, or write a '-' before an address that comes and goes."));
+            self.blame(name, format!("This host does not have {list}. Correct it, or write a '-' before an address that comes and goes."));
         }
     }
 

@@ -1,0 +1,382 @@
+//! The text of each file that `init` writes. No I/O.
+
+use std::time::{Duration, SystemTime};
+
+use redoubt_admin::Result;
+use redoubt_admin::terminal::joined;
+use redoubt_net::tls::authority::Authority;
+use redoubt_wire::directives::memory_text;
+use redoubt_wire::quoting::quote;
+use serde_json::json;
+
+use super::blueprint::{Blueprint, Host, Sentinels, VirtualIp};
+
+pub const BLUEPRINT: &str = "deployment.json";
+pub const CA_CERTIFICATE: &str = "ca.crt";
+pub const CA_KEY: &str = "ca.key";
+/// The folder with what applications need.
+pub const APPLICATION: &str = "application";
+/// The names beside the hosts' folders.
+pub const SHARED_NAMES: [&str; 4] = [BLUEPRINT, CA_CERTIFICATE, CA_KEY, APPLICATION];
+
+/// The name that only members have in their certificates, so that an application's certificate cannot pass for one.
+const PEER_NAME: &str = "member.redoubt.internal";
+/// Nothing renews the certificates, and their expiry would stop the deployment. So they last as long as the authority.
+const CERTIFICATE_LIFE: Duration = Duration::from_secs(3650 * 86_400);
+const TLS_FOLDER: &str = "/etc/redoubt/tls";
+/// The time after which a master's host that refuses connections counts as down. systemd restarts a node much later.
+const DOWN_ON_REFUSED_MS: u64 = 500;
+
+/// The least rights of each user, as in `docs/security.md`.
+pub const RIGHTS: [(&str, &str); 7] = [
+    ("replica", "resetchannels -@all +psync +replconf +ping"),
+    ("member", "resetchannels -@all +psync +replconf +ping +cluster|handover"),
+    (
+        "sentinel",
+        "allchannels -@all +multi +exec +slaveof +ping +info +role +publish +subscribe +config|rewrite +client|setname \
+         +client|kill +client|pause +client|unpause",
+    ),
+    ("agent", "resetchannels -@all +role +info"),
+    (
+        "peer",
+        "resetchannels &__sentinel__:hello -@all +ping +publish +client|setname +sentinel|myid \
+         +sentinel|is-master-down-by-addr +sentinel|epochs +sentinel|insync",
+    ),
+    (
+        "application",
+        "allchannels -@all +ping +role +subscribe +psubscribe +client|setname +sentinel|get-master-addr-by-name \
+         +sentinel|masters +sentinel|master +sentinel|replicas +sentinel|slaves +sentinel|sentinels",
+    ),
+    (
+        "vip",
+        "resetchannels &+odown &-odown &+try-failover &+promoted-slave &+switch-master &+reset-master -@all +ping \
+         +subscribe +client|setname +sentinel|vouch +sentinel|get-master-addr-by-name +sentinel|master +sentinel|masters \
+         +sentinel|replicas +sentinel|myid +info +client|list",
+    ),
+];
+
+/// A file, by its path within the folder.
+pub struct File {
+    pub path: String,
+    pub text: String,
+}
+
+/// The files that belong to no host.
+pub fn shared(blueprint: &Blueprint, authority: Option<&Authority>) -> Result<Vec<File>> {
+    let mut files = vec![(BLUEPRINT.into(), stored(blueprint)?)];
+    if let Some(passwords) = &blueprint.passwords {
+        files.push((format!("{APPLICATION}/password"), format!("{}\n", passwords.application)));
+    }
+    if let Some(authority) = authority {
+        files.push((CA_KEY.into(), authority.key()));
+        files.push((CA_CERTIFICATE.into(), authority.certificate()));
+        files.push((format!("{APPLICATION}/{CA_CERTIFICATE}"), authority.certificate()));
+        if blueprint.passwords.is_none() {
+            files.extend(identity(authority, &format!("{APPLICATION}/application"), "application", &[])?);
+        }
+    }
+    Ok(files.into_iter().map(|(path, text)| File { path, text }).collect())
+}
+
+/// The text of `deployment.json`.
+pub fn stored(blueprint: &Blueprint) -> Result<String> {
+    serde_json::to_string_pretty(blueprint).map(|text| text + "\n").map_err(|error| error.to_string())
+}
+
+/// The files of a host. One that `joins` a running deployment has no role in them: `add` gives it one.
+pub fn of_host(
+    blueprint: &Blueprint,
+    host: &Host,
+    authority: Option<&Authority>,
+    joins: bool,
+) -> Result<Vec<File>> {
+    let writer = Writer { blueprint, host, joins };
+    let nodes = blueprint.ports.iter().map(|port| (format!("node-{port}.conf"), writer.node(*port)));
+    let mut files: Vec<(String, String)> = nodes.collect();
+    if let Some(sentinels) = &blueprint.sentinels {
+        files.push(("sentinel.conf".into(), writer.sentinel(sentinels)));
+        files.extend(blueprint.virtual_ip().map(|ip| ("vip-hook.yaml".into(), writer.agent(sentinels, ip))));
+    }
+    files.push(("redoubtctl.conf".into(), writer.ctl()));
+    if let Some(authority) = authority {
+        let mut names = vec![host.address.to_string(), host.name.clone()];
+        names.extend(blueprint.virtual_ip().map(|ip| ip.address.to_string()));
+        names.extend(["127.0.0.1", "localhost", PEER_NAME].map(String::from));
+        names.dedup();
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        files.push((format!("tls/{CA_CERTIFICATE}"), authority.certificate()));
+        files.extend(identity(authority, "tls/host", &host.address.to_string(), &names)?);
+    }
+    Ok(files.into_iter().map(|(path, text)| File { path: format!("{}/{path}", host.name), text }).collect())
+}
+
+/// A certificate and its key, as `STEM.crt` and `STEM.key`.
+fn identity(authority: &Authority, stem: &str, name: &str, hosts: &[&str]) -> Result<[(String, String); 2]> {
+    let issued = authority.issue_until(name, hosts, SystemTime::now() + CERTIFICATE_LIFE);
+    let issued = issued.map_err(|error| format!("Cannot make a certificate for {name}: {error}"))?;
+    Ok([(format!("{stem}.crt"), issued.certificate), (format!("{stem}.key"), issued.key)])
+}
+
+/// A text of paragraphs, each with a comment above its lines.
+#[derive(Default)]
+struct Text(Vec<String>);
+
+impl Text {
+    fn add(&mut self, comment: &str, lines: impl IntoIterator<Item = impl std::fmt::Display>) {
+        let comment = comment.lines().map(|line| format!("# {line}\n"));
+        self.0.push(comment.chain(lines.into_iter().map(|line| format!("{line}\n"))).collect());
+    }
+
+    fn finish(self) -> String {
+        self.0.join("\n")
+    }
+}
+
+/// A directive whose last word is free text, since an operator may have changed it in `deployment.json`.
+fn line(start: &str, word: &str) -> String {
+    format!("{start} {}", quote(word.as_bytes()))
+}
+
+fn user_with(name: &str, password: &str, rights: &str) -> String {
+    format!("{} {rights}", line(&format!("user {name} on"), &format!(">{password}")))
+}
+
+fn user(name: &str, password: &str) -> String {
+    let (_, rights) = RIGHTS.iter().find(|(known, _)| *known == name).expect("each user has its rights");
+    user_with(name, password, rights)
+}
+
+struct Writer<'a> {
+    blueprint: &'a Blueprint,
+    host: &'a Host,
+    joins: bool,
+}
+
+impl Writer<'_> {
+    fn others(&self) -> impl Iterator<Item = &Host> {
+        self.blueprint.hosts.iter().filter(|other| *other != self.host)
+    }
+
+    /// The start of a node's or a Sentinel's file: where it listens, and how.
+    fn server(&self, title: &str, port: u16, virtual_ip: Option<&VirtualIp>) -> Text {
+        let (mut text, address) = (Text::default(), self.host.address);
+        let opening = format!(
+            "{title} of {}, from `redoubtctl init`.\nThe program keeps its state in this file, so never copy the first version over it again.",
+            self.host
+        );
+        let mut bind = vec![address.to_string()];
+        bind.extend((!address.is_loopback()).then(|| "127.0.0.1".into()));
+        bind.extend(virtual_ip.map(|ip| format!("-{}", ip.address)));
+        text.add(&opening, [format!("bind {}", bind.join(" ")), format!("bind-source-addr {address}")]);
+        if !self.blueprint.tls {
+            text.add("Nothing is encrypted (docs/tls.md).", [format!("port {port}")]);
+        } else {
+            let demand = if self.blueprint.passwords.is_some() { "optional" } else { "yes" };
+            text.add(
+                "Every connection is encrypted, and only members have the peer name (docs/tls.md).",
+                [
+                    "port 0".into(),
+                    format!("tls-port {port}"),
+                    format!("tls-cert-file {TLS_FOLDER}/host.crt"),
+                    format!("tls-key-file {TLS_FOLDER}/host.key"),
+                    format!("tls-ca-cert-file {TLS_FOLDER}/{CA_CERTIFICATE}"),
+                    format!("tls-auth-clients {demand}"),
+                    format!("tls-expected-peer-name {PEER_NAME}"),
+                    "tls-replication yes".into(),
+                ],
+            );
+        }
+        if self.blueprint.passwords.is_none() {
+            text.add("Other hosts may connect without a password (docs/security.md).", ["protected-mode no"]);
+        }
+        text
+    }
+
+    fn node(&self, port: u16) -> String {
+        let blueprint = self.blueprint;
+        let mut text = self.server(&format!("The node on port {port}"), port, blueprint.virtual_ip());
+        if let Some(passwords) = &blueprint.passwords {
+            let follower = if blueprint.sentinels.is_some() { "replica" } else { "member" };
+            let mut lines = vec![
+                line("requirepass", &passwords.nodes),
+                user_with("application", &passwords.application, "~* allchannels +@all -@admin +role"),
+                // A replica asks its master for ROLE to answer the health check `/replica?lag=`.
+                user(follower, &passwords.replica) + " +role",
+            ];
+            lines.extend(blueprint.sentinels.as_ref().map(|_| user("sentinel", &passwords.sentinel)));
+            lines.extend(blueprint.virtual_ip().map(|_| user("agent", &passwords.agent)));
+            lines.extend([format!("masteruser {follower}"), line("masterauth", &passwords.replica)]);
+            text.add(
+                "`requirepass` is for administrators, and everybody else has a user (docs/security.md).",
+                lines,
+            );
+        }
+        if blueprint.appendonly {
+            text.add(
+                "A power cut costs this node a second or two of writes; with `always`, none (docs/persistence.md).",
+                ["appendonly yes", "appendfsync everysec"],
+            );
+        }
+        if let Some(limit) = blueprint.maxmemory {
+            text.add(
+                "Beyond this limit writes are refused. For a cache, choose the policy allkeys-lru.",
+                [format!("maxmemory {}", memory_text(limit)), "maxmemory-policy noeviction".into()],
+            );
+            let backlog_mb = ((limit / 16) >> 20).clamp(1, 1024);
+            let (hard_mb, soft_mb) = ((2 * backlog_mb).max(256), backlog_mb.max(64));
+            text.add(
+                "A replica that has missed less than the backlog needs no full synchronisation (docs/replication.md).",
+                [
+                    format!("repl-backlog-size {backlog_mb}mb"),
+                    format!("client-output-buffer-limit replica {hard_mb}mb {soft_mb}mb 60"),
+                ],
+            );
+        }
+        text.add(
+            "A full synchronisation does not wait for further replicas.",
+            ["repl-diskless-sync-delay 0"],
+        );
+        let Some(sentinels) = &blueprint.sentinels else {
+            let timeout = format!("cluster-node-timeout {}", blueprint.down_after_ms);
+            let lines = ["cluster-enabled yes", &timeout]
+                .into_iter()
+                .chain(blueprint.tls.then_some("tls-cluster yes"));
+            text.add(
+                "A master that is silent for so many milliseconds is replaced (docs/cluster.md).",
+                lines,
+            );
+            return text.finish();
+        };
+        if sentinels.in_sync {
+            text.add(
+                "Replies wait for a replica, so no failover loses an acknowledged write (docs/in-sync.md).\n\
+                 A new master serves clients once most Sentinels run.",
+                ["target-sync-replicas 1"],
+            );
+        }
+        let first = &blueprint.hosts[0];
+        if !self.joins && first != self.host {
+            text.add(
+                "The Sentinels change this at each failover.",
+                [format!("replicaof {} {port}", first.address)],
+            );
+        }
+        text.finish()
+    }
+
+    fn sentinel(&self, sentinels: &Sentinels) -> String {
+        let (blueprint, name) = (self.blueprint, &sentinels.master_name);
+        let mut text = self.server("The Sentinel", sentinels.port, None);
+        let (port, quorum) = (blueprint.ports[0], blueprint.hosts.len() / 2 + 1);
+        let mut lines =
+            vec![format!("sentinel monitor {name} {} {port} {quorum}", blueprint.hosts[0].address)];
+        if self.joins {
+            // The master may have moved since. The Sentinel then hears of that on any other node.
+            let replicas = self.others().skip(1);
+            lines.extend(
+                replicas.map(|host| format!("sentinel known-replica {name} {} {port}", host.address)),
+            );
+        }
+        lines.push(format!("sentinel down-after-milliseconds {name} {}", blueprint.down_after_ms));
+        lines.push(format!("sentinel failover-timeout {name} {}", (blueprint.down_after_ms * 3).max(30_000)));
+        if sentinels.down_on_refused {
+            lines.push(format!("sentinel down-on-refused {name} {DOWN_ON_REFUSED_MS}"));
+        }
+        lines.extend(blueprint.virtual_ip().map(|ip| format!("sentinel vip {name} {}", ip.address)));
+        text.add("The master, and when it counts as down (docs/sentinel.md).", lines);
+        if let Some(passwords) = &blueprint.passwords {
+            let mut lines = vec![
+                line("requirepass", &passwords.sentinels),
+                user("application", &passwords.application),
+                user("peer", &passwords.peer),
+            ];
+            lines.extend(blueprint.virtual_ip().map(|_| user("vip", &passwords.vip)));
+            text.add(
+                "`requirepass` is for administrators, and everybody else has a user (docs/security.md).",
+                lines,
+            );
+            text.add(
+                "The logins on the nodes, and on the other Sentinels.",
+                [
+                    format!("sentinel auth-user {name} sentinel"),
+                    line(&format!("sentinel auth-pass {name}"), &passwords.sentinel),
+                    "sentinel sentinel-user peer".into(),
+                    line("sentinel sentinel-pass", &passwords.peer),
+                ],
+            );
+        }
+        if let Some(secret) = &sentinels.trust_secret {
+            text.add(
+                "Only Sentinels that prove themselves are counted.",
+                [line("sentinel trust-secret", secret), "sentinel strict-trust yes".into()],
+            );
+        }
+        text.finish()
+    }
+
+    /// `vip-hook.yaml`. Its strings are written as JSON, which is YAML too.
+    fn agent(&self, sentinels: &Sentinels, virtual_ip: &VirtualIp) -> String {
+        let (blueprint, mut text) = (self.blueprint, Text::default());
+        let all = joined(blueprint.hosts.iter().map(|host| json!(host.at(sentinels.port))), ", ");
+        let mut lines = vec![format!("sentinels: [{all}]")];
+        let mut login = Vec::new();
+        if let Some(passwords) = &blueprint.passwords {
+            lines.extend([
+                "sentinel-user: vip".into(),
+                format!("sentinel-password: {}", json!(passwords.vip)),
+            ]);
+            login = vec!["    user: agent".into(), format!("    password: {}", json!(passwords.agent))];
+        }
+        if blueprint.tls {
+            lines.extend([
+                "tls:".into(),
+                format!("  ca-cert-file: {TLS_FOLDER}/{CA_CERTIFICATE}"),
+                format!("  cert-file: {TLS_FOLDER}/host.crt"),
+                format!("  key-file: {TLS_FOLDER}/host.key"),
+                format!("  expected-peer-name: {PEER_NAME}"),
+            ]);
+        }
+        lines.extend([
+            "masters:".into(),
+            format!("  - name: {}", json!(sentinels.master_name)),
+            format!("    node: {}", json!(self.host.at(blueprint.ports[0]))),
+        ]);
+        lines.extend(login);
+        lines.extend([
+            "    addresses:".into(),
+            format!("      - address: {}", json!(virtual_ip.address)),
+            format!("        interface: {}", json!(virtual_ip.interface)),
+        ]);
+        let opening = format!(
+            "The agent of {}, from `redoubtctl init` (docs/virtual-ip.md).\nAll hosts need the same list of Sentinels.",
+            self.host
+        );
+        text.add(&opening, lines);
+        text.finish()
+    }
+
+    fn ctl(&self) -> String {
+        let (blueprint, mut text) = (self.blueprint, Text::default());
+        let port = blueprint.sentinels.as_ref().map_or(blueprint.ports[0], |sentinels| sentinels.port);
+        // A host that joins is no member until `add` has run, so it asks the others first.
+        let mut hosts: Vec<&Host> = self.others().collect();
+        hosts.insert(if self.joins { hosts.len() } else { 0 }, self.host);
+        let mut lines = vec![format!("address {}", joined(hosts.iter().map(|host| host.at(port)), " "))];
+        lines.extend(
+            blueprint.sentinels.as_ref().map(|sentinels| format!("master-name {}", sentinels.master_name)),
+        );
+        if let Some(passwords) = &blueprint.passwords {
+            lines.push(line("password", &passwords.nodes));
+            lines.extend(
+                blueprint.sentinels.as_ref().map(|_| line("sentinel-password", &passwords.sentinels)),
+            );
+        }
+        if blueprint.tls {
+            lines.extend(
+                ["tls yes", "cacert tls/ca.crt", "cert tls/host.crt", "key tls/host.key"].map(String::from),
+            );
+        }
+        text.add("How redoubtctl reaches the deployment, with all rights (docs/redoubtctl.md).", lines);
+        text.finish()
+    }
+}

@@ -1,0 +1,168 @@
+//! The verb as far as it needs no server. `tests/ctl/setup.rs` starts its files.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use clap::Parser;
+use redoubt_admin::Result;
+
+use crate::args::{Cli, Verb};
+use crate::ctl::Ctl;
+
+const HOSTS: &str = "10.0.0.1 10.0.0.2 10.0.0.3";
+
+/// Runs `init` with these words, in which `@` stands for the folder.
+fn init(folder: &Path, words: &str) -> Result {
+    let words = words.split(' ').map(|word| if word == "@" { folder.to_str().unwrap() } else { word });
+    let cli = Cli::try_parse_from(["redoubtctl", "init"].into_iter().chain(words));
+    let Cli { verb: Verb::Init(args), options } = cli.map_err(|error| error.to_string())? else {
+        unreachable!()
+    };
+    super::run(&Ctl::new(options), &args)
+}
+
+fn contents(folder: &Path) -> BTreeMap<PathBuf, String> {
+    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let read = |path: PathBuf| match path.is_dir() {
+        true => contents(&path),
+        false => [(path.clone(), fs::read_to_string(path).unwrap())].into(),
+    };
+    paths.flat_map(read).collect()
+}
+
+#[test]
+fn the_users_have_the_least_rights_of_the_manual() {
+    for (name, rights) in super::files::RIGHTS {
+        let line = format!("    user {name} on >secret {rights}");
+        assert!(include_str!("../../../docs/security.md").lines().any(|known| known == line), "{line}");
+    }
+}
+
+#[test]
+fn secrets_are_private_and_the_authoritys_key_reaches_no_host() {
+    let folder = tempfile::tempdir().unwrap();
+    init(folder.path(), &format!("--mode sentinel --vip 10.0.0.100/24 --out @ {HOSTS}")).unwrap();
+    let mut files = contents(folder.path());
+    for path in files.keys().filter(|path| path.extension().is_none_or(|ending| ending != "crt")) {
+        assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o077, 0, "{}", path.display());
+    }
+    let key = files.remove(&folder.path().join("ca.key")).unwrap();
+    assert!(
+        files.len() == 4 + 3 * 7 && files.values().all(|text| !text.contains(&key)),
+        "{:?}",
+        files.keys()
+    );
+}
+
+#[test]
+fn each_flag_takes_its_lines_away() {
+    for (flag, directive) in [
+        ("--no-passwords", "\nrequirepass "),
+        ("--no-tls", "\ntls-port "),
+        ("--no-strict-trust", "\nsentinel strict-trust yes"),
+        ("--no-appendonly", "\nappendonly yes"),
+        ("--no-maxmemory", "\nmaxmemory "),
+        ("--no-in-sync", "\ntarget-sync-replicas 1"),
+        ("--no-down-on-refused", "\nsentinel down-on-refused "),
+    ] {
+        for (flags, expected) in
+            [("--mode sentinel".into(), true), (format!("--mode sentinel {flag}"), false)]
+        {
+            let folder = tempfile::tempdir().unwrap();
+            init(folder.path(), &format!("{flags} --out @ {HOSTS}")).unwrap();
+            assert_eq!(
+                contents(folder.path()).values().any(|text| text.contains(directive)),
+                expected,
+                "{flags}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_nodes_of_a_host_share_its_memory() {
+    let folder = tempfile::tempdir().unwrap();
+    init(folder.path(), "--mode cluster --memory 16gb --out @ fd00::1 fd00::2 [fd00::3]").unwrap();
+    let text = fs::read_to_string(folder.path().join("fd00::3/node-6380.conf")).unwrap();
+    for line in
+        ["maxmemory 4915mb", "repl-backlog-size 307mb", "client-output-buffer-limit replica 614mb 307mb 60"]
+    {
+        assert!(text.lines().any(|known| known == line), "{text}");
+    }
+}
+
+#[test]
+fn what_would_not_work_is_refused_before_anything_is_written() {
+    for (words, why) in [
+        ("sentinel 10.0.0.1 10.0.0.2", "name 3 or more"),
+        ("sentinel 10.0.0.1 10.0.0.2 10.0.0.1", "is there twice"),
+        ("sentinel 127.0.1.1 10.0.0.2 10.0.0.3", "cannot reach each other"),
+        ("sentinel 0.0.0.0 HOSTS", "no address at which"),
+        ("sentinel ../up HOSTS", "neither an address nor"),
+        ("sentinel 10.0.0 HOSTS", "neither an address nor"),
+        ("sentinel 10.0.0.4:6379 HOSTS", "behind --port"),
+        ("sentinel --vip 10.0.0.2/24 HOSTS", "cannot move"),
+        ("sentinel --vip 10.0.1.100/24 HOSTS", "not in the network"),
+        ("sentinel --vip 10.0.0.255/24 HOSTS", "the whole network"),
+        ("sentinel --vip 10.0.0.100/33 HOSTS", "from 1 to 32"),
+        ("sentinel --vip 10.0.0.100 --interface a/b HOSTS", "no interface's name"),
+        ("sentinel --master-name a,b HOSTS", "--master-name takes"),
+        ("sentinel --memory 8 HOSTS", "too little"),
+        ("sentinel --memory 1.5gb HOSTS", "is no size"),
+        ("sentinel --port 26379 HOSTS", "used twice"),
+        ("cluster --port 7000 HOSTS", "Pass --port twice"),
+        ("cluster --port 7000 --port 17000 HOSTS", "used twice"),
+        ("cluster --port 7000 --port 60000 HOSTS", "a lower port"),
+        ("cluster --vip 10.0.0.100 HOSTS", "a cluster has none"),
+        ("cluster --join elsewhere HOSTS", "cannot be used with"),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let error =
+            init(folder.path(), &format!("--out @ --mode {}", words.replace("HOSTS", HOSTS))).unwrap_err();
+        assert!(error.contains(why) && contents(folder.path()).is_empty(), "{words}: {error}");
+    }
+}
+
+#[test]
+fn no_folder_is_overwritten_and_a_dry_run_writes_none() {
+    let folder = tempfile::tempdir().unwrap();
+    let (folder, words) = (folder.path(), format!("--mode cluster --out @ {HOSTS}"));
+    init(folder, &format!("{words} --dry-run")).unwrap();
+    assert!(contents(folder).is_empty());
+    init(folder, &words).unwrap();
+    let before = contents(folder);
+    assert!(init(folder, &words).unwrap_err().contains("--join"));
+    assert!(init(folder, "--join @ 10.0.0.2").unwrap_err().contains("Move it away"));
+    assert!(init(folder, "--join @ --replaces 10.0.0.9 10.0.0.4").unwrap_err().contains("the hosts are"));
+    assert!(init(folder, "--join @ --no-tls 10.0.0.4").unwrap_err().contains("cannot be used with"));
+    init(folder, "--join @ --dry-run 10.0.0.4").unwrap();
+    assert_eq!(contents(folder), before);
+    fs::copy(folder.join("10.0.0.1/tls/host.key"), folder.join("ca.key")).unwrap();
+    assert!(init(folder, "--join @ 10.0.0.4").unwrap_err().contains("does not belong"));
+}
+
+#[test]
+fn a_stored_blueprint_gives_a_further_host_its_secrets_and_no_role() {
+    let folder = tempfile::tempdir().unwrap();
+    let (folder, authority) = (folder.path(), super::new_authority().unwrap());
+    fs::write(folder.join("deployment.json"), include_str!("../../tests/stored/NEW-init/deployment.json"))
+        .unwrap();
+    fs::write(folder.join("ca.crt"), authority.certificate()).unwrap();
+    fs::write(folder.join("ca.key"), authority.key()).unwrap();
+    init(folder, "--join @ --replaces db1 10.0.0.4").unwrap();
+    let read = |name: &str| fs::read_to_string(folder.join("10.0.0.4").join(name)).unwrap();
+    let (node, sentinel) = (read("node-6379.conf"), read("sentinel.conf"));
+    assert!(node.contains("\nrequirepass \"of the nodes\"\n") && !node.contains("\nreplicaof"), "{node}");
+    assert!(
+        sentinel.contains(
+            "monitor shop 10.0.0.2 6379 2\nsentinel known-replica shop 10.0.0.3 6379\nsentinel down"
+        )
+    );
+    assert!(
+        read("vip-hook.yaml")
+            .contains(r#"sentinels: ["10.0.0.2:26379", "10.0.0.3:26379", "10.0.0.4:26379"]"#)
+    );
+    assert!(!fs::read_to_string(folder.join("deployment.json")).unwrap().contains("db1"));
+}

@@ -1,0 +1,256 @@
+//! `remove`: takes members out of the deployment, alive or dead, so that no other member remembers them.
+//!
+//! A node that runs is shut down, since it would otherwise come back by itself or serve old data. No master of slots is
+//! ever removed, so the data always stay with a member that works.
+
+use redoubt_admin::Result;
+use redoubt_admin::deployment::findings::Gravity;
+use redoubt_admin::deployment::replica::Flaw;
+use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, Node, Sentinel, field};
+use redoubt_admin::link::part;
+use redoubt_admin::terminal::{joined, printable};
+
+use crate::args::Target;
+use crate::ctl::Ctl;
+use crate::membership;
+
+/// The findings with which a Sentinel that is reset would not find all members again.
+const HINDER_RESET: [&str; 5] =
+    ["failover-runs", "sentinels-disagree", "sentinel-cut-off", "replica-detached", "second-master"];
+
+#[derive(Debug, clap::Args)]
+#[command(allow_missing_positional = true)]
+pub struct Arguments {
+    #[command(flatten)]
+    pub target: Target,
+    /// A host, HOST:PORT for one member, or the id of a node without an address; several with commas between them
+    #[arg(value_name = "HOST")]
+    host: String,
+}
+
+/// A deployment, parted into the members that leave and those that stay.
+struct Removal<'a> {
+    deployment: &'a Deployment,
+    leaving: Vec<&'a Member>,
+}
+
+pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
+    let deployment = ctl.survey()?;
+    let mut removal = Removal { deployment: &deployment, leaving: Vec::new() };
+    for name in args.host.split(',') {
+        // `status` shows a node without an address as its id with the port 0.
+        removal.leaving.extend(deployment.named(name.strip_suffix(":0").unwrap_or(name))?);
+    }
+    removal.demand_safety(ctl, &args.host)?;
+    if !ctl.agree_to(&removal.plan())? {
+        return Ok(());
+    }
+    // The question above may have been open for long, and a failover may have made a leaving node the master.
+    let deployment = ctl.survey()?;
+    let removal = Removal {
+        leaving: deployment.members().filter(|it| removal.leaves(it)).collect(),
+        deployment: &deployment,
+    };
+    removal.demand_safety(ctl, &args.host)?;
+    match deployment.mode {
+        Mode::Cluster => removal.leave_cluster(ctl)?,
+        _ => removal.leave_sentinels(ctl)?,
+    }
+    let after = ctl.survey_until(|now| match now.members().find(|member| removal.leaves(member)) {
+        Some(member) => Some(format!("{member} is still a member. If it runs, stop it and run this again.")),
+        None => membership::unsettled(now),
+    })?;
+    let names: Vec<String> = removal.leaving.iter().map(ToString::to_string).collect();
+    ctl.out
+        .say(format_args!("[OK] The members that answer have forgotten {}.", printable(&names.join(", "))));
+    ctl.out.record("removed", names);
+    ctl.out.say(
+        "Disable their services (`systemctl disable --now …`), or they may join again at the next boot.",
+    );
+    membership::report(ctl, &after, removal.sentinels(true).next().is_some());
+    Ok(())
+}
+
+impl<'a> Removal<'a> {
+    fn leaves(&self, member: &Member) -> bool {
+        self.leaving.iter().any(|other| other.address == member.address)
+    }
+
+    fn nodes(&self, leaving: bool) -> impl Iterator<Item = &'a Node> {
+        self.deployment.nodes.iter().filter(move |node| self.leaves(&node.member) == leaving)
+    }
+
+    fn sentinels(&self, leaving: bool) -> impl Iterator<Item = &'a Sentinel> {
+        self.deployment.sentinels.iter().filter(move |sentinel| self.leaves(&sentinel.member) == leaving)
+    }
+
+    fn quorum(&self) -> u64 {
+        let staying: Vec<&Sentinel> = self.sentinels(false).collect();
+        membership::quorum(&staying, self.deployment.sentinels.len(), staying.len())
+    }
+
+    fn demand_safety(&self, ctl: &Ctl, name: &str) -> Result {
+        self.obstacle()
+            .map_or(Ok(()), |why| Err(ctl.answer_no(format_args!("{name} stays. {}", printable(&why)))))
+    }
+
+    fn obstacle(&self) -> Option<String> {
+        let deployment = self.deployment;
+        if let Some(why) = self.nodes(true).find_map(|node| self.need_of(node)) {
+            return Some(why);
+        }
+        // Dead Sentinels may be the reason why no agent holds the virtual IP, so that finding must not keep them in.
+        let mut findings = deployment.findings().into_iter();
+        if let Some(outage) =
+            findings.find(|it| it.gravity == Gravity::Outage && it.name != "virtual-ip-astray")
+        {
+            return Some(format!("Service has to work first. {} {}", outage.text, outage.fix));
+        }
+        if self.leaving.iter().any(|member| !matches!(member.absence, Some(Absence::Down(_))))
+            && let Some(why) = crate::can_stop::obstacle(deployment, &self.leaving)
+        {
+            return Some(why);
+        }
+        if deployment.mode != Mode::Sentinel {
+            return None;
+        }
+        if let Some(down) = deployment.members().find(|member| !member.answers() && !self.leaves(member)) {
+            return Some(format!(
+                "The Sentinels would also forget {down}, which does not answer. Start it. If it is gone too, name both, with \
+                 a comma between them."
+            ));
+        }
+        let is_staying = |name: &String| self.leaving.iter().all(|member| member.to_string() != *name);
+        let mut findings = deployment.findings().into_iter();
+        if let Some(it) =
+            findings.find(|it| HINDER_RESET.contains(&it.name) && it.members.iter().all(is_staying))
+        {
+            return Some(format!("{} {}", it.text, it.fix));
+        }
+        let (staying, all) = (self.sentinels(false).count(), deployment.sentinels.len());
+        let has_set = self.sentinels(false).any(|one| !matches!(field(&one.insync, "state"), "" | "off"));
+        (has_set && staying * 2 <= all).then(|| {
+            format!("Only {staying} of {all} Sentinels would be left, too few to change the in-sync set. Add some first.")
+        })
+    }
+
+    /// The reason why the deployment cannot do without a node's data or role.
+    fn need_of(&self, node: &Node) -> Option<String> {
+        let (deployment, member) = (self.deployment, &node.member);
+        let is_master = deployment.is_master(node);
+        if is_master && !deployment.shards[node.shard].slots.is_empty() {
+            let or_empty_it = node.id.map(|id| {
+                format!(
+                    " To do without its shard, run `redoubtctl cluster rebalance {member} --weight {id}=0`."
+                )
+            });
+            return Some(match member.answers() {
+                true => format!(
+                    "{member} is a master. Hand that over with `redoubtctl switchover` or `redoubtctl drain`.{}",
+                    or_empty_it.unwrap_or_default()
+                ),
+                false => format!(
+                    "{member} is a master that no replica has replaced, so it may have the last copy. Start it, or see \
+                     `redoubtctl status`."
+                ),
+            });
+        }
+        let has_own_data = node.acts_as_master() && node.keys() > 0;
+        (has_own_data || !is_master && deployment.flaw_of(node) == Some(Flaw::HoldsBack)).then(|| {
+            format!("{member} holds data that its master may lack (docs/last-copy.md). If they may go, stop it first.")
+        })
+    }
+
+    fn plan(&self) -> Vec<String> {
+        let is_cluster = self.deployment.mode == Mode::Cluster;
+        let mut steps = Vec::new();
+        for node in self.nodes(true) {
+            let member = &node.member;
+            steps.extend(match (is_cluster, member.answers()) {
+                (true, true) => Some(format!("Make all nodes forget {member}, empty it, and shut it down.")),
+                (true, false) => Some(format!("Make all nodes forget {member}, which is down.")),
+                (false, true) => Some(format!("Shut {member} down. Its files stay.")),
+                (false, false) => None,
+            });
+            let master = self.deployment.master_of(node.shard);
+            let has_replica =
+                self.deployment.replicas_of(node.shard).any(|other| !self.leaves(&other.member));
+            if let Some(step) =
+                steps.last_mut().filter(|_| member.answers() && !has_replica && !self.leaves(&master.member))
+            {
+                *step += &format!(" The master {} then has no replica.", master.member);
+            }
+        }
+        if self.sentinels(true).next().is_some() {
+            steps.push(format!("Set the quorum of the other Sentinels to {}.", self.quorum()));
+        }
+        for sentinel in self.sentinels(true).filter(|sentinel| sentinel.member.answers()) {
+            steps.push(format!("Make Sentinel {} stop watching {}.", sentinel.member, self.deployment.name));
+        }
+        for sentinel in self.sentinels(false) {
+            steps.push(format!("Make Sentinel {} forget {}.", sentinel.member, joined(&self.leaving, ", ")));
+        }
+        steps.iter().map(|step| printable(step)).collect()
+    }
+
+    fn leave_cluster(&self, ctl: &Ctl) -> Result {
+        let entry = self.nodes(false).find(|node| node.member.answers()).ok_or("No other node answers.")?;
+        let mut leaving: Vec<&Node> = self.nodes(true).collect();
+        // The replicas of an empty master go first, so that they need not copy another master.
+        leaving.sort_by_key(|node| self.deployment.is_master(node));
+        for node in leaving {
+            let id = node.id.ok_or_else(|| format!("The id of {} is unknown.", node.member))?;
+            ctl.cluster_verb(&["del-node", &entry.member.to_string(), id.as_str()])?;
+            shut_down(ctl, &node.member)?;
+        }
+        Ok(())
+    }
+
+    fn leave_sentinels(&self, ctl: &Ctl) -> Result {
+        let deployment = self.deployment;
+        self.nodes(true).try_for_each(|node| shut_down(ctl, &node.member))?;
+        if self.sentinels(true).next().is_some() {
+            membership::set_quorum(ctl, deployment, self.sentinels(false), self.quorum())?;
+        }
+        for sentinel in self.sentinels(true).filter(|sentinel| sentinel.member.answers()) {
+            let link = ctl.connect_sentinel(&sentinel.member.address)?;
+            link.call_words(&[b"SENTINEL", b"REMOVE", deployment.name.as_bytes()])?;
+        }
+        // A Sentinel learns the replicas from the master, which lists one on a dead host until `repl-timeout`.
+        let master = ctl.connect(&deployment.master_of(0).member.address)?;
+        ctl.wait(|| {
+            let info = master.info("INFO replication")?;
+            let mut lines = info.fields().filter(|(name, _)| name.starts_with("slave")).map(|(_, line)| line);
+            Ok(lines.find_map(|line| {
+                let name = format!("{}:{}", part(line, "ip"), part(line, "port"));
+                let lag = part(line, "lag").parse::<u64>().unwrap_or(0).max(1);
+                let is_leaving = self.leaving.iter().any(|member| member.to_string() == name);
+                is_leaving
+                    .then(|| format!("The master still lists {name}, and heard from it within {lag} s."))
+            }))
+        })?;
+        let staying: Vec<&Member> = deployment.members().filter(|member| !self.leaves(member)).collect();
+        self.sentinels(false)
+            .try_for_each(|sentinel| membership::reset(ctl, deployment, &sentinel.member, &staying))
+    }
+}
+
+/// Shuts a node down, unless it is down already.
+fn shut_down(ctl: &Ctl, node: &Member) -> Result {
+    if !node.answers() {
+        return Ok(());
+    }
+    ctl.out.say(format_args!(">>> Shutting {node} down"));
+    let link = ctl.connect(&node.address)?;
+    // A node that obeys closes the connection without a reply.
+    if let Ok(refusal) = link.try_call("SHUTDOWN") {
+        link.accept(refusal)
+            .map_err(|error| format!("{error}\nStop that node yourself, and run this again."))?;
+    }
+    ctl.wait(|| {
+        Ok(ctl
+            .connect(&node.address)
+            .ok()
+            .map(|_| format!("{node} still runs. Stop it, and run this again.")))
+    })
+}

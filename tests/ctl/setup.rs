@@ -1,0 +1,270 @@
+//! `init`, `add` and `remove` on hosts in network namespaces, with the ports, passwords and certificates of `init`.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::Write;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use redoubt_lab::netns::{Net, isolated};
+use redoubt_lab::process::Process;
+use redoubt_lab::scratch::Scratch;
+use redoubt_lab::{binaries, wait};
+use redoubt_net::blocking::Connection;
+use redoubt_net::tls::{Certificates, Purpose, Settings};
+use redoubt_wire::resp::value::{Value, encode_command};
+
+use crate::{Run, ctl, run, scratch};
+
+const LIMIT: Duration = Duration::from_secs(120);
+/// The host of the operator and the application. The others are 10.0.0.1 to 10.0.0.4, numbered from 0.
+const DESK: usize = 4;
+
+struct Site {
+    programs: BTreeMap<usize, Vec<Process>>,
+    net: Net,
+    scratch: Scratch,
+    /// The host whose `redoubtctl.conf` the operator uses.
+    logins_of: usize,
+}
+
+fn on_a_site(test: &str, body: impl AsyncFnOnce(&mut Site)) {
+    isolated(test, || {
+        let net = Net::new(DESK + 1).unwrap();
+        let mut site = Site { programs: BTreeMap::new(), net, scratch: scratch(), logins_of: 2 };
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(body(&mut site));
+    });
+}
+
+impl Site {
+    fn out(&self) -> PathBuf {
+        self.scratch.path().join("hosts")
+    }
+
+    fn folder(&self, host: usize) -> PathBuf {
+        self.out().join(self.net.host(host).address.to_string())
+    }
+
+    /// Runs `init`. Its line has to end in the option that takes the folder.
+    async fn init(&self, line: &str) -> Run {
+        let out = self.out().display().to_string();
+        let made = ctl(["init"].into_iter().chain(line.split(' ')).chain([out.as_str()])).await;
+        made.ends(0, &[]);
+        made
+    }
+
+    /// Starts the programs of a host, whose folder stands for `/etc/redoubt`, once `--check-config` has passed their files.
+    fn start(&mut self, host: usize) {
+        let folder = self.folder(host);
+        for entry in fs::read_dir(&folder).unwrap().map(Result::unwrap).collect::<Vec<_>>() {
+            let (file, name) = (entry.path().display().to_string(), entry.file_name().into_string().unwrap());
+            let (program, args) = match name.as_str() {
+                "sentinel.conf" => ("redoubt-sentinel", vec![file.clone()]),
+                "vip-hook.yaml" => {
+                    ("redoubt-vip-hook", vec!["agent".into(), "--config".into(), file.clone()])
+                }
+                name if name.starts_with("node-") => ("redoubt-node", vec![file.clone()]),
+                _ => continue,
+            };
+            let dir = new_folder(self.scratch.path(), &format!("{host}-{name}"));
+            let (program, place) = (binaries::built(program).unwrap(), self.net.host(host));
+            let text = fs::read_to_string(&file).unwrap().replace("/etc/redoubt", folder.to_str().unwrap());
+            if name == "vip-hook.yaml" {
+                // The path of a socket has to be short.
+                let own = format!("socket: /proc/self/cwd/agent.sock\nstate-dir: {}\n", dir.display());
+                fs::write(&file, text + &own).unwrap();
+            } else {
+                fs::write(&file, text).unwrap();
+                let checked = place.command(&program).args(["--check-config", &file]).output().unwrap();
+                assert_eq!(String::from_utf8_lossy(&checked.stdout), format!("{file}: no problem found\n"));
+            }
+            let (program, args) = place.enter(&program, &args).unwrap();
+            let process = Process::spawn(&program, &args, None, &dir, &dir.join("log")).unwrap();
+            self.programs.entry(host).or_default().push(process);
+        }
+    }
+
+    async fn ctl(&self, line: &str) -> Run {
+        let mut command = tokio::process::Command::from(
+            self.net.host(DESK).command(binaries::built("redoubtctl").unwrap()),
+        );
+        command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
+        command.env("REDOUBTCTL_CONFIG", self.folder(self.logins_of).join("redoubtctl.conf"));
+        run(command.env("REDOUBTCTL_PROBE_TIMEOUT", "5000").args(line.split(' ')).kill_on_drop(true)).await
+    }
+
+    /// Repeats a verb until it ends with this code and text. A stall can make a verb refuse for a moment.
+    async fn until(&self, line: &str, code: i32, text: &str) -> Run {
+        let attempt = async || {
+            let ended = self.ctl(line).await;
+            let said = format!("{}{}", ended.out, ended.err);
+            assert!(!said.contains("Gave up"), "{line}: {said}");
+            if ended.code == code && said.contains(text) { Ok(ended) } else { Err(said) }
+        };
+        wait::calmly_until(&format!("`{line}` ends with {code} and {text:?}"), LIMIT, attempt).await.unwrap()
+    }
+
+    /// Waits until `status --strict` finds nothing, and returns what it shows.
+    async fn healthy(&self) -> String {
+        self.until("status --strict", 0, "").await.out
+    }
+
+    /// Sends a command as an application does: with its password, and no certificate of its own.
+    fn ask(&self, address: &str, line: &str) -> Result<String, String> {
+        let (folder, address) = (self.out().join("application"), address.parse::<SocketAddr>().unwrap());
+        let settings = Settings { ca_cert_file: Some(folder.join("ca.crt")), ..Settings::default() };
+        let tls = folder.exists().then(|| Certificates::load(&settings, Purpose::Client).unwrap());
+        let login = fs::read_to_string(folder.join("password"))
+            .map(|text| format!("AUTH application {}", text.trim()));
+        let reply = self.net.host(DESK).run(|| -> std::io::Result<Value> {
+            let mut connection =
+                Connection::open([address], Duration::from_secs(10), Default::default(), tls.as_ref())?;
+            let mut bytes = Vec::new();
+            for line in [login.as_deref().unwrap_or("PING"), line] {
+                encode_command(&mut bytes, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+            }
+            connection.write_all(&bytes)?;
+            connection.receive()?;
+            Ok(connection.receive()?)
+        });
+        let reply = reply.map_err(|error| error.to_string())?;
+        let text = |value: &Value| String::from_utf8_lossy(value.as_bytes().unwrap_or_default()).into_owned();
+        match (reply.error_text(), reply.as_slice()) {
+            (Some(_), _) => Err(text(&reply)),
+            (None, Some(items)) => Ok(items.iter().map(text).collect::<Vec<_>>().join(" ")),
+            (None, None) => Ok(text(&reply)),
+        }
+    }
+
+    /// Sends a command until it is answered, following a cluster's redirections.
+    async fn answer(&self, address: &str, line: &str) -> String {
+        let attempt = async || match self.ask(address, line) {
+            Err(moved) if moved.starts_with("MOVED ") => self.ask(moved.rsplit(' ').next().unwrap(), line),
+            other => other,
+        };
+        wait::calmly_until(line, LIMIT, attempt).await.unwrap()
+    }
+}
+
+/// A new folder for one run of a program.
+fn new_folder(parent: &Path, name: &str) -> PathBuf {
+    let mut paths = (0..).map(|run| parent.join(format!("{name}.{run}")));
+    paths.find(|path| !path.exists()).inspect(|path| fs::create_dir(path).unwrap()).unwrap()
+}
+
+#[test]
+fn with_netns_sentinels_are_set_up_and_the_masters_dead_host_is_replaced() {
+    on_a_site("setup::with_netns_sentinels_are_set_up_and_the_masters_dead_host_is_replaced", async |site| {
+        site.init("--mode sentinel --vip 10.0.0.100/24 --down-after 5000 10.0.0.1 10.0.0.2 10.0.0.3 --out")
+            .await;
+        [2, 1, 0].into_iter().for_each(|host| site.start(host));
+        site.healthy().await;
+        site.answer("10.0.0.100:6379", "SET kept yes").await;
+        assert!(site.answer("10.0.0.100:6379", "INFO replication").await.contains("insync_replicas:"));
+        assert!(
+            site.answer("10.0.0.2:26379", "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster")
+                .await
+                .ends_with(" 6379")
+        );
+        assert!(site.ask("10.0.0.1:6379", "CONFIG GET masterauth").unwrap_err().starts_with("NOPERM"));
+        site.until("remove 10.0.0.1 --yes", 3, "is a master").await;
+
+        site.programs.remove(&0);
+        site.until("remove 10.0.0.1 --dry-run", 0, "Make Sentinel 10.0.0.3:26379 forget").await;
+        site.until("remove 10.0.0.1 --yes", 0, r#"sentinels: ["10.0.0.2:26379", "10.0.0.3:26379"]"#).await;
+        // Without --replaces, the new Sentinel's file names the dead master.
+        site.init("10.0.0.4 --join").await.ends(0, &["redoubtctl add 10.0.0.4"]);
+        site.ctl("add 10.0.0.4 --yes").await.ends(1, &["Nothing listens"]);
+        site.start(3);
+        site.until("add 10.0.0.4 --yes", 0, "know 10.0.0.4:6379, 10.0.0.4:26379").await;
+        let status = site.healthy().await;
+        assert!(status.contains("10.0.0.4:26379") && !status.contains("10.0.0.1:"), "{status}");
+        assert_eq!(site.answer("10.0.0.4:6379", "GET kept").await, "yes");
+        assert_eq!(site.answer("10.0.0.100:6379", "GET kept").await, "yes");
+        let again = site.until("add 10.0.0.4 --yes", 0, "[OK]").await;
+        assert!(!again.out.contains("a replica of"), "{}", again.out);
+    });
+}
+
+#[test]
+fn with_netns_an_open_deployment_grows_and_shrinks_and_takes_no_node_with_data() {
+    on_a_site(
+        "setup::with_netns_an_open_deployment_grows_and_shrinks_and_takes_no_node_with_data",
+        async |site| {
+            let off = "--no-passwords --no-tls --no-strict-trust --no-appendonly --no-maxmemory --no-in-sync --no-down-on-refused";
+            let made = site
+                .init(&format!("--mode sentinel --down-after 10000 {off} 10.0.0.1 10.0.0.2 10.0.0.3 --out"))
+                .await;
+            made.ends(0, &["has all rights"]);
+            site.init("10.0.0.4 --join").await;
+            (0..4).for_each(|host| site.start(host));
+            site.answer("10.0.0.4:6379", "SET own data").await;
+            site.until("add 10.0.0.4 --yes", 1, "holds data").await;
+            assert_eq!(site.answer("10.0.0.4:6379", "GETDEL own").await, "data");
+            site.until("add 10.0.0.4 --yes", 0, "quorum of all Sentinels to 3").await;
+            site.healthy().await;
+            assert!(site.answer("10.0.0.1:26379", "SENTINEL MASTER mymaster").await.contains("quorum 3"));
+            site.until(
+                "remove 10.0.0.2,10.0.0.3,10.0.0.4,10.0.0.1:26379 --yes",
+                3,
+                "no Sentinel would be left",
+            )
+            .await;
+
+            site.until("remove 10.0.0.2 --yes --json", 0, r#""removed""#).await;
+            assert!(!site.healthy().await.contains("10.0.0.2:"));
+            assert!(site.answer("10.0.0.4:26379", "SENTINEL MASTER mymaster").await.contains("quorum 2"));
+            assert!(site.ask("10.0.0.2:6379", "PING").is_err());
+        },
+    );
+}
+
+#[test]
+fn with_netns_a_cluster_is_set_up_gets_a_dead_host_replaced_and_grows() {
+    on_a_site("setup::with_netns_a_cluster_is_set_up_gets_a_dead_host_replaced_and_grows", async |site| {
+        let made = site
+            .init("--mode cluster --down-after 5000 --json 10.0.0.1 10.0.0.2 10.0.0.3 --out")
+            .await
+            .json();
+        (0..3).for_each(|host| site.start(host));
+        let create =
+            made["commands"]["at_last"][0].as_str().unwrap().strip_prefix("sudo redoubtctl ").unwrap();
+        site.until(create, 0, "").await;
+        site.healthy().await;
+        for key in 0..12 {
+            site.answer("10.0.0.3:6379", &format!("SET {key} kept")).await;
+        }
+        site.until("remove 10.0.0.1 --yes", 3, "is a master").await;
+        // A cluster's replication is asynchronous, so the host may die only once both copies of each key are there.
+        let copied = async || {
+            let nodes = (1..=3).flat_map(|host| [6379, 6380].map(|port| format!("10.0.0.{host}:{port}")));
+            let keys = nodes.map(|node| site.ask(&node, "KEYS *")).collect::<Result<Vec<_>, _>>()?.join(" ");
+            if keys.split_whitespace().count() == 24 { Ok(()) } else { Err(keys) }
+        };
+        wait::calmly_until("the keys are copied", LIMIT, copied).await.unwrap();
+
+        site.programs.remove(&0);
+        site.until("remove 10.0.0.1 --yes", 0, "have forgotten 10.0.0.1:6379, 10.0.0.1:6380").await;
+        site.init("10.0.0.4 --replaces 10.0.0.1 --join").await;
+        site.start(3);
+        site.until("add 10.0.0.4 --yes", 0, "know 10.0.0.4:6379, 10.0.0.4:6380").await;
+        assert!(!site.healthy().await.contains("10.0.0.1:"));
+
+        fs::remove_dir_all(site.folder(0)).unwrap();
+        site.init("10.0.0.1 --join").await;
+        site.start(0);
+        site.until("add 10.0.0.1 --shard --yes", 0, "know 10.0.0.1:6379, 10.0.0.1:6380").await;
+        // A replica that was given another master has set its former copy aside.
+        for folder in fs::read_dir(site.scratch.path()).unwrap() {
+            drop(fs::remove_file(folder.unwrap().path().join("dump.rdb.aside")));
+        }
+        site.healthy().await;
+        assert!(site.answer("10.0.0.1:6379", "CLUSTER INFO").await.contains("cluster_size:4"));
+        site.until("remove 10.0.0.1:6380 --yes", 0, "then has no replica").await;
+        assert!(site.ask("10.0.0.1:6380", "PING").is_err());
+        for key in 0..12 {
+            assert_eq!(site.answer("10.0.0.3:6379", &format!("GET {key}")).await, "kept");
+        }
+    });
+}
