@@ -16,7 +16,7 @@ Examples:
   redoubtctl status 10.0.0.1:6379
   redoubtctl can-stop 10.0.0.1:6379 10.0.0.2
 
-The manual: /usr/local/share/doc/redoubt/docs/redoubtctl.md";
+The manual: /usr[/local]/share/doc/redoubt/docs/redoubtctl.md";
 
 /// Sets up, checks and changes a deployment of Redoubt, under Sentinels or as a cluster.
 #[derive(Debug, Parser)]

@@ -12,6 +12,7 @@ mod ctl;
 mod history;
 mod init;
 mod membership;
+mod pages;
 mod remove;
 mod restore;
 mod settings;
@@ -35,6 +36,11 @@ fn main() -> ExitCode {
         return code;
     }
     settings::user::shield_rules(&mut words);
+    if let [_, verb, share] = &words[..]
+        && verb == "write-pages"
+    {
+        return pages::write(share.as_ref());
+    }
     let Cli { verb, options } = Cli::parse_from(words);
     redoubt_net::open_files::raise_to(redoubt_admin::OPEN_FILES);
     let mut ctl = Ctl::new(options);

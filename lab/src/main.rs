@@ -84,7 +84,7 @@ enum Verb {
         #[arg(allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Write the manual pages and the shells' completion of all programs, for `make install`.
+    /// Write the manual pages and the shells' completion of the lab and the servers, for `make install`.
     #[command(hide = true)]
     WritePages {
         /// A folder as /usr/share

@@ -1,46 +1,26 @@
-//! Manual pages, and completion for the shells, of all programs.
+//! Manual pages, and completion for the shells, of all programs but `redoubtctl`, which writes its own.
 //!
 //! They come from the descriptions that the command lines print as their help. Nodes and Sentinels read their command
 //! line as Redis's programs do, where every directive is an option, so theirs is described here.
 
-use std::fs;
 use std::path::Path;
 
 use clap::{Arg, ArgAction, Command, ValueHint};
-use clap_complete::Generator;
-use clap_complete::aot::{Bash, Fish, Zsh};
 use redoubt_vip_hook::cli::{self, help};
 
 use crate::error::{LabError, Result};
 
-/// Writes the pages of all programs into a folder laid out like `/usr/share`. `lab` is the lab's command line.
+/// Writes the pages into a folder laid out like `/usr/share`. `lab` is the lab's command line.
 pub fn write(lab: Command, share: &Path) -> Result<()> {
-    let folder = |name: &str| {
-        let folder = share.join(name);
-        fs::create_dir_all(&folder).map_err(LabError::file("create", &folder)).map(|()| folder)
-    };
-    let manual = folder("man/man1")?;
-    let (bash, zsh, fish) = (
-        folder("bash-completion/completions")?,
-        folder("zsh/site-functions")?,
-        folder("fish/vendor_completions.d")?,
-    );
     // Leave out the lab's hidden subcommands, which the shells would offer too.
     let verbs: Vec<Command> = lab.get_subcommands().filter(|verb| !verb.is_hide_set()).cloned().collect();
     for offered in [program("redoubt-lab", "").subcommands(verbs), cli::command(), node(), sentinel()] {
-        complete(Bash, &offered, &bash)?;
-        complete(Zsh, &offered, &zsh)?;
-        complete(Fish, &offered, &fish)?;
+        redoubt_pages::write_completion(&offered, share).map_err(LabError::file("write to", share))?;
     }
     for described in [lab, cli::command(), node(), sentinel()] {
-        clap_mangen::generate_to(described, &manual).map_err(LabError::file("write to", &manual))?;
+        redoubt_pages::write_manual(described, share).map_err(LabError::file("write to", share))?;
     }
     Ok(())
-}
-
-fn complete(shell: impl Generator, program: &Command, folder: &Path) -> Result<()> {
-    let written = clap_complete::generate_to(shell, &mut program.clone(), program.get_name(), folder);
-    written.map(drop).map_err(LabError::file("write to", folder))
 }
 
 fn node() -> Command {
@@ -59,6 +39,7 @@ fn node() -> Command {
         .arg(Arg::new("stdin").value_name("-").help("Read more directives from standard input"))
         .arg(sentinel)
         .arg(restore)
+        .arg(check_config())
         .arg(directives("Directives that follow those of the file: --port 7000 --save 60 1000"))
         .subcommands([cluster(), check_rdb(), check_aof()])
         .after_help(files("/etc/redoubt/node-6379.conf", "the configuration of the service redoubt-node@6379", "node"))
@@ -90,6 +71,7 @@ fn sentinel() -> Command {
             "Configuration: directives as in sentinel.conf, or YAML if the name ends in .yaml, .yml or .json. The Sentinel keeps \
              its state there, so the file must exist and be writable",
         ))
+        .arg(check_config())
         .arg(directives("Directives that follow those of the file: --port 5000 --loglevel verbose"))
         .after_help(files("/etc/redoubt/sentinel.conf", "the configuration and state of the service", "sentinel"))
 }
@@ -104,6 +86,11 @@ fn files(configuration: &str, what: &str, page: &str) -> String {
     format!(
         "{configuration}: {what}.\n\n{manual}: the manual; docs/{page}.md and docs/configuration.md in it are about this program."
     )
+}
+
+fn check_config() -> Arg {
+    let help = "List every problem of FILE and of the files that it names, and start nothing";
+    Arg::new("check-config").long("check-config").action(ArgAction::SetTrue).help(help)
 }
 
 fn file(help: &'static str) -> Arg {

@@ -43,8 +43,8 @@ Options are directives that follow those of the file:
 -v, -V, --version  the version
 
 Files of an installation:
-  /etc/redoubt/sentinel.conf                     the configuration and state
-  /usr/local/share/doc/redoubt/docs/sentinel.md  the manual";
+  /etc/redoubt/sentinel.conf                       the configuration and state
+  /usr[/local]/share/doc/redoubt/docs/sentinel.md  the manual";
 
 /// How long the start waits for the addresses of host names; those that take longer are not waited for.
 const FIRST_LOOKUP: Duration = Duration::from_secs(2);

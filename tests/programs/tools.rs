@@ -132,7 +132,8 @@ fn the_help_fits_a_terminal_of_80_columns() {
 fn every_program_has_a_manual_page_and_completion() {
     let scratch = scratch();
     says("redoubt-lab", &["write-pages", scratch.path().to_str().unwrap()]);
-    for name in PROGRAMS {
+    says("redoubtctl", &["write-pages", scratch.path().to_str().unwrap()]);
+    for name in PROGRAMS.into_iter().chain(["redoubtctl"]) {
         for file in [
             format!("bash-completion/completions/{name}.bash"),
             format!("zsh/site-functions/_{name}"),
@@ -149,6 +150,16 @@ fn every_program_has_a_manual_page_and_completion() {
         }
     }
     assert!(Path::new(&scratch.path().join("man/man1/redoubt-vip-hook-check.1")).is_file());
+    // The cluster's verbs have their own options, and not those of redoubtctl's other verbs.
+    let page = |verb: &str| {
+        fs::read_to_string(scratch.path().join(format!("man/man1/redoubtctl-{verb}.1")))
+            .unwrap()
+            .replace('\\', "")
+    };
+    assert!(page("status").contains("--master-name") && page("status").contains("--strict"));
+    assert!(
+        page("cluster-create").contains("--cluster-yes") && !page("cluster-create").contains("--master-name")
+    );
     let shell = Command::new("bash")
         .arg("-n")
         .arg(scratch.path().join("bash-completion/completions/redoubt-lab.bash"))

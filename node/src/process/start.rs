@@ -58,7 +58,7 @@ const USAGE: &str = "usage: redoubt-node [FILE] [-] [--name value ...]
 
 Files of an installation:
     /etc/redoubt/node-6379.conf                 the configuration of the service
-    /usr/local/share/doc/redoubt/docs/node.md   the manual";
+    /usr[/local]/share/doc/redoubt/docs/node.md the manual";
 
 /// Runs the node that `args` (without the program's name) ask for.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::builder::FalseyValueParser;
-use clap::{Args, Parser, Subcommand, value_parser};
+use clap::{Args, CommandFactory, Parser, Subcommand, value_parser};
 
 use crate::Result;
 use crate::link::Address;
@@ -19,7 +19,12 @@ Examples:
   redoubt-node cluster add-node 10.0.0.4:7000 10.0.0.1:7000
   redoubt-node cluster rebalance 10.0.0.1:7000 --cluster-use-empty-masters
 
-The manual: /usr/local/share/doc/redoubt/docs/cluster-admin.md";
+The manual: /usr[/local]/share/doc/redoubt/docs/cluster-admin.md";
+
+/// The description of the command line, for manual pages and completion.
+pub fn command() -> clap::Command {
+    Cli::command()
+}
 
 /// Parses the command line (program name first), if it names a cluster verb.
 pub(crate) fn parse(args: Vec<OsString>) -> Option<std::result::Result<Cli, clap::Error>> {

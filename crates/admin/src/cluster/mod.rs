@@ -36,6 +36,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
+pub use args::command;
 use args::{Cli, Verb};
 
 use crate::link::Login;
