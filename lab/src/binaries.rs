@@ -117,9 +117,11 @@ fn own_dir() -> Result<PathBuf> {
     Ok(if dir.ends_with("deps") { dir.parent().unwrap_or(dir) } else { dir }.to_path_buf())
 }
 
-/// Has cargo bring programs in `dir` up to date, if it was cargo that started us.
+/// Has cargo bring programs in `dir` up to date, if `cargo run` started the lab. An installed lab has no sources, and may
+/// inherit cargo's variables from another project.
 fn build(names: &[&str], dir: &Path) -> Result<()> {
-    if names.is_empty() || std::env::var_os("CARGO").is_none() {
+    let is_own_package = std::env::var("CARGO_PKG_NAME").is_ok_and(|name| name == env!("CARGO_PKG_NAME"));
+    if names.is_empty() || std::env::var_os("CARGO").is_none() || !is_own_package {
         return Ok(());
     }
     let manifest = std::env::var_os("CARGO_MANIFEST_DIR")
