@@ -3,15 +3,18 @@
 name: redoubt-cluster
 
 x-node: &node
-  build:
-    context: ../..
-    dockerfile: configs/cluster-mode/Dockerfile
+  image: redoubt
+  pull_policy: never
   restart: unless-stopped
-  healthcheck: {test: redis-cli PING, interval: 2s}
+  # A master hands over and saves before it exits.
+  stop_grace_period: 90s
+  healthcheck: {test: redoubt-healthy, interval: 2s, timeout: 5s, start_period: 5m}
 
 services:
   node-1:
     <<: *node
+    # One service builds the image for all.
+    build: ../..
     command: --bind 0.0.0.0 --protected-mode no --cluster-announce-hostname node-1
     volumes: ["node-1:/data"]
   node-2:
