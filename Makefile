@@ -1,9 +1,10 @@
 # Builds the programs and installs them with their manual pages, documentation and systemd units.
 #
 #     make && sudo make install
+#     make deb                      # Debian packages, in target/debian
 #     make demo                     # a quick build without optimisation, and a failover to watch
 #
-# A package is built with DESTDIR, the root under which the files are put, and PREFIX=/usr. Nothing is enabled or
+# Other packages are built with DESTDIR, the root under which the files are put, and PREFIX=/usr. Nothing is enabled or
 # started, and nothing outside of DESTDIR is touched: systemd-sysusers, systemd-tmpfiles --create and systemctl
 # daemon-reload are for whoever installs on the machine itself.
 
@@ -21,11 +22,15 @@ CARGO ?= cargo
 INSTALL ?= install
 # Takes the debug information out of what is installed; function names stay for reports. STRIP=true keeps everything.
 STRIP ?= strip --strip-debug
-# Where the programs are that get installed.
-BUILD ?= $(or $(CARGO_TARGET_DIR),target)/dist
+TARGET := $(or $(CARGO_TARGET_DIR),target)
+# Where the programs are that get installed or packed.
+BUILD ?= $(TARGET)/dist
+# Where the packages go, and dpkg-deb's options for compressing them. '-Zgzip -z1' is quick.
+PACKAGES ?= $(TARGET)/debian
+COMPRESSION ?= -Zxz
 
-PROGRAMS := redoubt-node redoubt-sentinel redoubt-vip-hook redoubt-lab
-UNITS := redoubt-node@.service redoubt-sentinel.service redoubt-vip-agent.service redoubt-vip-agent.socket
+PROGRAMS := redoubt-node redoubt-sentinel redoubt-vip-hook redoubt-lab redoubtctl
+UNITS := $(notdir $(wildcard $(addprefix configs/systemd/*.,service socket timer)))
 # Never overwritten: they are the operator's.
 CONFIGURATION := node-6379.conf sentinel.conf
 EXAMPLES := $(CONFIGURATION:%=configs/systemd/%) configs/systemd/keep-vip.network.conf configs/vip/vip-hook.yaml
@@ -40,11 +45,15 @@ put = sed -e 's|/usr/local/bin/|$(BINDIR)/|g' -e 's|/usr/local/share/doc/redoubt
 all: tools
 	$(CARGO) build --profile dist --locked $(PROGRAMS:%=--bin %)
 
-# The lab takes CARGO in its environment as a sign that `cargo run` started it.
 .PHONY: demo
 demo: tools
 	$(CARGO) build --locked $(PROGRAMS:%=--bin %)
-	env -u CARGO "$(or $(CARGO_TARGET_DIR),target)/debug/redoubt-lab" demo
+	"$(TARGET)/debug/redoubt-lab" demo
+
+# Programs that BUILD names are packed as they are. VERSION replaces the version that the script takes from git.
+.PHONY: deb
+deb: $(if $(filter file,$(origin BUILD)),all)
+	packaging/debian/build "$(BUILD)" "$(PACKAGES)" "$(COMPRESSION)" $(VERSION)
 
 # Says what is missing before a build begins, and not minutes into it.
 .PHONY: tools
@@ -62,6 +71,7 @@ install:
 	    "$(DESTDIR)$(TMPFILESDIR)" "$(DESTDIR)$(DOCDIR)/examples"
 	$(INSTALL) -m 755 $(PROGRAMS:%="$(BUILD)/%") "$(DESTDIR)$(BINDIR)"
 	$(STRIP) $(PROGRAMS:%="$(DESTDIR)$(BINDIR)/%")
+	"$(BUILD)/redoubtctl" write-pages "$(DESTDIR)$(DATADIR)"
 	"$(BUILD)/redoubt-lab" write-pages "$(DESTDIR)$(DATADIR)"
 	for unit in $(UNITS); do $(call put,644,configs/systemd/$$unit,$(UNITDIR)/$$unit) || exit 1; done
 	$(call put,644,configs/systemd/sysusers.conf,$(SYSUSERSDIR)/redoubt.conf)

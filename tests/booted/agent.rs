@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
+use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
 use redoubt_lab::netns::{Net, Prober};
@@ -51,8 +52,11 @@ async fn bounds() {
     fs::write(etc.join("node-6379.conf"), "port 6379\nprotected-mode no\n").unwrap();
     let sentinel = format!(
         "port 26379\nsentinel monitor m 10.0.0.1 6379 1\nsentinel vip m {VIP}\n\
-         sentinel client-reconfig-script m {HOOK}\n"
+         sentinel client-reconfig-script m {HOOK}\nsentinel notification-script m /usr/local/lib/ask\n"
     );
+    let ask = root.join("usr/local/lib/ask");
+    fs::write(&ask, format!("#!/bin/sh\n{HOOK} status >>asked 2>&1\nexit 0\n")).unwrap();
+    fs::set_permissions(&ask, fs::Permissions::from_mode(0o755)).unwrap();
     fs::write(etc.join("sentinel.conf"), sentinel).unwrap();
     fs::write(etc.join("vip-hook.yaml"), configuration(&[VIP])).unwrap();
     let net = Net::new(2).unwrap();
@@ -80,6 +84,15 @@ async fn bounds() {
         assert!(set != "CapEff" || value == CAPABILITIES, "{set} is {value}");
     }
     assert_eq!(machine.run(&["ps", "-o", "user=", "-p", &pid]).trim(), "redoubt-vip");
+
+    // A script reaches the agent from within the Sentinel's sandbox.
+    machine.run(&["redis-cli", "-p", "26379", "SENTINEL", "SET", "m", "quorum", "1"]);
+    wait::until("the agent has answered a script", LIMIT, async || {
+        let said = fs::read_to_string(machine.path("/var/lib/redoubt/sentinel/asked")).unwrap_or_default();
+        if said.contains("m: held") { Ok(()) } else { Err(said) }
+    })
+    .await
+    .unwrap();
 
     // The Sentinel's user may use the agent's socket; the user `nobody` may not.
     let notify = [HOOK, "m", "leader", "start", "10.0.0.9", "6379", "10.0.0.1", "6379"];

@@ -189,6 +189,7 @@ fn remove_group(group: &Path) {
 fn enter(init: Pid) -> Command {
     let mut command = Command::new("nsenter");
     command.args(["-t", &init.to_string(), "-m", "-p", "-n", "-i", "-u", "-C"]);
+    command.env_clear().env("PATH", "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
     command
 }
 

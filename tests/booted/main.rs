@@ -1,9 +1,12 @@
-//! The services as a machine runs them: under a systemd that was booted for the test, in namespaces of its own. Only
+//! Packages, containers and services as a machine runs them: under a systemd that was booted for the test, in namespaces of its own. Only
 //! here it shows whether what a unit allows is enough for what the program does.
 //!
 //! Needs root, and the right to mount and to make control groups; without them `tests/run` leaves these tests out.
 
 mod agent;
+mod containers;
 mod machine;
+mod packages;
 mod recipe;
 mod services;
+mod terminal;
