@@ -3,11 +3,12 @@
 //! Every check comes before the first change. What an earlier run has done already is found by the survey, and skipped.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use redoubt_admin::Result;
 use redoubt_admin::deployment::findings::Gravity;
 use redoubt_admin::deployment::{Deployment, Member, Mode, Node, address_in, field};
-use redoubt_admin::link::{Address, Info, Link, Login, fields};
+use redoubt_admin::link::{Address, Info, Link, Login, fields, is_error, text};
 use redoubt_admin::terminal::{joined, printable};
 
 use crate::args::Target;
@@ -61,7 +62,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
 /// The programs at `name`: the one at its port, or those on the ports that members use.
 fn find(ctl: &Ctl, deployment: &Deployment, name: &str) -> Result<Vec<Newcomer>> {
     let bare = name.trim_matches(['[', ']']);
-    let has_port = bare.contains(':') && bare.parse::<std::net::IpAddr>().is_err();
+    let has_port = bare.contains(':') && bare.parse::<IpAddr>().is_err();
     let addresses: BTreeSet<Address> = match has_port {
         true => [name.parse()?].into(),
         false => {
@@ -149,16 +150,33 @@ impl Newcomer {
             return Ok(());
         }
         let link = ctl.connect(address)?;
-        demand_empty(&link)?;
-        let login = fields(&link.try_call("CONFIG GET masteruser masterauth")?);
-        let given = |name| Some(field(&login, name).to_owned()).filter(|value| !value.is_empty());
-        let login = Login { user: given("masteruser"), password: given("masterauth") };
-        if let Some(master) = deployment.masters().find(|master| master.member.answers()) {
-            Link::open(&master.member.address, &login, ctl.tls.as_ref(), ctl.timeout).map_err(|error| {
-                format!("{error}\nThat was the login of {address}. Give it the members' `masteruser` and `masterauth`.")
-            })?;
+        // A node that an earlier run has brought in may hold the deployment's keys, even the only copy of some.
+        let is_brought_in = match is_cluster {
+            true => self.node_in(deployment).is_some(),
+            false => self.points_at(&deployment.master_of(0).member),
+        };
+        if !is_brought_in {
+            demand_empty(&link)?;
         }
-        Ok(())
+        let Some(master) = deployment.masters().map(|node| &node.member).find(|member| member.answers())
+        else {
+            return Ok(());
+        };
+        let is_loopback = |host: &str| host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+        if !is_cluster && is_loopback(&master.host) && !is_loopback(&address.host) {
+            return Err(format!(
+                "Node {address} cannot follow {master}, which is a loopback address. Name the master by an address that \
+                 other hosts reach."
+            ));
+        }
+        demand_login(ctl, &link, master)?;
+        demand_same_passwords(&link, master)
+    }
+
+    /// Whether the node has been told to follow this master, even if it has not reached it yet.
+    fn points_at(&self, master: &Member) -> bool {
+        self.info.get("master_host") == master.address.host
+            && self.info.get("master_port").parse::<u16>() == Ok(master.address.port)
     }
 
     /// What the deployment still lacks before the program is a working member.
@@ -173,6 +191,53 @@ impl Newcomer {
             .map(|it| printable(&format!("{} {}", it.text, it.fix)))
             .or_else(|| membership::unsettled(deployment))
     }
+}
+
+/// Refuses a node that cannot log in at the master.
+fn demand_login(ctl: &Ctl, link: &Link, master: &Member) -> Result {
+    let config = fields(&link.try_call("CONFIG GET masteruser masterauth")?);
+    let given = |name| Some(field(&config, name).to_owned()).filter(|value| !value.is_empty());
+    let login = Login { user: given("masteruser"), password: given("masterauth") };
+    let reply = Link::open(&master.address, &login, ctl.tls.as_ref(), ctl.timeout)
+        .and_then(|to_master| to_master.try_call("PING"));
+    let error = match reply {
+        // A node that refuses CONFIG GET may have a password all the same.
+        Ok(reply) if is_error(&reply, "NOAUTH") && !config.is_empty() => {
+            format!("{master} asks for a password.")
+        }
+        Ok(_) => return Ok(()),
+        Err(error) => error,
+    };
+    Err(format!(
+        "{error}\nThat was the login of {}. Give it the members' `masteruser` and `masterauth`.",
+        link.address
+    ))
+}
+
+/// Refuses a node with a user that the master lacks, or that has other passwords there: a revoked password would open
+/// the node's copy of the data. Other differences between users are left to the findings.
+fn demand_same_passwords(link: &Link, master: &Member) -> Result {
+    fn ways_in(rules: &str) -> BTreeSet<&str> {
+        rules.split(' ').filter(|word| word.starts_with('#') || matches!(*word, "on" | "nopass")).collect()
+    }
+    let Some(users) = &master.users else { return Ok(()) };
+    let list = link.try_call("ACL LIST")?;
+    let lines: Vec<String> = list.as_slice().unwrap_or_default().iter().map(text).collect();
+    let stale: Vec<&str> = lines
+        .iter()
+        .filter_map(|line| line.strip_prefix("user ")?.split_once(' '))
+        .filter(|(name, rules)| ways_in(rules) != ways_in(field(users, name)))
+        .map(|(name, _)| name)
+        .collect();
+    if stale.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "These users of node {} have other passwords on {master}, or are off or missing on one of the two: {}. Make the \
+         node's `user` lines agree with the master's ACL LIST, and restart it. Enter new passwords in `deployment.json` too.",
+        link.address,
+        printable(&stale.join(", "))
+    ))
 }
 
 /// Refuses a node that has data, or that belongs to other nodes.
@@ -223,7 +288,7 @@ fn join_sentinels(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer]) ->
     }
     for node in nodes {
         let link = ctl.connect(&node.address)?;
-        if !node.has_role(deployment) {
+        if !node.has_role(deployment) && !node.points_at(&master.member) {
             // The question above may have been open for long.
             demand_empty(&link)?;
             let Address { host, port } = &master.member.address;
@@ -320,8 +385,17 @@ fn join_cluster(ctl: &Ctl, deployment: &Deployment, newcomers: &[Newcomer], as_s
     if as_shard {
         let owner =
             newcomers.iter().find(|node| node.has_role(deployment) && node.info.get("role") == "master");
+        // An earlier run may have ended before its new master got a slot.
+        let owner = owner.or_else(|| {
+            newcomers
+                .iter()
+                .find(|node| node.node_in(deployment).is_some_and(|known| deployment.is_master(known)))
+        });
         let master = match owner {
-            Some(owner) => owner.address.to_string(),
+            Some(owner) => {
+                waiting.retain(|node| node.address != owner.address);
+                owner.address.to_string()
+            }
             None if waiting.is_empty() => {
                 return Err(
                     "All these nodes are replicas, and a new shard needs an empty node. Start one more."

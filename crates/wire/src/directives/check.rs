@@ -155,8 +155,9 @@ impl Check {
         for problem in &self.problems {
             text += &match problem {
                 ConfigError::Line { origin, line_text, message } => {
-                    let (place, message) = (origin.file.display(), message.replace('\n', "\n    "));
-                    format!("{place}:{}: {}\n    {message}\n", origin.line, without_secrets(line_text))
+                    let line = without_secrets(&without_unknown_values(line_text, message));
+                    let message = without_user_rule(message).replace('\n', "\n    ");
+                    format!("{}:{}: {line}\n    {message}\n", origin.file.display(), origin.line)
                 }
                 other => format!("{file}: {}\n", other.brief()),
             };
@@ -192,6 +193,27 @@ fn origin(error: &ConfigError) -> Option<&Origin> {
     }
 }
 
+/// Only the name of a directive that was not understood, since it may be a misspelt one that takes a password.
+fn without_unknown_values(line: &str, message: &str) -> String {
+    if !["Bad directive", "Unrecognized sentinel", "Unbalanced quotes"]
+        .iter()
+        .any(|why| message.contains(why))
+    {
+        return line.into();
+    }
+    let words: Vec<&str> = line.split([' ', '\t', '=']).filter(|word| !word.is_empty()).collect();
+    let kept = 1 + usize::from(words.first().is_some_and(|word| word.eq_ignore_ascii_case("sentinel")));
+    if words.len() > kept { format!("{} ...", words[..kept].join(" ")) } else { line.into() }
+}
+
+/// The message about a `user` line without the word that it quotes, which may be a password that lacks its `>`.
+fn without_user_rule(message: &str) -> String {
+    match message.strip_prefix("Error in user declaration '").and_then(|rest| rest.rsplit_once("': ")) {
+        Some((_, why)) => format!("Error in user declaration: {why}"),
+        None => message.into(),
+    }
+}
+
 /// The line up to the word after which a password may follow, since a check's output ends up in the logs of other tools.
 fn without_secrets(line: &str) -> String {
     let words: Vec<&str> = line.split_whitespace().collect();
@@ -222,5 +244,11 @@ mod tests {
         ] {
             assert_eq!(without_secrets(line), shown);
         }
+        assert_eq!(without_unknown_values("masterauht word", "Bad directive"), "masterauht ...");
+        assert_eq!(without_unknown_values("sentinel pw m word", "Unrecognized sentinel"), "sentinel pw ...");
+        assert_eq!(
+            without_user_rule("Error in user declaration 'word': Syntax error"),
+            "Error in user declaration: Syntax error"
+        );
     }
 }
