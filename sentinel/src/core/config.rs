@@ -29,6 +29,8 @@ pub struct MasterConfig {
     pub down_on_refused_ms: Ms,
     /// The timeout for the steps of a failover, and the base of the pause between failed attempts.
     pub failover_timeout_ms: Ms,
+    /// The end of a pause of automatic failover, in seconds since 1970; 0 without a pause.
+    pub failover_paused_until_secs: u32,
     /// The number of replicas that are pointed at the new master at a time.
     pub parallel_syncs: u32,
     /// The script that is called with every event of level warning.
@@ -56,6 +58,7 @@ impl MasterConfig {
             down_after_ms: timers.default_down_after,
             down_on_refused_ms: 0,
             failover_timeout_ms: timers.default_failover_timeout,
+            failover_paused_until_secs: 0,
             parallel_syncs: 1,
             notification_script: None,
             client_reconfig_script: None,
@@ -200,9 +203,10 @@ const PRE_MONITOR: [&str; 10] = [
 ];
 
 /// The options of one master, and how many values follow its name.
-const OF_MASTERS: [(&str, RangeInclusive<usize>); 18] = [
+const OF_MASTERS: [(&str, RangeInclusive<usize>); 19] = [
     ("down-after-milliseconds", 1..=1),
     ("failover-timeout", 1..=1),
+    ("failover-paused-until", 1..=1),
     ("parallel-syncs", 1..=1),
     ("notification-script", 1..=1),
     ("client-reconfig-script", 1..=1),
@@ -428,6 +432,7 @@ fn apply_to_master(
     match option {
         "down-after-milliseconds" => cfg.down_after_ms = forms::milliseconds(rest[0])?,
         "failover-timeout" => cfg.failover_timeout_ms = forms::milliseconds(rest[0])?,
+        "failover-paused-until" => cfg.failover_paused_until_secs = forms::unix_seconds(rest[0])?,
         "parallel-syncs" => cfg.parallel_syncs = number(rest[0])? as u32,
         "notification-script" if !executable(rest[0]) => {
             return Err("Notification script seems non existing or non executable.".into());

@@ -6,8 +6,8 @@
 //! on all the time.
 //!
 //! All of it happens within one pause or not at all. The pause is short enough that no Sentinel takes the
-//! master for down because of it, and ends by itself should the leader die. When it is nearly
-//! over and the new master is not there, the failover is given up and the old master goes on; a promotion that
+//! master for down because of it, and ends by itself should the leader die. When the new master
+//! is not there well before its end, the failover is given up and the old master goes on; a promotion that
 //! happened all the same is undone at once, and nobody was told of it.
 
 use super::info::Info;
@@ -19,11 +19,11 @@ use super::timers::{Due, Ms};
 use super::value::Value;
 use super::{Core, Level};
 
-/// The longest pause of writes; half of down-after if that is shorter.
-const PAUSE_MS: Ms = 1000;
-/// The pause of writes on a master that has asked for the failover. Such a node lets hello messages pass, so no
-/// Sentinel takes it for down.
-const LEAVING_PAUSE_MS: Ms = 4000;
+/// The longest pause of writes; half of down-after if that is shorter. A master that has asked for the failover always
+/// gets all of it: such a node lets hello messages pass, so no Sentinel takes it for down.
+const PAUSE_MS: Ms = 4000;
+/// The longest time for which an operator's failover lets clients wait for a replica that lags or hangs.
+const CATCH_UP_MS: Ms = 750;
 /// The interval at which a lagging replica is asked for its offset.
 const POLL_MS: Ms = 2;
 
@@ -33,27 +33,42 @@ impl Core {
         self.connected_to(m, &Target::Master).is_some() && !self.masters[m].me.s_down()
     }
 
-    /// How long writes are paused at most.
-    pub(super) fn pause_ms(&self, m: usize) -> Ms {
+    fn is_asked_for_by_master(&self, m: usize) -> bool {
         let master = &self.masters[m];
-        if master.failover.as_ref().map(|f| f.cause).or(master.insync.cause()) == Some(Cause::Handover) {
-            return LEAVING_PAUSE_MS;
+        master.failover.as_ref().map(|f| f.cause).or(master.insync.cause()) == Some(Cause::Handover)
+    }
+
+    /// How long writes are paused at most. The leader ends the pause as soon as it can.
+    pub(super) fn pause_ms(&self, m: usize) -> Ms {
+        if self.is_asked_for_by_master(m) {
+            PAUSE_MS
+        } else {
+            (self.masters[m].cfg.down_after_ms / 2).clamp(1, PAUSE_MS)
         }
-        (master.cfg.down_after_ms / 2).clamp(1, PAUSE_MS)
+    }
+
+    /// The part of the pause in which the replica has to catch up and be promoted. The rest is reserved for making the
+    /// old master a replica: what it takes after the pause is lost, so a stall of the leader has to fit in.
+    pub(super) fn catch_up_ms(&self, m: usize) -> Ms {
+        let most = self.pause_ms(m) * 3 / 4;
+        if self.is_asked_for_by_master(m) { most } else { most.min(CATCH_UP_MS) }
     }
 
     /// For a failover that paused the writes of its master: how long its promotion may take.
     pub(super) fn handover_limit(&self, m: usize) -> Option<Ms> {
         let f = self.masters[m].failover.as_ref()?;
         let (Handover::Pausing(since) | Handover::CatchingUp(since, _)) = f.handover?;
-        // The rest of the pause is reserved for making the old master a replica.
-        Some((since + self.pause_ms(m) * 3 / 4).saturating_sub(f.state_at))
+        Some((since + self.catch_up_ms(m)).saturating_sub(f.state_at))
     }
 
-    /// Whether the master's writes are paused by us.
-    pub(super) fn writes_are_paused(&self, m: usize) -> bool {
-        self.masters[m].failover.as_ref().is_some_and(|f| f.handover.is_some())
-            || self.masters[m].insync.pauses_writes()
+    /// Whether this node's writes are paused by us. With an in-sync set we may hear of the new master from another
+    /// Sentinel first, so the paused node may count as a replica already.
+    pub(super) fn writes_are_paused(&self, m: usize, target: &Target) -> bool {
+        let master = &self.masters[m];
+        let hands_over =
+            *target == Target::Master && master.failover.as_ref().is_some_and(|f| f.handover.is_some());
+        hands_over
+            || master.instance(target).is_some_and(|node| master.insync.paused_link() == Some(node.link))
     }
 
     /// Whether the chosen replica has all that the master ever acknowledged; if not, does what brings that about.
@@ -63,7 +78,7 @@ impl Core {
             self.pause_writes(m, now, due);
             return false;
         };
-        if due.passed(now, since + self.pause_ms(m) * 3 / 4) {
+        if due.passed(now, since + self.catch_up_ms(m)) {
             let text = "The replica did not reach the master's offset while writes were paused";
             self.log(Level::Warning, format!("{text}; the master goes on"));
             self.abort_failover(m, "-failover-abort-slave-timeout", now);
@@ -114,7 +129,7 @@ impl Core {
         if let Some(f) = self.masters[m].failover.as_mut() {
             f.handover = Some(Handover::Pausing(now));
         }
-        due.at(now + pause_ms * 3 / 4);
+        due.at(now + self.catch_up_ms(m));
     }
 
     /// The reply to CLIENT PAUSE.

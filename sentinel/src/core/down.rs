@@ -86,7 +86,8 @@ impl Core {
         self.forget_old_answers(m, now);
         let master = &self.masters[m];
         let agreeing = 1 + master.peers.values().filter(|p| p.says_down).count();
-        let down = master.me.s_down() && agreeing >= master.cfg.quorum as usize;
+        let down =
+            master.me.s_down() && agreeing >= master.cfg.quorum as usize && !self.is_failover_paused(m);
         if down == master.o_down_since.is_some() {
             return;
         }

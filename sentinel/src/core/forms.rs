@@ -12,6 +12,7 @@ fn form(option: &str) -> Option<&'static str> {
         | "down-on-refused"
         | "master-reboot-down-after-period"
         | "primary-reboot-down-after-period" => "<master> <milliseconds>",
+        "failover-paused-until" => "<master> <seconds since 1970>",
         "parallel-syncs" => "<master> <number>",
         "notification-script" | "client-reconfig-script" => "<master> <path>",
         "auth-pass" => "<master> <password>",
@@ -51,6 +52,15 @@ pub(super) fn milliseconds(word: &str) -> Result<Ms, String> {
             None => format!("{why}\nTimes are numbers of milliseconds above 0, and '{word}' is none."),
         }),
     }
+}
+
+/// Reads a time of day. The range ends in 2106, so that a time in milliseconds is not taken for one in seconds.
+///
+/// # Errors
+/// The word is no such time.
+pub(super) fn unix_seconds(word: &str) -> Result<u32, String> {
+    word.parse()
+        .map_err(|_| format!("'{word}' is not a time in seconds since 1970, such as `date +%s` prints."))
 }
 
 /// Converts a time with a unit, such as `5s`, `1.5 min` or `500ms`, to milliseconds.

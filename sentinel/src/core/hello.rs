@@ -70,7 +70,7 @@ impl<'a> Hello<'a> {
 impl Core {
     /// Sends our hello about a master to one of its instances.
     pub(super) fn publish_hello(&mut self, m: usize, target: &Target, now: Ms) {
-        if *target == Target::Master && self.writes_are_paused(m) {
+        if self.writes_are_paused(m, target) {
             // A write pause blocks PUBLISH, and with it all later commands on that connection.
             return;
         }

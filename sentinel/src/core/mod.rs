@@ -30,6 +30,7 @@ mod down;
 mod election;
 mod events;
 mod failover;
+mod failover_pause;
 mod forget;
 mod forms;
 mod hello;
@@ -283,6 +284,8 @@ pub struct Core {
     persist: persist::Persist,
     scripts: scripts::Scripts,
     tilt: tilt::Tilt,
+    /// The time of day minus the monotonic clock, modulo 2^64.
+    unix_ahead_ms: u64,
     names: names::Names,
     vips_told: vip::Told,
     twins: twin::Twins,
@@ -319,6 +322,7 @@ impl Core {
             persist: persist::Persist::default(),
             scripts: scripts::Scripts::default(),
             tilt: tilt::Tilt::new(now),
+            unix_ahead_ms: 0,
             names: names::Names::new(resolved),
             vips_told: vip::Told::default(),
             twins: twin::Twins::default(),
@@ -433,6 +437,7 @@ impl Core {
             self.evaluate_instance(m, &target, now);
         }
         let mut due = Due::never();
+        self.end_failover_pause(m, now, &mut due);
         if !self.tilt.active() {
             self.judge_objectively(m, now);
             self.relieve_if_due(m, now, &mut due);

@@ -503,6 +503,8 @@ pub struct Master {
     pub vote_seq: u64,
     /// The failover of our own, if one is under way.
     pub failover: Option<Failover>,
+    /// The replica that the operator's last coordinated failover named, if it named one.
+    pub named_successor: Option<Addr>,
     /// The state that decides when we may run for election.
     pub candidacy: Candidacy,
     /// The time since which the master is known to have restarted; cleared by the next PONG.
@@ -576,6 +578,11 @@ impl Master {
     /// The state of our failover, if there is one.
     pub fn failover_state(&self) -> Option<FailoverState> {
         self.failover.as_ref().map(|f| f.state)
+    }
+
+    /// The only replica that a failover with this cause may promote, if an operator has named one.
+    pub fn successor_named_for(&self, cause: Cause) -> Option<&Addr> {
+        self.named_successor.as_ref().filter(|_| cause == Cause::Coordinated)
     }
 
     /// The replica being promoted.

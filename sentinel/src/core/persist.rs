@@ -225,6 +225,9 @@ impl Core {
         if cfg.reboot_down_after_ms != 0 {
             lines.of("master-reboot-down-after-period", name, &[&cfg.reboot_down_after_ms.to_string()]);
         }
+        if cfg.failover_paused_until_secs != 0 {
+            lines.of("failover-paused-until", name, &[&cfg.failover_paused_until_secs.to_string()]);
+        }
         lines.of("config-epoch", name, &[&master.newest_config_epoch().to_string()]);
         lines.of("leader-epoch", name, &[&master.leader_epoch.to_string()]);
         if let Some(id) = master.insync.id {

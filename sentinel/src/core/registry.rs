@@ -55,6 +55,7 @@ impl Core {
             leader_epoch: self.epoch,
             vote_seq: 0,
             failover: None,
+            named_successor: None,
             candidacy: Candidacy::default(),
             rebooted_at: None,
             serves_since: None,

@@ -43,6 +43,7 @@ impl Core {
             let may_lose = has_forgotten || r.may_differ;
             has_data
                 && !refused(name)
+                && master.successor_named_for(cause).is_none_or(|named| named.same(&r.me.addr))
                 && !(cause == Cause::Down && self.has_nothing(m, r.me.link))
                 && self.can_be_promoted(m, name, now)
                 && !(cause.is_coordinated() && may_lose)

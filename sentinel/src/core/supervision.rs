@@ -20,8 +20,8 @@ impl Core {
     /// Tells a node that has just sent its whole INFO that we watch it, unless it was told on this connection.
     pub(super) fn announce_supervision(&mut self, m: usize, target: &Target, info: &Info) {
         // A pause of writes holds PUBLISH back, and with it all that follows on the connection.
-        let is_paused = info.insync.as_ref().is_some_and(|status| status.hands_over)
-            || (*target == Target::Master && self.writes_are_paused(m));
+        let is_paused =
+            info.insync.as_ref().is_some_and(|status| status.hands_over) || self.writes_are_paused(m, target);
         let key = self.instance(m, target).map(|instance| instance.link);
         let Some(link) = key.and_then(|key| self.links.get_mut(&key)) else { return };
         if !is_paused && !std::mem::replace(&mut link.knows_of_us, true) {

@@ -8,6 +8,7 @@ mod election;
 mod forgot;
 mod history;
 mod lone;
+mod maintenance;
 mod names;
 mod orders;
 mod probing;

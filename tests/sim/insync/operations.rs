@@ -196,6 +196,33 @@ fn a_handover_that_keeps_failing_is_tried_after_growing_pauses() {
 }
 
 #[test]
+fn a_handover_goes_to_the_member_that_was_named_and_never_to_a_spare() {
+    for n in [B, C] {
+        let order = format!("FAILOVER m0 COORDINATED TO 10.0.0.{n} 6379");
+        tell(plan(3, 2), &[], |w| {
+            says(w, 0, &order, "OK");
+            takes_over(w, n);
+        });
+        tell(plan(3, 1), &[], |w| {
+            let answer = if w.members().contains(&n) { "OK" } else { "is not in the in-sync set" };
+            says(w, 0, &order, answer);
+        });
+    }
+}
+
+#[test]
+fn in_a_pause_the_set_changes_but_a_dead_master_stays() {
+    tell(plan(3, 2), &[], |w| {
+        (0..3).for_each(|s| says(w, s, "SET m0 failover-paused-until 4000000000", "OK"));
+        leave_out(w, C);
+        w.kill_node(A);
+        nothing_is_acknowledged(w);
+        (0..3).for_each(|s| says(w, s, "SET m0 failover-paused-until 0", "OK"));
+        takes_over(w, B);
+    });
+}
+
+#[test]
 fn a_handover_waits_for_a_slow_promotion_and_takes_back_one_that_is_too_slow() {
     for (takes, master) in [(SECOND, B), (3500 * MS, A)] {
         tell(Plan { down_after_ms: 5000, ..plan(2, 0) }, &[], |w| {

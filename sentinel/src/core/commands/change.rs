@@ -5,6 +5,7 @@ use redoubt_wire::resp::number::parse_integer;
 
 use super::{Answer, Call};
 use crate::core::config::{MasterConfig, valid_master_name};
+use crate::core::forms::unix_seconds;
 use crate::core::model::{Cause, Target};
 use crate::core::names::Unresolved;
 use crate::core::timers::Ms;
@@ -74,14 +75,32 @@ impl Core {
     }
 
     pub(super) fn failover(&mut self, call: &mut Call) -> Answer {
-        let cause = match call.args.get(1..).unwrap_or_default() {
-            [] => Cause::Operator,
-            [word] if word.eq_ignore_ascii_case("coordinated") => Cause::Coordinated,
-            [word] if word.eq_ignore_ascii_case("accept-loss") => Cause::AcceptLoss,
+        let is = |word: &String, keyword: &str| word.eq_ignore_ascii_case(keyword);
+        let (cause, to) = match call.args.get(1..).unwrap_or_default() {
+            [] => (Cause::Operator, None),
+            [mode] if is(mode, "coordinated") => (Cause::Coordinated, None),
+            [mode, to, host, port] if is(mode, "coordinated") && is(to, "to") => {
+                (Cause::Coordinated, Some((host.clone(), port.parse().unwrap_or(0))))
+            }
+            [mode] if is(mode, "accept-loss") => (Cause::AcceptLoss, None),
             _ => return refuse(call, "syntax error"),
         };
         let Some(m) = self.named(call) else { return Answer::Now };
-        let name = self.masters[m].name().to_string();
+        let master = &mut self.masters[m];
+        let name = master.name().to_string();
+        if master.failover.is_some() || master.insync.is_failing_over() {
+            call.reply.error("INPROG Failover already in progress");
+            return Answer::Now;
+        }
+        let mut addresses = master.replicas.values().map(|replica| &replica.me.addr);
+        master.named_successor =
+            to.as_ref().and_then(|(host, port)| addresses.find(|addr| addr.is(host, *port))).cloned();
+        if to.is_some() && master.named_successor.is_none() {
+            return refuse(
+                call,
+                &format!("The node after TO is no replica of '{name}': see SENTINEL REPLICAS"),
+            );
+        }
         if self.has_set(m) || cause == Cause::AcceptLoss {
             match self.order_failover(m, cause, call.now) {
                 Ok(()) => {
@@ -91,8 +110,10 @@ impl Core {
                 }
                 Err(text) => call.reply.error(&text),
             }
-        } else if self.masters[m].failover.is_some() {
-            call.reply.error("INPROG Failover already in progress");
+        } else if to.is_some() && self.best_replica(m, cause, call.now).is_none() {
+            call.reply.error(
+                "NOGOODSLAVE The replica after TO is out of reach, has replica-priority 0, or may lack the master's data",
+            );
         } else if self.best_replica(m, Cause::Operator, call.now).is_none() {
             call.reply.error("NOGOODSLAVE No suitable replica to promote");
         } else if self.best_replica(m, cause, call.now).is_none() {
@@ -165,6 +186,9 @@ impl Core {
             "quorum" => cfg.quorum = at_least(1)?.min(u32::MAX.into()) as u32,
             "master-reboot-down-after-period" | "primary-reboot-down-after-period" => {
                 cfg.reboot_down_after_ms = at_least(0)?
+            }
+            "failover-paused-until" => {
+                cfg.failover_paused_until_secs = unix_seconds(value).map_err(Refused::Text)?
             }
             "down-on-refused" => cfg.down_on_refused_ms = at_least(0)?,
             "notification-script" | "client-reconfig-script" if !allowed => {

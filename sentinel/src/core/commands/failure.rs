@@ -35,7 +35,9 @@ impl Core {
         if let Some(m) = found.filter(|_| !self.tilt.active()) {
             self.judge_subjectively(m, &Target::Master, call.now, &mut Due::never());
         }
-        let down = found.is_some_and(|m| self.masters[m].me.s_down() && !self.tilt.active());
+        let down = found.is_some_and(|m| {
+            self.masters[m].me.s_down() && !self.tilt.active() && !self.is_failover_paused(m)
+        });
         let mut vote = (None, 0);
         let candidate = run_id != "*" && run_id.len() <= MAX_RUN_ID;
         if let (Some(m), true, Ok(epoch)) = (found, candidate, u64::try_from(epoch)) {

@@ -67,7 +67,7 @@ const SUBCOMMANDS: &[Subcommand] = rows! {
     CONFIG "SET <param> <value> [...] | GET <param> [...]" Core::config;
     DEBUG "[<param> <value> ...]" Core::debug;
     EPOCHS "<master-name>" Core::epochs;
-    FAILOVER "<master-name> [COORDINATED | ACCEPT-LOSS]" Core::failover;
+    FAILOVER "<master-name> [COORDINATED [TO <ip> <port>] | ACCEPT-LOSS]" Core::failover;
     FLUSHCONFIG "" Core::flushconfig;
     GET_MASTER_ADDR_BY_NAME "<master-name>" Core::get_master_addr;
     GET_PRIMARY_ADDR_BY_NAME "<primary-name>" Core::get_master_addr;

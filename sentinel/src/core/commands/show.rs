@@ -329,6 +329,9 @@ fn master_fields(master: &Master, fields: &mut Fields) {
         let vips: Vec<String> = master.cfg.vips.iter().map(ToString::to_string).collect();
         fields.add("vip", vips.join(" "));
     }
+    if master.cfg.failover_paused_until_secs != 0 {
+        fields.add("failover-paused-until", master.cfg.failover_paused_until_secs);
+    }
 }
 
 fn replica_fields(master: &Master, name: &str, fields: &mut Fields) {

@@ -111,6 +111,7 @@ pub(super) static FAILOVER: CommandSpec = sub(
 .args(&[
     MASTER,
     one_of("mode", &[flag("coordinated", "COORDINATED"), flag("accept-loss", "ACCEPT-LOSS")]).optional(),
+    block("successor", &[string("ip"), integer("port")]).token("TO").optional(),
 ]);
 
 pub(super) static FLUSHCONFIG: CommandSpec =

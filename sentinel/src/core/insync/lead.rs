@@ -31,12 +31,9 @@ pub(super) struct Draft {
 }
 
 impl InSync {
-    /// Whether we have paused the master's writes.
-    pub(in crate::core) fn pauses_writes(&self) -> bool {
-        self.change
-            .as_ref()
-            .and_then(|change| change.draft.as_ref())
-            .is_some_and(|draft| draft.plan.yielder.is_some())
+    /// The link to the master whose writes we have paused, if there is one.
+    pub(in crate::core) fn paused_link(&self) -> Option<LinkKey> {
+        Some(self.change.as_ref()?.draft.as_ref()?.plan.yielder?.0)
     }
 
     /// The cause of the failover that we are carrying out.
@@ -258,7 +255,7 @@ impl Core {
         let new = (draft.plan.node, draft.plan.copy);
         let next = match (change.phase, draft.plan.yielder) {
             (Phase::Yield, Some(old)) => {
-                if due.passed(now, change.step.since + self.pause_ms(m) * 3 / 4 + 1) {
+                if due.passed(now, change.step.since + self.catch_up_ms(m) + 1) {
                     return Err("the replicas did not catch up while writes were paused".into());
                 }
                 let Some(seen) = self.outcome(m, change, old, now)? else { return Ok(false) };

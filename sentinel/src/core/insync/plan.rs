@@ -13,7 +13,7 @@ use super::{Record, Seat};
 use crate::core::Core;
 use crate::core::link::LinkKey;
 use crate::core::mistakes::Mistake;
-use crate::core::model::Cause;
+use crate::core::model::{Addr, Cause};
 use crate::core::timers::Ms;
 
 /// The purpose of a change of the record.
@@ -138,7 +138,14 @@ impl Core {
                 let handover = cause
                     .filter(|_| master.seen.status.wish.is_none() && now >= self.masters[m].insync.yields.1);
                 let handover = handover.and_then(|cause| {
-                    plan_handover(base, master, &self.willing(m, &members, Some(master)), cause)
+                    let named = self.masters[m].successor_named_for(cause);
+                    // A successor that an operator has named gets its try even if it has disobeyed before.
+                    let willing = if named.is_some() {
+                        members.clone()
+                    } else {
+                        self.willing(m, &members, Some(master))
+                    };
+                    plan_handover(base, master, &willing, cause, named)
                 });
                 Ok(handover.or_else(|| self.plan_amendment(m, base, master, nodes, now)))
             }
@@ -291,9 +298,17 @@ impl Core {
     }
 }
 
-/// A living master hands over. All members catch up with it first, so the priority decides.
-fn plan_handover(base: &Record, master: &Node<'_>, members: &[&Node<'_>], cause: Cause) -> Option<Plan> {
+/// A living master hands over. All members catch up with it first, so the priority decides, unless an operator has
+/// `named` the successor.
+fn plan_handover(
+    base: &Record,
+    master: &Node<'_>,
+    members: &[&Node<'_>],
+    cause: Cause,
+    named: Option<&Addr>,
+) -> Option<Plan> {
     let eligible = members.iter().filter(|node| !node.seen.is_master && node.seen.priority != 0);
+    let eligible = eligible.filter(|node| named.is_none_or(|named| named.same(node.addr)));
     let best = eligible.min_by_key(|node| (node.seen.priority, Reverse(node.seen.offset)))?;
     let mut set = copies(members);
     if cause == Cause::Handover {

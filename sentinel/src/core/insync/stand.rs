@@ -364,14 +364,17 @@ impl Core {
         base + self.random(base / 2)
     }
 
-    /// SENTINEL FAILOVER for a master with an in-sync set.
+    /// SENTINEL FAILOVER for a master with an in-sync set, while no failover is in progress.
     ///
     /// # Errors
     /// The error reply for the client.
     pub(in crate::core) fn order_failover(&mut self, m: usize, cause: Cause, now: Ms) -> Result<(), String> {
         let master = &self.masters[m];
-        if master.insync.is_failing_over() || master.failover.is_some() {
-            return Err("INPROG Failover already in progress".into());
+        let is_in_set = |addr| {
+            master.insync.in_force().is_some_and(|record| record.holders().any(|holder| holder.is_at(addr)))
+        };
+        if master.successor_named_for(cause).is_some_and(|addr| !is_in_set(addr)) {
+            return Err("NOGOODSLAVE The replica after TO is not in the in-sync set".into());
         }
         if !self.has_set(m) && self.purpose_due(m, now) == Ok(None) {
             return Err(format!("ERR '{}' has no in-sync set: leave ACCEPT-LOSS out", master.name()));
