@@ -336,6 +336,54 @@ fn a_replica_that_may_differ_is_offered_a_handover_last() {
 }
 
 #[test]
+fn a_drained_replica_is_offered_a_handover_last() {
+    let mut master = started(0);
+    let drained = connect(&mut master, 3);
+    let header = message::Header { offset: 90, ..node(3, at(0)).header() };
+    let body = pong(vec![Extension::Priority(DRAINED_PRIORITY)]);
+    master.handle(at(1), Input::Message { conn: drained, message: Arc::new(Message { header, body }) });
+    hear_sibling(&mut master, 10, message::Standing::default());
+    for (attempt, to) in [INBOUND, drained].into_iter().enumerate() {
+        master.offer_mastership(at(1), attempt);
+        let offer = |o: &Output| matches!(o, Output::Send { conn, message } if *conn == to && message.body == Body::HandOver);
+        assert!(outputs(&mut master).iter().any(offer));
+    }
+}
+
+/// A replica in sync with its master, whose failovers are paused until `until_ms`.
+fn paused_replica(until_ms: u64) -> Cluster {
+    let mut replica = started(3);
+    connect(&mut replica, 1);
+    replica.handle(at(1), Input::Replication { offset: 50, master_heard_at: 1 });
+    replica.configure(at(1), Config { failover_paused_until_ms: until_ms, ..replica.config.clone() });
+    replica
+}
+
+#[test]
+fn a_failed_master_is_replaced_only_after_a_pause_however_long_that_was() {
+    // Without a pause, the replica's data would be too old after some 20 seconds.
+    let mut replica = paused_replica(60_000);
+    let epoch = replica.current_epoch;
+    hear(&mut replica, INBOUND, 2, Body::Fail(id(0)));
+    while replica.current_epoch == epoch && replica.now.ms < 70_000 {
+        let ms = replica.poll_timeout().max(replica.now.ms + 1);
+        replica.handle_timeout(Now { ms, unix_ms: ms });
+    }
+    assert!((60_000..=60_100).contains(&replica.now.ms), "{}", replica.now.ms);
+}
+
+#[test]
+fn a_pause_stops_neither_a_failover_by_hand_nor_one_from_a_master_that_forgot() {
+    let mut replica = paused_replica(60_000);
+    replica.set_master_forgot(at(1), true);
+    assert_eq!(requests(&mut replica), [true]);
+    let mut replica = paused_replica(60_000);
+    hear(&mut replica, INBOUND, 2, Body::Fail(id(0)));
+    replica.command(at(1), Command::Failover(Takeover::Forced)).unwrap();
+    assert_eq!(requests(&mut replica).first(), Some(&true));
+}
+
+#[test]
 fn a_replica_that_may_differ_takes_over_by_hand_only_with_force() {
     let mut replica = started(3);
     connect(&mut replica, 0);

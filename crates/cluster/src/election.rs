@@ -14,6 +14,9 @@
 //! **A master that forgot.** A master that restarts quickly is never marked as failed. If it comes back with less data
 //! than a replica has, that replica starts an election anyway, and marks its request as CLUSTER FAILOVER FORCE does.
 //!
+//! **A pause.** Until `cluster-failover-paused-until` a replica does not replace a master that has merely failed. It still
+//! replaces one that forgot, since it would otherwise have to give up the last copy of the data.
+//!
 //! **What classic voters need.** They vote only for replicas of a master that they know to have failed. So the
 //! candidate repeats the FAIL message on the same connections, ahead of its request.
 
@@ -48,6 +51,9 @@ const CONTESTED_MS: Ms = 300;
 const URGENT_PAUSE_MS: Ms = 1000;
 /// After this many attempts, refusals no longer make a candidate retry early.
 const HURRIED_ATTEMPTS: u32 = 6;
+
+/// The interval at which a replica whose election is deferred checks whether the pause is over.
+const DEFERRED_CHECK_MS: Ms = 100;
 
 /// An election, seen from a replica.
 #[derive(Debug, Default)]
@@ -94,7 +100,12 @@ impl Cluster {
     pub(super) fn stand_if_due(&mut self) {
         let Some(master) = self.members[self.me].master() else { return };
         let by_hand = self.may_take_over();
-        if self.state.loading || !by_hand && !self.may_stand(master) {
+        let is_deferred = self.is_failover_paused() && !self.master_forgot() && self.may_stand(master);
+        if is_deferred {
+            self.deferred_at = self.now.ms;
+            self.wake_at(self.now.ms + DEFERRED_CHECK_MS);
+        }
+        if self.state.loading || !by_hand && (is_deferred || !self.may_stand(master)) {
             let obstacle = self.obstacle(master);
             if let Some(why) = obstacle.filter(|_| obstacle != self.election.obstacle) {
                 self.log(Level::Warning, format!("Currently unable to failover: {why}"));
@@ -139,6 +150,8 @@ impl Cluster {
             "this replica is loading its data, and stands for election afterwards."
         } else if self.config.replica_no_failover {
             "cluster-replica-no-failover is set. CLUSTER FAILOVER FORCE makes this replica the master."
+        } else if self.is_failover_paused() && self.may_stand(master) {
+            "cluster-failover-paused-until is set. `redoubtctl resume` ends the pause."
         } else if !self.can_replace_master() {
             "no master has slots, so nobody can vote. CLUSTER FAILOVER TAKEOVER makes this replica the master."
         } else if self.master_heard_at == NEVER {
@@ -148,6 +161,10 @@ impl Cluster {
             "Disconnected from master for longer than cluster-replica-validity-factor allows. Start the master again, or accept \
              this replica's data with CLUSTER FAILOVER FORCE."
         })
+    }
+
+    fn is_failover_paused(&self) -> bool {
+        self.now.unix_ms < self.config.failover_paused_until_ms
     }
 
     fn master_forgot(&self) -> bool {
@@ -163,7 +180,9 @@ impl Cluster {
             ..
         } = self.config;
         // Do not count the node timeout: it passes for every replica before the master counts as failed.
-        let age = self.now.ms.saturating_sub(self.master_heard_at).saturating_sub(timeout);
+        // Nor does a pause count, or no replica could take over after a long one.
+        let age =
+            self.now.ms.saturating_sub(self.master_heard_at.max(self.deferred_at)).saturating_sub(timeout);
         factor > 0 && (self.master_heard_at == NEVER || age > period + timeout * factor)
     }
 

@@ -113,7 +113,11 @@ impl Cluster {
         // Redis logs a warning for each unknown extension. It does not understand vote refusals either, so that flag
         // tells it apart.
         let is_rival = |node: &Node| node.refusals && me.is_replica() && node.master() == me.master();
-        if self.config.replica_priority != 0 && to.is_some_and(|to| is_rival(&self.members[to])) {
+        // A master that shuts down offers its role to a drained replica last.
+        let is_our_master = |to: Key| self.members[to].refusals && me.master() == Some(to);
+        if self.config.replica_priority != 0
+            && to.is_some_and(|to| is_rival(&self.members[to]) || is_our_master(to))
+        {
             all.push(Extension::Priority(self.config.replica_priority));
         }
         // Select by shard: after a failover, a node of our shard becomes our replica before we learn of it.

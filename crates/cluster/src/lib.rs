@@ -86,6 +86,10 @@ pub type Ms = u64;
 /// The timestamp of an event that has not happened.
 pub const NEVER: Ms = Ms::MAX;
 
+/// `redoubtctl drain` adds this to a node's priority, in either mode. The node then ranks behind its siblings, and its
+/// former priority can be read from the sum.
+pub const DRAINED_PRIORITY: u32 = 1_000_000_000;
+
 /// When the two clocks have moved apart by more than this, the wall clock was set or has drifted.
 const CLOCK_JUMP_MS: Ms = 100;
 
@@ -94,7 +98,7 @@ const CLOCK_JUMP_MS: Ms = 100;
 pub struct Now {
     /// Milliseconds of a monotonic clock. Every timer runs on it.
     pub ms: Ms,
-    /// Milliseconds since 1970. Used only in messages and files, and may jump.
+    /// Milliseconds since 1970. Used only in messages and files, and for the end of a pause. It may jump.
     pub unix_ms: u64,
 }
 
@@ -127,6 +131,8 @@ pub struct Config {
     /// `cluster-replica-priority`: among replicas with the same data, the one with the lowest number runs for election
     /// first.
     pub replica_priority: u32,
+    /// `cluster-failover-paused-until`, in milliseconds since 1970; 0 without a pause.
+    pub failover_paused_until_ms: u64,
     /// `cluster-seeds`.
     pub seeds: Vec<BusAddress>,
     /// `cluster-require-full-coverage`.
@@ -160,6 +166,7 @@ impl Default for Config {
             allow_replica_migration: true,
             replica_no_failover: false,
             replica_priority: 0,
+            failover_paused_until_ms: 0,
             seeds: Vec::new(),
             require_full_coverage: true,
             tls: false,
@@ -317,6 +324,8 @@ pub struct Cluster {
     forgotten: BTreeMap<NodeId, Ms>,
     offset: u64,
     master_heard_at: Ms,
+    /// The last time at which only a pause of failovers kept this replica from running for election.
+    deferred_at: Ms,
     /// The earliest time for the next unscheduled PING that verifies our master's identity.
     next_probe_at: Ms,
     suspicions: Vec<Key>,
@@ -358,6 +367,7 @@ impl Cluster {
             forgotten: BTreeMap::new(),
             offset: 0,
             master_heard_at: now.ms,
+            deferred_at: 0,
             next_probe_at: 0,
             suspicions: Vec::new(),
             election: election::Election::default(),

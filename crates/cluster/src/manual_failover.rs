@@ -17,7 +17,7 @@ use redoubt_history::Cause;
 use super::id::NodeId;
 use super::members::Key;
 use super::message::{Body, Heartbeat};
-use super::{Cluster, Level, Ms, NEVER, Now, Output};
+use super::{Cluster, DRAINED_PRIORITY, Level, Ms, NEVER, Now, Output};
 
 /// How long a master waits for its successor.
 const GIVE_MS: Ms = 5000;
@@ -75,8 +75,9 @@ impl Cluster {
     pub fn offer_mastership(&mut self, now: Now, attempt: usize) {
         self.look_at_clock(now);
         let fit = self.members.replicas_of(self.me).filter(|(_, node)| node.is_up() && !node.no_failover);
-        let mut fit: Vec<_> =
-            fit.filter_map(|(key, node)| Some((self.merit(key), node.reachable()?))).collect();
+        // Any replica catches up in a handover, so a drained one comes last whatever its offset.
+        let rank = |key: Key| (self.members[key].priority >= DRAINED_PRIORITY, self.merit(key));
+        let mut fit: Vec<_> = fit.filter_map(|(key, node)| Some((rank(key), node.reachable()?))).collect();
         fit.sort_unstable();
         if self.hand_over == HandOver::None && self.members[self.me].is_master() && !fit.is_empty() {
             self.send(fit[attempt % fit.len()].1, Body::HandOver);

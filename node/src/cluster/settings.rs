@@ -42,6 +42,9 @@ impl Settings {
             replica_no_failover: config.cluster_replica_no_failover,
             require_full_coverage: config.cluster_require_full_coverage,
             replica_priority: config.cluster_replica_priority,
+            failover_paused_until_ms: config
+                .cluster_failover_paused_until_secs
+                .map_or(0, |secs| u64::from(secs) * 1000),
             seeds: config.seed_places(),
             tls: config.tls_cluster,
             tls_replication: config.tls_replication,

@@ -92,6 +92,26 @@ impl<T: Number> Codec<T> for Integer {
     }
 }
 
+/// A time in seconds since 1970. Empty text and 0 mean none, for which CONFIG REWRITE leaves no line in the file.
+pub(super) struct UnixSeconds;
+
+impl Codec<Option<u32>> for UnixSeconds {
+    fn parse(&self, args: &[&[u8]]) -> Result<Option<u32>, ValueError> {
+        match single(args)? {
+            b"" | b"0" => Ok(None),
+            _ => Integer(Range { min: 0, max: u32::MAX.into() }).parse(args).map(Some),
+        }
+    }
+
+    fn show(&self, value: &Option<u32>) -> Vec<u8> {
+        value.map_or(Vec::new(), |secs| secs.to_string().into_bytes())
+    }
+
+    fn lines(&self, value: &Option<u32>) -> Vec<Vec<u8>> {
+        vec![value.unwrap_or(0).to_string().into_bytes()]
+    }
+}
+
 /// An integer that is brought into its narrower range instead of being refused.
 pub(super) struct Clamped {
     pub accepted: Range,

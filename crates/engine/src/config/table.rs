@@ -353,6 +353,8 @@ directives! {
     "cluster-replica-no-failover" | "cluster-slave-no-failover" cluster_replica_no_failover: bool = false, YesNo;
     /// Among a cluster's replicas with the same data, the one with the lowest number takes over. Redoubt's own.
     "cluster-replica-priority" cluster_replica_priority: u32 = 0, int(0, INT_MAX);
+    /// Time, in seconds since 1970, until which this replica does not replace a master that is down; empty for none. Redoubt's own.
+    "cluster-failover-paused-until" cluster_failover_paused_until_secs: Option<u32> = None, UnixSeconds;
     /// Members, as `host:port`, at which a node looks for its cluster when most addresses have changed. Redoubt's own.
     "cluster-seeds" [MULTI_ARG] cluster_seeds: Vec<String> = Vec::new(), Seeds;
     /// Replicas that a master keeps when one of them moves to a master without any.

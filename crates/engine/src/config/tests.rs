@@ -233,6 +233,7 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("cluster-replica-validity-factor", "0"),
     ("cluster-replica-no-failover", "yes"),
     ("cluster-replica-priority", "7"),
+    ("cluster-failover-paused-until", "1800000000"),
     ("cluster-seeds", "a.example:7000 b.example:7000@7001"),
     ("cluster-migration-barrier", "2"),
     ("cluster-allow-replica-migration", "no"),
