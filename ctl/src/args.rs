@@ -57,6 +57,24 @@ pub enum Verb {
     /// Change a user's password without an outage
     Password(crate::settings::password::Arguments),
 
+    /// Move the master role to a replica, without losing a write
+    Switchover(crate::maintenance::switchover::Arguments),
+
+    /// Turn automatic failover off for a while
+    Pause(crate::maintenance::pause::Arguments),
+
+    /// Turn automatic failover on again
+    Resume(Target),
+
+    /// Take the masters and the virtual IP off a host, and keep them off
+    Drain(crate::maintenance::drain::Arguments),
+
+    /// Let a drained host have masters again
+    Undrain(crate::maintenance::drain::Arguments),
+
+    /// Restart or upgrade all members, one at a time
+    Restart(crate::maintenance::restart::Arguments),
+
     /// Make, check, fix and reshape a cluster: see `redoubtctl cluster --help`
     Cluster {
         #[arg(value_name = "VERB", trailing_var_arg = true, allow_hyphen_values = true)]

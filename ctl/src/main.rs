@@ -11,6 +11,7 @@ mod can_stop;
 mod ctl;
 mod history;
 mod init;
+mod maintenance;
 mod membership;
 mod pages;
 mod remove;
@@ -65,6 +66,13 @@ fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
         Verb::Config(args) => settings::config::run(ctl.at(&args.target)?, &args),
         Verb::User(args) => settings::user::run(ctl.at(&args.target)?, &args),
         Verb::Password(args) => settings::password::run(ctl.at(&args.target)?, &args),
+
+        Verb::Switchover(args) => maintenance::switchover::run(ctl.at(&args.target)?, &args),
+        Verb::Pause(args) => maintenance::pause::pause(ctl.at(&args.target)?, &args),
+        Verb::Resume(target) => maintenance::pause::resume(ctl.at(&target)?),
+        Verb::Drain(args) => maintenance::drain::drain(ctl.at(&args.target)?, &args),
+        Verb::Undrain(args) => maintenance::drain::undrain(ctl.at(&args.target)?, &args),
+        Verb::Restart(args) => maintenance::restart::run(ctl.at(&args.target)?, &args),
 
         Verb::Cluster { .. } => Err("Write `cluster` first, and the options after its verb.".into()),
     }

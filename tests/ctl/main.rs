@@ -15,6 +15,9 @@ mod history;
 
 mod layouts;
 
+mod maintenance;
+mod restart;
+
 use std::ffi::OsStr;
 use std::path::PathBuf;
 

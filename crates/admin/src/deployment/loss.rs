@@ -73,7 +73,12 @@ impl Deployment {
         let whole = linked.clone().find(|node| self.can_take_over(node));
         let differing =
             linked.clone().find(|node| self.flaw_of(node) == Some(Flaw::Differs) && !self.has_set(node));
+        let is_held =
+            |node: &Node| node.pause_left_secs().is_some() || self.flaw_of(node) == Some(Flaw::NeverStands);
         match whole.or(differing) {
+            Some(_) if linked.clone().all(is_held) => {
+                loss.stops.push(format!("automatic failover from {name} is paused"))
+            }
             Some(successor) => {
                 loss.stops.extend(lacks_replicas(successor, left.count() - 1, eligible.saturating_sub(1)));
             }
@@ -96,9 +101,15 @@ impl Deployment {
             let needs =
                 |one: &&super::Sentinel| one.number("quorum").max(one.peers.len().div_ceil(2) as u64 + 1);
             let needed = left.iter().map(needs).min().unwrap_or(0);
-            return ((count as u64) < needed).then(|| {
-                format!("only {count} of {all} Sentinels would be left, and a failover needs {needed}")
-            });
+            if (count as u64) < needed {
+                return Some(format!(
+                    "only {count} of {all} Sentinels would be left, and a failover needs {needed}"
+                ));
+            }
+            // A paused Sentinel votes, but does not count towards a quorum.
+            let unpaused = || left.iter().filter(|one| one.pause_left_secs().is_none());
+            let is_paused = unpaused().all(|one| one.number("quorum") > unpaused().count() as u64);
+            return is_paused.then(|| "automatic failover is paused".into());
         }
         let loses_member = self.replicas_of(0).any(|node| self.is_in_set(node) && !remains(&node.member));
         let voters = left.iter().find_map(|one| field(&one.insync, "sentinels").parse().ok()).unwrap_or(all);

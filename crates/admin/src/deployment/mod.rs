@@ -8,6 +8,7 @@
 
 pub mod findings;
 pub mod loss;
+pub mod maintenance;
 mod parallel;
 mod probe;
 pub mod replica;
@@ -162,6 +163,11 @@ impl Deployment {
         self.master_of(node.shard).member.address == node.member.address
     }
 
+    /// Whether the node is a master that clients need. In a cluster, a master without slots is not.
+    pub fn serves(&self, node: &Node) -> bool {
+        self.is_master(node) && !self.shards[node.shard].slots.is_empty()
+    }
+
     /// All nodes, and then all Sentinels.
     pub fn members(&self) -> impl Iterator<Item = &Member> + Clone {
         let sentinels = self.sentinels.iter().map(|sentinel| &sentinel.member);
@@ -191,6 +197,19 @@ impl Deployment {
             )),
             found => Ok(found),
         }
+    }
+
+    /// The data nodes among the members that [`Deployment::named`] finds.
+    ///
+    /// # Errors
+    /// No member fits.
+    pub fn nodes_named(&self, name: &str) -> crate::Result<Vec<&Node>> {
+        let named = self.named(name)?;
+        Ok(self
+            .nodes
+            .iter()
+            .filter(|node| named.iter().any(|member| member.address == node.member.address))
+            .collect())
     }
 
     /// The Sentinel with the newest configuration among those that answer.

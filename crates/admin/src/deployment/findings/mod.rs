@@ -4,6 +4,7 @@
 //! `docs/status.md` lists them all.
 
 mod cluster;
+mod maintenance;
 mod members;
 mod replication;
 mod sentinels;
@@ -50,6 +51,7 @@ impl Deployment {
         sentinels::judge(self, &mut found);
         cluster::judge(self, &mut found);
         settings::judge(self, &mut found);
+        maintenance::judge(self, &mut found);
         judge_hosts(self, &mut found);
         found.0.sort_by_key(|finding| finding.gravity);
         found.0
@@ -98,6 +100,7 @@ fn judge_hosts(deployment: &Deployment, found: &mut Found) {
         let name = if loss.loses.is_empty() { "host-stops-service" } else { "host-costs-data" };
         let fix = match (found.0.iter().any(|other| other.gravity < Gravity::Risk), deployment.mode) {
             (true, _) => "Fix the findings above first: a member that is out of order may be the cause.",
+            (false, _) if !deployment.paused().is_empty() => "End the pause first, with `redoubtctl resume`.",
             (false, super::Mode::Cluster) => {
                 "Run `redoubtctl cluster rebalance HOST:PORT --spread`. With fewer than three hosts, or a master \
                  without a replica, first add nodes with `redoubtctl add`."

@@ -1,0 +1,76 @@
+//! Findings about what an operator has switched off for a while, and may have forgotten.
+
+use super::Gravity::Risk;
+use super::{Found, listed};
+use crate::deployment::maintenance::span;
+use crate::deployment::{Deployment, Member};
+
+pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
+    let (members, left): (Vec<&Member>, Vec<u64>) = deployment.paused().into_iter().unzip();
+    if let Some(longest) = left.into_iter().max() {
+        let text =
+            format!("Automatic failover is paused for another {} on {}.", span(longest), listed(&members));
+        found.add(Risk, "failover-paused", members, text, "Run `redoubtctl resume` when the work is done.");
+    }
+    for host in deployment.hosts() {
+        let drained = || deployment.nodes.iter().filter(|node| node.member.host == host && node.is_drained());
+        let mut fix = format!("Run `redoubtctl undrain {host}` when the work on it is done.");
+        let text = match drained().find(|node| deployment.serves(node)) {
+            Some(master) => {
+                fix += &format!(" Until then, `redoubtctl drain {host}` moves that master away.");
+                format!("Host {host} is drained, but {} is a master.", master.member)
+            }
+            None if drained().next().is_none() => continue,
+            None => format!("Host {host} is drained: its nodes take over only as a last resort."),
+        };
+        found.add(Risk, "host-drained", drained().map(|node| &node.member), text, fix);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use redoubt_cluster::id::NodeId;
+
+    use crate::deployment::Deployment;
+    use crate::deployment::maintenance::{CLUSTER_PAUSE, SENTINEL_PAUSE};
+    use crate::deployment::testing::{cluster, under_sentinels};
+
+    fn text_of(deployment: &Deployment, name: &str) -> Option<String> {
+        deployment.findings().into_iter().find(|finding| finding.name == name).map(|finding| finding.text)
+    }
+
+    #[test]
+    fn a_pause_holds_when_the_other_sentinels_are_no_quorum() {
+        let mut deployment = under_sentinels("abc", "def");
+        for (at, holds) in [(0, false), (1, true)] {
+            deployment.sentinels[at].master.insert(SENTINEL_PAUSE.into(), "600".into());
+            assert!(text_of(&deployment, "failover-paused").unwrap().contains("another 10 min on d:26379"));
+            assert_eq!(deployment.loss_of_host("a").to_string().contains("paused"), holds);
+            assert!(deployment.loss_of_host("b").is_harmless());
+        }
+    }
+
+    #[test]
+    fn a_pause_of_a_shard_holds_until_its_end_by_the_replicas_own_clock() {
+        for (clock_secs, holds) in [(599, true), (600, false)] {
+            let mut deployment = cluster(&["ab", "bc", "ca"]);
+            let replica = &mut deployment.nodes[1];
+            replica.id = NodeId::parse("1".repeat(40).as_bytes());
+            replica.config = Some([(CLUSTER_PAUSE.into(), "600".into())].into());
+            replica.member.info.0 += &format!("\nserver_time_usec:{clock_secs}000000");
+            assert_eq!(text_of(&deployment, "failover-paused").is_some(), holds);
+            assert_eq!(deployment.loss_of_host("a").is_harmless(), !holds);
+        }
+    }
+
+    #[test]
+    fn a_drained_node_still_counts_as_a_successor() {
+        let mut deployment = under_sentinels("ab", "abc");
+        let drained = Some([("replica-priority".into(), "1000000100".into())].into());
+        deployment.nodes[1].config.clone_from(&drained);
+        assert!(text_of(&deployment, "host-drained").unwrap().starts_with("Host b is drained: "));
+        assert!(deployment.loss_of_host("a").is_harmless());
+        deployment.nodes[0].config = drained;
+        assert!(text_of(&deployment, "host-drained").unwrap().contains("a:7000 is a master"));
+    }
+}

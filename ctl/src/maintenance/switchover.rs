@@ -1,0 +1,74 @@
+//! `switchover`: a planned change of master that loses no write.
+
+use redoubt_admin::Result;
+use redoubt_admin::deployment::{Deployment, Node};
+use redoubt_admin::terminal::{joined, printable};
+
+use super::handover::{self, Choice};
+use crate::args::Target;
+use crate::ctl::Ctl;
+
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    #[command(flatten)]
+    pub target: Target,
+    /// The replica that becomes the master: its host, or HOST:PORT [default: the best one]
+    #[arg(long, value_name = "HOST")]
+    to: Option<String>,
+    /// The master that hands over: its host, or HOST:PORT. A cluster needs this or --to
+    #[arg(long, value_name = "HOST")]
+    from: Option<String>,
+}
+
+pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
+    let deployment = ctl.survey()?;
+    let master = |name| only(&deployment, name, "master", "--from", |node| deployment.is_master(node));
+    let (successor, choice) = match (args.from.as_deref(), args.to.as_deref()) {
+        (from, Some(to)) => {
+            let shard = from.map(|name| master(Some(name))).transpose()?.map(|master| master.shard);
+            let fits = |node: &Node| shard.is_none_or(|shard| node.shard == shard);
+            (only(&deployment, Some(to), "node", "--to", fits)?, Choice::Named)
+        }
+        (from, None) => {
+            let best = handover::successor(&deployment, master(from)?, &[], &[]);
+            (best.map_err(|why| ctl.answer_no(why))?, Choice::Free)
+        }
+    };
+    let former = &deployment.master_of(successor.shard).member;
+    handover::check_master(&deployment, successor).map_err(|why| ctl.answer_no(why))?;
+    ctl.out.record("former_master", former.to_string());
+    let mut master = former.address.clone();
+    if !deployment.is_master(successor) {
+        if let Some(why) = handover::objection(&deployment, successor) {
+            return Err(ctl.answer_no(format_args!("That replica cannot take over: {why}")));
+        }
+        if !ctl.agree_to(&[handover::step(&deployment, successor)])? {
+            return Ok(());
+        }
+        master = handover::hand_over(ctl, &successor.member.address, choice)?;
+    }
+    ctl.out.record("master", master.to_string());
+    ctl.out.say(printable(&format!("[OK] {master} is the master.")));
+    Ok(())
+}
+
+/// The one node that `fits`, among those that `name` means, or among all.
+fn only<'a>(
+    deployment: &'a Deployment,
+    name: Option<&str>,
+    kind: &str,
+    flag: &str,
+    fits: impl Fn(&Node) -> bool,
+) -> Result<&'a Node> {
+    let mut nodes =
+        name.map_or_else(|| Ok(deployment.nodes.iter().collect()), |name| deployment.nodes_named(name))?;
+    nodes.retain(|node| fits(node));
+    match nodes[..] {
+        [node] => Ok(node),
+        [] => Err(format!("{flag} names no {kind} that fits. See `redoubtctl status`.")),
+        _ => {
+            let all = joined(nodes.iter().map(|node| &node.member), ", ");
+            Err(printable(&format!("Choose one {kind} with {flag} HOST:PORT: {all}.")))
+        }
+    }
+}
