@@ -325,8 +325,10 @@ impl Core {
             return false;
         }
         if !f.durable {
-            // If the candidacy never reaches the disk, it times out without any peer having seen it.
-            if due.passed(now, ends_at) {
+            // If the candidacy never reaches the disk, it times out without any peer having seen it. Nobody repeats an
+            // operator's failover, so that one gives a slow disk the time of the longest election.
+            let longest = self.timers.election_timeout.min(master.cfg.failover_timeout_ms);
+            if due.passed(now, if forced { started_at + longest } else { ends_at }) {
                 self.lose_election(m, now);
             }
             return false;

@@ -183,6 +183,18 @@ fn a_candidacy_that_cannot_be_written_ends_without_anybody_having_heard_of_it() 
 }
 
 #[test]
+fn an_operators_failover_outlasts_a_slow_disk() {
+    let mut solo = Solo::new(3, 2, &[]);
+    solo.disk_works = false;
+    solo.ask(&["SENTINEL", "FAILOVER", "m"]);
+    solo.run(4_000);
+    assert_eq!(solo.count("-failover-abort-not-elected"), 0);
+    solo.disk_works = true;
+    solo.finish_writes();
+    solo.run_to("+elected-leader");
+}
+
+#[test]
 fn the_last_vote_elects_at_once() {
     let mut solo = standing(&[]);
     solo.run(7);
