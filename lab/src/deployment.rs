@@ -15,6 +15,8 @@ use crate::wait;
 
 /// The name under which the Sentinels know the master.
 pub const MASTER_NAME: &str = "mymaster";
+/// The time for a new deployment to settle, which includes several writes to disk on a machine that may be busy.
+const START_LIMIT: Duration = Duration::from_secs(60);
 
 /// The layout and settings of a Sentinel deployment to start.
 #[derive(Debug, Clone)]
@@ -108,7 +110,7 @@ impl Deployment {
                     replica.port()
                 ));
             } else {
-                replica.follows(master, Duration::from_secs(15)).await?;
+                replica.follows(master, START_LIMIT).await?;
             }
         }
         let programs = std::iter::repeat_n(&shape.binaries.sentinel, shape.sentinels);
@@ -117,7 +119,7 @@ impl Deployment {
             let spec = adapt_sentinel(index, known.iter().fold(spec, ServerSpec::line));
             deployment.sentinels.push(spec.start(&deployment.scratch).await?);
         }
-        deployment.settled(Duration::from_secs(20)).await?;
+        deployment.settled(START_LIMIT).await?;
         Ok(deployment)
     }
 

@@ -17,7 +17,7 @@ const NEVER_DOWN_MS: u64 = 30_000;
 const USERS: [&str; 5] = [
     "user replica on >right +psync +replconf +ping",
     "user nobody on >right -@all",
-    "user watcher on >right +info +ping +sentinel +pubsub +subscribe allchannels",
+    "user watcher on >right +info +ping +pubsub +subscribe allchannels",
     "masteruser replica",
     "masterauth right",
 ];
