@@ -42,7 +42,8 @@ impl Deployment {
         let remains = |member: &Member| member.answers() && !is_lost(member);
         let mut loss = Loss::default();
         let serving = || (0..self.shards.len()).filter(|shard| !self.shards[*shard].slots.is_empty());
-        serving().for_each(|shard| self.judge_shard(shard, &remains, &mut loss));
+        let spare = usize::from(self.has_enough_spares(&remains));
+        serving().for_each(|shard| self.judge_shard(shard, &remains, spare, &mut loss));
         match self.mode {
             Mode::Sentinel => loss.stops.extend(self.lacks_sentinels(&remains)),
             Mode::Cluster => {
@@ -59,7 +60,24 @@ impl Deployment {
         loss
     }
 
-    fn judge_shard(&self, shard: usize, remains: &dyn Fn(&Member) -> bool, loss: &mut Loss) {
+    /// Whether a cluster's replica migration would give a replica to every master that is left without one.
+    fn has_enough_spares(&self, remains: &dyn Fn(&Member) -> bool) -> bool {
+        let (mut orphans, mut spares) = (0, 0);
+        for shard in (0..self.shards.len()).filter(|shard| !self.shards[*shard].slots.is_empty()) {
+            let left: Vec<_> =
+                self.nodes.iter().filter(|node| node.shard == shard && remains(&node.member)).collect();
+            orphans += u64::from(left.len() == 1);
+            if let Some(node) =
+                left.last().filter(|node| node.setting("cluster-allow-replica-migration") == "yes")
+            {
+                spares += (left.len() as u64 - 1).saturating_sub(node.number("cluster-migration-barrier"));
+            }
+        }
+        self.mode == Mode::Cluster && orphans <= spares
+    }
+
+    /// `spare` is the number of replicas that a master without any would get from other shards.
+    fn judge_shard(&self, shard: usize, remains: &dyn Fn(&Member) -> bool, spare: usize, loss: &mut Loss) {
         let master = self.master_of(shard);
         let is_linked =
             |node: &&Node| matches!(self.flaw_of(node), None | Some(Flaw::Differs | Flaw::NeverStands));
@@ -68,7 +86,7 @@ impl Deployment {
         let eligible = linked.clone().filter(|node| self.flaw_of(node).is_none()).count();
         let name = &master.member;
         if remains(&master.member) {
-            return loss.stops.extend(lacks_replicas(master, linked.count(), eligible));
+            return loss.stops.extend(lacks_replicas(master, linked.count().max(spare), eligible));
         }
         let whole = linked.clone().find(|node| self.can_take_over(node));
         let differing =
@@ -80,7 +98,11 @@ impl Deployment {
                 loss.stops.push(format!("automatic failover from {name} is paused"))
             }
             Some(successor) => {
-                loss.stops.extend(lacks_replicas(successor, left.count() - 1, eligible.saturating_sub(1)));
+                loss.stops.extend(lacks_replicas(
+                    successor,
+                    (left.count() - 1).max(spare),
+                    eligible.saturating_sub(1),
+                ));
             }
             None => loss.stops.push(format!("no replica could take over from {name}")),
         }
