@@ -101,11 +101,21 @@ impl Access {
     pub fn aim_at(&mut self, text: &str) -> Result {
         self.addresses.clear();
         let Some((scheme, rest)) = text.split_once("://") else {
+            if text.rsplit_once('@').is_some_and(|(_, rest)| rest.parse::<u16>().is_err()) {
+                return Err(
+                    "ADDRESS has a login and no scheme. Write redis://USER:PASSWORD@HOST:PORT.".into()
+                );
+            }
             self.addresses = text.split(',').map(|word| host_and_port(word.trim())).collect::<Result<_>>()?;
             return Ok(());
         };
         match scheme.to_ascii_lowercase().as_str() {
-            "redis" | "valkey" => self.tls = TlsFlags::default(),
+            "redis" | "valkey" if self.tls.tls => {
+                return Err("The file has `tls yes`, and ADDRESS would send its password unencrypted. Write rediss://, or \
+                            pass --config /dev/null."
+                    .into());
+            }
+            "redis" | "valkey" => {}
             "rediss" | "valkeys" => self.tls.tls = true,
             _ => {
                 return Err(format!(
@@ -176,6 +186,12 @@ mod tests {
             (Some("me"), Some("a@b/c"))
         );
         assert!(access.tls.tls && aimed("redis://:secret@db1").login.user.is_none());
+    }
+
+    #[test]
+    fn a_password_is_neither_printed_nor_sent_unencrypted_by_mistake() {
+        assert!(!Access::default().aim_at("me:hunter2@db1:6379").unwrap_err().contains("hunter2"));
+        assert!(read("tls yes\npassword hunter2\n").unwrap().aim_at("redis://db1").is_err());
     }
 
     #[test]

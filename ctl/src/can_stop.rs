@@ -26,6 +26,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         return Err(ctl.answer_no(format_args!("{host} must not stop now. {}", printable(&why))));
     }
     ctl.out.say(format_args!("[OK] {host} may stop."));
+    crate::status::other_masters(&deployment).inspect(|note| ctl.out.say(note));
     let masters = deployment.masters().map(|master| &master.member);
     let masters: Vec<_> = masters.filter(|master| master.answers() && is_among(master, &leaving)).collect();
     if !masters.is_empty() {
@@ -43,18 +44,22 @@ pub fn obstacle(deployment: &Deployment, leaving: &[&Member]) -> Option<String> 
     if let Some(Absence::Refused(why)) = leaving.iter().find_map(|member| member.absence.as_ref()) {
         return Some(format!("It could not be checked. {why}"));
     }
-    let loss = deployment.loss_of(|member| is_among(member, leaving));
+    let loss = deployment.stop_of(|member| is_among(member, leaving));
     if !loss.is_harmless() {
         return Some(format!("That would {loss}."));
     }
     // The members that stay have to be in order, since the failover relies on them. Those that are down were counted above.
     let stays = |address: &String| leaving.iter().all(|member| member.to_string() != *address);
+    let has_node =
+        deployment.nodes.iter().any(|node| node.member.answers() && is_among(&node.member, leaving));
     let mut findings = deployment.findings().into_iter();
     let trouble = findings.find(|finding| {
         let concerns_the_rest = finding.members.is_empty() || finding.members.iter().any(stays);
         finding.gravity < Gravity::Risk && finding.name != "member-down" && concerns_the_rest
     });
-    trouble.map(|finding| format!("{} {}", finding.text, finding.fix))
+    trouble
+        .or_else(|| deployment.login_trouble().filter(|_| has_node))
+        .map(|finding| format!("{} {}", finding.text, finding.fix))
 }
 
 fn is_among(member: &Member, members: &[&Member]) -> bool {

@@ -133,7 +133,15 @@ fn as_text(deployment: &Deployment, findings: &[Finding]) -> String {
     if !deployment.masters().all(|master| deployment.has_set(master) || !master.member.answers()) {
         lines.push("Replication is asynchronous, so a failover can lose the latest writes.".into());
     }
+    lines.extend(other_masters(deployment));
     lines.join("\n") + "\n"
+}
+
+/// A note that the Sentinels watch further masters, about which the survey says nothing.
+pub fn other_masters(deployment: &Deployment) -> Option<String> {
+    let counts = deployment.sentinels.iter().filter_map(|one| one.member.info.number("sentinel_masters"));
+    let (count, name) = (counts.max().filter(|count| *count > 1)?, printable(&deployment.name));
+    Some(format!("*** The Sentinels watch {count} masters, and only {name} was checked: see --master-name."))
 }
 
 fn node_row(deployment: &Deployment, node: &Node) -> Vec<String> {

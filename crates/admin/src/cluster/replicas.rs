@@ -61,7 +61,7 @@ fn judge(replica: &Node, master: Option<&Node>) -> Result<Option<(Flaw, String)>
     let flaw = Flaw::of(&info, masters.as_ref(), replica.me.flags.any(Flags::NO_FAILOVER));
     let advice = |flaw| match flaw {
         Flaw::HoldsBack => ". See its log; CLUSTER FAILOVER FORCE there makes its data count.",
-        Flaw::Copying => ".",
+        Flaw::Copying | Flaw::Lags => ".",
         Flaw::Detached => ". Its log says why; a common cause is a missing `masterauth`.",
         Flaw::NeverStands => ": it has `cluster-replica-no-failover yes`.",
         Flaw::Differs => ". Its log says which; a full synchronisation ends that.",

@@ -39,10 +39,20 @@ impl Deployment {
 
     /// The consequences of losing the members for which `is_lost` holds.
     pub fn loss_of(&self, is_lost: impl Fn(&Member) -> bool) -> Loss {
+        let has_spares = self.has_enough_spares(&|member| member.answers() && !is_lost(member));
+        self.judge(is_lost, usize::from(has_spares))
+    }
+
+    /// Like [`Deployment::loss_of`], for a planned stop. That does not rely on replica migration, since writes would be
+    /// refused until the spare has copied its new master.
+    pub fn stop_of(&self, is_stopped: impl Fn(&Member) -> bool) -> Loss {
+        self.judge(is_stopped, 0)
+    }
+
+    fn judge(&self, is_lost: impl Fn(&Member) -> bool, spare: usize) -> Loss {
         let remains = |member: &Member| member.answers() && !is_lost(member);
         let mut loss = Loss::default();
         let serving = || (0..self.shards.len()).filter(|shard| !self.shards[*shard].slots.is_empty());
-        let spare = usize::from(self.has_enough_spares(&remains));
         serving().for_each(|shard| self.judge_shard(shard, &remains, spare, &mut loss));
         match self.mode {
             Mode::Sentinel => loss.stops.extend(self.lacks_sentinels(&remains)),
@@ -83,7 +93,7 @@ impl Deployment {
             |node: &&Node| matches!(self.flaw_of(node), None | Some(Flaw::Differs | Flaw::NeverStands));
         let left = self.replicas_of(shard).filter(|node| remains(&node.member));
         let linked = left.clone().filter(is_linked);
-        let eligible = linked.clone().filter(|node| self.flaw_of(node).is_none()).count();
+        let eligible = linked.clone().filter(|node| self.may_join_set(node)).count();
         let name = &master.member;
         if remains(&master.member) {
             return loss.stops.extend(lacks_replicas(master, linked.count().max(spare), eligible));
@@ -106,7 +116,7 @@ impl Deployment {
             }
             None => loss.stops.push(format!("no replica could take over from {name}")),
         }
-        if eligible == 0 && !linked.clone().any(|node| self.flaw_of(node) == Some(Flaw::NeverStands)) {
+        if linked.clone().all(|node| self.flaw_of(node) == Some(Flaw::Differs)) {
             loss.loses.push(format!("no other node has all the data of {name}"));
         }
     }
@@ -197,6 +207,29 @@ mod tests {
         assert!(cluster(&["ab", "bc", "ca"]).loss_of_host("a").is_harmless());
         let loss = cluster(&["ab", "ac", "bc", "ca"]).loss_of_host("a");
         assert_eq!(loss.stops, ["only 2 of 4 masters would be left, which is no majority"]);
+    }
+
+    #[test]
+    fn a_spare_replica_helps_after_a_crash_and_not_in_a_planned_stop() {
+        let mut deployment = cluster(&["ad", "bca", "cb"]);
+        let settings = [
+            ("min-replicas-to-write", "1"),
+            ("min-replicas-max-lag", "10"),
+            ("cluster-allow-replica-migration", "yes"),
+            ("cluster-migration-barrier", "1"),
+        ];
+        for node in &mut deployment.nodes {
+            node.config = Some(settings.map(|(name, value)| (name.into(), value.into())).into());
+        }
+        assert!(deployment.loss_of_host("d").is_harmless());
+        assert!(!deployment.stop_of(|member| member.host == "d").is_harmless());
+    }
+
+    #[test]
+    fn a_host_is_found_by_its_name_with_the_members_that_are_known_by_its_ip_address() {
+        let mut deployment = under_sentinels("ab", "aab");
+        deployment.nodes[0].member.address.host = "db1".into();
+        assert_eq!(["DB1", "a", "db1:7000"].map(|name| deployment.named(name).unwrap().len()), [3, 3, 1]);
     }
 
     #[test]

@@ -185,10 +185,12 @@ impl Deployment {
     /// No member fits. The text lists the hosts.
     pub fn named(&self, name: &str) -> crate::Result<Vec<&Member>> {
         let (bare, address) = (name.trim_matches(['[', ']']), name.parse::<Address>().ok());
+        // Members on one machine may be known by its name or by its IP address.
+        let machines: BTreeSet<_> =
+            self.members().filter(|member| member.is_on(bare)).map(|member| &member.host).collect();
         let fits = |member: &&Member| {
-            let is_host = |host: &str| member.host == host || member.address.host.eq_ignore_ascii_case(host);
-            is_host(bare)
-                || address.as_ref().is_some_and(|it| is_host(&it.host) && it.port == member.address.port)
+            machines.contains(&member.host)
+                || address.as_ref().is_some_and(|it| member.is_on(&it.host) && it.port == member.address.port)
         };
         match self.members().filter(fits).collect::<Vec<_>>() {
             found if found.is_empty() => Err(format!(
@@ -258,6 +260,15 @@ impl Member {
         self.absence.is_none()
     }
 
+    /// Whether another member means this one by this host and port, which it may write as a name or as an IP address.
+    pub fn is_at(&self, host: &str, port: &str) -> bool {
+        port.parse() == Ok(self.address.port) && self.is_on(host)
+    }
+
+    fn is_on(&self, host: &str) -> bool {
+        self.host == host || self.address.host.eq_ignore_ascii_case(host)
+    }
+
     /// Whether the member is a program of Redoubt, and not of Redis or Valkey.
     pub fn is_redoubt(&self) -> bool {
         !self.info.get("redoubt_version").is_empty()
@@ -297,6 +308,11 @@ impl Node {
 }
 
 impl Sentinel {
+    /// Whether this Sentinel takes `member` for the master.
+    pub fn names(&self, member: &Member) -> bool {
+        describes(&self.master, member)
+    }
+
     /// A field of SENTINEL MASTER that is a number; 0 if it is not known.
     pub fn number(&self, name: &str) -> u64 {
         field(&self.master, name).parse().unwrap_or(0)
@@ -317,6 +333,11 @@ pub fn field<'a>(fields: &'a Fields, name: &str) -> &'a str {
 /// The address of an instance that a Sentinel describes.
 pub fn address_in(instance: &Fields) -> Option<Address> {
     address_of(field(instance, "ip"), field(instance, "port"))
+}
+
+/// Whether a Sentinel's entry for an instance is that of `member`, under whatever name.
+pub fn describes(instance: &Fields, member: &Member) -> bool {
+    member.is_at(field(instance, "ip"), field(instance, "port"))
 }
 
 /// Whether a Sentinel has this flag on an instance, such as `s_down`.

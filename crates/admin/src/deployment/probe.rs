@@ -90,7 +90,9 @@ impl Prober {
             let member = member(&link)?;
             let config = link.try_call("CONFIG GET *")?;
             let config = config.error_text().is_none().then(|| fields(&config));
-            let cluster = id.map(|id| cluster_view(&link, id)).transpose()?;
+            // While Redis loads its files it answers no question about its cluster.
+            let id_to_check = id.filter(|_| member.is_redoubt() || member.info.get("loading") != "1");
+            let cluster = id_to_check.map(|id| cluster_view(&link, id)).transpose()?;
             Ok(Node { member, shard: 0, id, config, cluster })
         };
         ask().unwrap_or_else(|why| absent_node(address, id, why))

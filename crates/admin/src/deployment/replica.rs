@@ -3,7 +3,12 @@
 use redoubt_cluster::message::Flags;
 
 use super::{Deployment, Node};
-use crate::link::Info;
+use crate::link::{Info, part};
+
+/// A replica acknowledges once a second. It lags after this many seconds without doing so.
+const MOST_LAG_SECS: u64 = 5;
+/// A replica lags if it has not acknowledged this many bytes, which is more than a busy master writes in a second.
+const MOST_LAG_BYTES: u64 = 256 << 20;
 
 /// A problem with a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,6 +19,8 @@ pub enum Flaw {
     Copying,
     /// The replica's settings keep it out of elections.
     NeverStands,
+    /// The replica's link is up, but it has stopped acknowledging or is far behind.
+    Lags,
     /// The replica refuses to copy its master, which has lost data or is a stranger.
     HoldsBack,
     /// The replica receives nothing from its master.
@@ -45,6 +52,7 @@ impl Flaw {
                     .into()
             }
             (Flaw::Copying, _) => "is still copying its master, and cannot take over until it has".into(),
+            (Flaw::Lags, _) => "is far behind its master, or has stopped acknowledging".into(),
             (Flaw::NeverStands, _) => "never takes over".into(),
             (Flaw::HoldsBack, _) => format!(
                 "keeps its data and does not copy its master ({})",
@@ -64,11 +72,43 @@ impl Deployment {
         let master = &self.master_of(node.shard).member;
         let never_stands = match &node.cluster {
             Some(view) => view.me.flags.any(Flags::NO_FAILOVER),
-            None => node.member.info.get("slave_priority") == "0",
+            None => node.member.info.get("slave_priority") == "0" || self.is_chained(node),
         };
         let flaw = Flaw::of(&node.member.info, master.answers().then_some(&master.info), never_stands);
         let is_linked = matches!(flaw, None | Some(Flaw::Differs | Flaw::NeverStands));
-        if is_linked && self.follows_another(node) { Some(Flaw::Detached) } else { flaw }
+        match is_linked {
+            true if self.follows_another(node) => Some(Flaw::Detached),
+            true if self.lags(node) => Some(Flaw::Lags),
+            _ => flaw,
+        }
+    }
+
+    /// Whether a replica follows another replica. Sentinels never learn of such a node.
+    pub fn is_chained(&self, node: &Node) -> bool {
+        let (host, port) = (node.member.info.get("master_host"), node.member.info.get("master_port"));
+        self.replicas_of(node.shard).any(|other| other.member.is_at(host, port))
+    }
+
+    /// Whether the master misses a replica's acknowledgements. A link that drops packets counts as up for a minute.
+    fn lags(&self, node: &Node) -> bool {
+        let master = &self.master_of(node.shard).member.info;
+        let mut lines = master.fields().filter(|(name, _)| name.starts_with("slave")).map(|(_, line)| line);
+        let Some(line) = lines.find(|line| node.member.is_at(part(line, "ip"), part(line, "port"))) else {
+            return false;
+        };
+        let number = |name| part(line, name).parse::<u64>().unwrap_or(0);
+        // The offset is 0 until the first acknowledgement.
+        let acknowledged = Some(number("offset")).filter(|offset| *offset > 0);
+        let behind =
+            master.number("master_repl_offset").zip(acknowledged).map(|(all, it)| all.saturating_sub(it));
+        part(line, "state") == "online" && (number("lag") > MOST_LAG_SECS || behind > Some(MOST_LAG_BYTES))
+    }
+
+    /// Whether a replica is of a kind that an in-sync set takes, and in a state to join one.
+    pub fn may_join_set(&self, node: &Node) -> bool {
+        let may_change_data =
+            node.setting("replica-read-only") == "no" || node.setting("replica-ignore-maxmemory") == "no";
+        self.flaw_of(node).is_none() && node.member.is_redoubt() && !may_change_data
     }
 
     /// Whether a replica's link is up, to a master of another history than that of its shard's.
@@ -82,5 +122,28 @@ impl Deployment {
     /// Whether a failover could promote this replica now, with all of its master's data but the latest writes.
     pub fn can_take_over(&self, node: &Node) -> bool {
         self.flaw_of(node).is_none() && (!self.has_set(node) || self.is_in_set(node))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Flaw;
+    use crate::deployment::testing::under_sentinels;
+
+    #[test]
+    fn a_replica_whose_link_drops_packets_is_no_successor() {
+        let mut deployment = under_sentinels("ab", "abc");
+        deployment.nodes[0].member.info.0 += "\nslave0:ip=b,port=7001,state=online,offset=9,lag=40";
+        assert_eq!(deployment.flaw_of(&deployment.nodes[1]), Some(Flaw::Lags));
+        assert_eq!(deployment.loss_of_host("a").loses.len(), 1);
+        assert!(deployment.loss_of_host("b").is_harmless());
+    }
+
+    #[test]
+    fn a_replica_of_a_replica_keeps_the_data_and_does_not_take_over() {
+        let mut deployment = under_sentinels("aab", "cde");
+        deployment.nodes[2].member.info.0 += "\nmaster_host:a\nmaster_port:7001";
+        let loss = deployment.loss_of_host("a");
+        assert_eq!((loss.stops.len(), loss.loses.len()), (1, 0));
     }
 }

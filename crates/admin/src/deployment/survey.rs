@@ -227,9 +227,12 @@ impl Search {
     }
 
     fn take_node(&mut self, node: Node) -> Result {
-        // A node that follows another deployment's master must not lead the survey, with its password, over there.
-        let may_follow = self.sentinels.is_empty();
-        for address in listed_replicas(&node).chain(followed_master(&node).filter(|_| may_follow)) {
+        // A node of another deployment must not lead the survey, with its password, over there.
+        let is_first = self.sentinels.is_empty();
+        let is_ours = self.sentinels.values().any(|sentinel| sentinel.names(&node.member))
+            || followed_master(&node).is_some_and(|master| self.nodes.contains_key(&master));
+        let replicas = listed_replicas(&node).filter(|_| is_first || is_ours);
+        for address in replicas.chain(followed_master(&node).filter(|_| is_first)) {
             self.ask_node(address)?;
         }
         self.nodes.insert(node.member.address.clone(), node);
@@ -284,7 +287,7 @@ fn find_master(deployment: &Deployment) -> Result<usize> {
         nodes.iter().position(|node| Some(&node.member.address) == address.as_ref())
     };
     let found = match (deployment.best_sentinel(), deployment.sentinels.first()) {
-        (Some(sentinel), _) => at(address_in(&sentinel.master)),
+        (Some(sentinel), _) => nodes.iter().position(|node| sentinel.names(&node.member)),
         (None, Some(sentinel)) => {
             let why = sentinel.member.absence.as_ref().map_or("", super::Absence::why);
             return Err(format!("{why}\nThat is a Sentinel. If it has a password of its own, see --help."));
@@ -293,7 +296,12 @@ fn find_master(deployment: &Deployment) -> Result<usize> {
     };
     let acting = || nodes.iter().position(Node::acts_as_master);
     let followed = || nodes.iter().find_map(|node| at(followed_master(node)));
-    Ok(found.or_else(acting).or_else(followed).unwrap_or(0))
+    let any = (!nodes.is_empty()).then_some(0);
+    found
+        .or_else(acting)
+        .or_else(followed)
+        .or(any)
+        .ok_or_else(|| "The Sentinels know no address of the master.".into())
 }
 
 /// The operator may name a member otherwise than the deployment does: as `localhost`, or by a virtual IP. Of the addresses

@@ -59,8 +59,10 @@ fn judge_member(member: &Member, kind: &str, found: &mut Found) {
         Some(Absence::Refused(why)) => {
             let fix =
                 "Give it the same users and passwords as the other members, or log in otherwise (--help).";
+            // Protected mode turns away every client from another host.
+            let gravity = if is_master && why.contains("DENIED") { Outage } else { Degraded };
             found.add(
-                Degraded,
+                gravity,
                 "login-refused",
                 [member],
                 format!("{kind} {member} was not checked. {why}"),
@@ -77,8 +79,9 @@ fn judge_member(member: &Member, kind: &str, found: &mut Found) {
         && clients * 100 >= most * NEARLY_FULL
     {
         let text = format!("{kind} {member} has {clients} clients, and takes {most} at most.");
+        // The survey's own connection counts too, and may have taken a reserved place.
         found.add(
-            Risk,
+            if is_master && clients > most { Outage } else { Risk },
             "clients-near-limit",
             [member],
             text,

@@ -57,6 +57,13 @@ impl Deployment {
         found.0
     }
 
+    /// A finding that makes a change of master or a restart lock a client or a replica out.
+    pub fn login_trouble(&self) -> Option<Finding> {
+        self.findings()
+            .into_iter()
+            .find(|finding| matches!(finding.name, "user-missing" | "masterauth-wrong"))
+    }
+
     /// The gravest finding that is more than a risk. A deployment without one is *whole*.
     pub fn trouble(&self) -> Option<Finding> {
         self.findings().into_iter().find(|finding| finding.gravity < Gravity::Risk)

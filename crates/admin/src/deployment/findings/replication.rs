@@ -6,10 +6,6 @@ use super::Found;
 use super::Gravity::{Degraded, Outage, Risk};
 use crate::deployment::replica::Flaw;
 use crate::deployment::{Deployment, Mode, Node};
-use crate::link::part;
-
-/// A replica acknowledges once a second. It counts as lagging after this many seconds without doing so.
-const MOST_LAG_SECS: u64 = 5;
 
 pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     for (at, shard) in deployment.shards.iter().enumerate() {
@@ -39,6 +35,8 @@ fn judge_master(master: &Node, found: &mut Found) {
             "it was restarted, and a replica may hold more".into(),
             "Start its replicas and Sentinels; see its log.",
         )
+    } else if matches!(info.get("paused_actions"), "write" | "all") {
+        ("its clients are paused".into(), "If no failover is running, run CLIENT UNPAUSE on it.")
     } else if matches!(info.get("insync_state"), "waiting" | "stalled") {
         (
             "it has no word from its in-sync set or from most Sentinels".into(),
@@ -58,20 +56,15 @@ fn judge_master(master: &Node, found: &mut Found) {
     if !why.is_empty() {
         found.add(Outage, "master-refuses", [member], format!("Master {member} refuses writes: {why}."), fix);
     }
-    for (_, line) in
-        info.fields().filter(|(name, line)| name.starts_with("slave") && part(line, "state") == "online")
-    {
-        if let Some(lag) = part(line, "lag").parse().ok().filter(|lag: &u64| *lag > MOST_LAG_SECS) {
-            let (ip, port) = (part(line, "ip"), part(line, "port"));
-            let text = format!("Replica {ip}:{port} has acknowledged nothing to {member} for {lag} s.");
-            found.add(
-                Degraded,
-                "replica-lags",
-                [member],
-                text,
-                "Check the replica's load, and the network between the two.",
-            );
-        }
+    if !matches!(info.get("master_failover_state"), "" | "no-failover") {
+        let text = format!("Master {member} holds writes back for a FAILOVER.");
+        found.add(
+            Degraded,
+            "failover-runs",
+            [member],
+            text,
+            "Wait for its end, or run FAILOVER ABORT on it.",
+        );
     }
 }
 
@@ -112,6 +105,7 @@ fn judge_replica(deployment: &Deployment, replica: &Node, found: &mut Found) {
         Flaw::Detached => {
             (Degraded, "replica-detached", "Its log says why. Check `masterauth`, TLS and firewalls.".into())
         }
+        Flaw::Lags => (Degraded, "replica-lags", "Check its load, and the network to its master.".into()),
         Flaw::Copying => {
             (Degraded, "replica-copies", "Wait. If it begins again and again, see its master's log.".into())
         }
@@ -142,7 +136,9 @@ fn judge_login(deployment: &Deployment, node: &Node, found: &mut Found) {
             return false;
         }
         let has = |rule: &str| users.get(user).is_some_and(|rules| rules.split(' ').any(|set| set == rule));
-        !(has("on") && (has("nopass") || has(&digest)))
+        // AUTH without a user's name fails where the default user needs no password.
+        let is_needless = has("nopass") && !password.is_empty() && node.setting("masteruser").is_empty();
+        is_needless || !(has("on") && (has("nopass") || has(&digest)))
     };
     let others = deployment
         .nodes
@@ -156,6 +152,6 @@ fn judge_login(deployment: &Deployment, node: &Node, found: &mut Found) {
     let when = if deployment.is_master(other) { "at its next connection" } else { "after a failover" };
     let text =
         format!("Node {member} {login} for the user {user} of {name}, and cannot follow that node {when}.");
-    let fix = "Run `redoubtctl config set masterauth PASSWORD`, with the password of that user.";
+    let fix = "Run `redoubtctl config set masterauth PASSWORD`, with the password of that user, or \"\" if it has none.";
     found.add(Risk, "masterauth-wrong", [member, name], text, fix);
 }

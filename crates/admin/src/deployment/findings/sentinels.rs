@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Gravity::{Degraded, Outage, Risk};
 use super::{Found, listed};
-use crate::deployment::{Deployment, Member, Mode, Sentinel, address_in, field, has_flag};
+use crate::deployment::{Deployment, Member, Mode, Node, Sentinel, describes, field, has_flag};
 use crate::link::Fields;
 use crate::terminal::joined;
 
@@ -24,7 +24,7 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         deployment.sentinels.iter().filter(|sentinel| sentinel.member.answers()).collect();
     let members = || answering.iter().map(|sentinel| &sentinel.member);
     for sentinel in &answering {
-        judge_state(sentinel, best, found);
+        judge_state(sentinel, &deployment.master_of(0).member, found);
         judge_reach(deployment, sentinel, found);
     }
     let needed = best.number("quorum").max(deployment.sentinels.len() as u64 / 2 + 1);
@@ -52,17 +52,15 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     judge_virtual_ips(deployment, found);
 }
 
-fn judge_state(sentinel: &Sentinel, best: &Sentinel, found: &mut Found) {
+fn judge_state(sentinel: &Sentinel, master: &Member, found: &mut Found) {
     let (member, info) = (&sentinel.member, &sentinel.member.info);
     let mut add = |name, what: &str, fix: &str| {
         found.add(Degraded, name, [member], format!("Sentinel {member} {what}."), fix)
     };
     if has_flag(&sentinel.master, "failover_in_progress") {
         add("failover-runs", "leads a failover", "Wait for its end.");
-    } else if sentinel.master.get("ip").zip(sentinel.master.get("port"))
-        != best.master.get("ip").zip(best.master.get("port"))
-    {
-        let what = format!("names another master than Sentinel {}", best.member);
+    } else if !sentinel.names(master) {
+        let what = format!("names another master than {master}");
         add("sentinels-disagree", &what, "If this lasts, check that the two reach each other and the nodes.");
     }
     if info.get("sentinel_tilt") == "1" {
@@ -85,16 +83,21 @@ fn judge_state(sentinel: &Sentinel, best: &Sentinel, found: &mut Found) {
 fn judge_reach(deployment: &Deployment, sentinel: &Sentinel, found: &mut Found) {
     let known: Vec<&Fields> =
         [&sentinel.master].into_iter().chain(&sentinel.replicas).chain(&sentinel.peers).collect();
+    // Sentinels do not list a replica of a replica, or one that asks to be left out.
+    let is_hidden = |other: &Member| {
+        let is_it = |node: &&Node| node.member.address == other.address;
+        other.info.get("replica_announced") == "0"
+            || deployment.nodes.iter().find(is_it).is_some_and(|node| deployment.is_chained(node))
+    };
     let (mut unknown, mut unreached) = (Vec::<&Member>::new(), Vec::new());
     for other in
         deployment.members().filter(|other| other.answers() && other.address != sentinel.member.address)
     {
-        match known.iter().find(|instance| address_in(instance).as_ref() == Some(&other.address)) {
+        match known.iter().find(|instance| describes(instance, other)) {
             Some(instance) if has_flag(instance, "s_down") || has_flag(instance, "disconnected") => {
                 unreached.push(other)
             }
-            // A node can ask to be left out of the Sentinels' lists.
-            None if other.info.get("replica_announced") != "0" => unknown.push(other),
+            None if !is_hidden(other) => unknown.push(other),
             _ => {}
         }
     }
@@ -143,7 +146,7 @@ fn judge_set(deployment: &Deployment, answering: &[&Sentinel], found: &mut Found
         // Waiting does not fill a set that has too few replicas to choose from.
         let can_grow = deployment
             .replicas_of(0)
-            .any(|node| deployment.flaw_of(node).is_none() && !deployment.is_in_set(node));
+            .any(|node| deployment.may_join_set(node) && !deployment.is_in_set(node));
         found.add(if can_grow { Degraded } else { Risk }, "set-incomplete", [&master.member], text, fix);
     }
 }
