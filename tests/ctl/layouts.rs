@@ -134,7 +134,7 @@ async fn try_host(seed: u64, host: u8) -> bool {
 
 #[tokio::test]
 async fn the_verdict_on_each_host_is_what_its_kill_does() {
-    let trials = (0..repeats::count("REDOUBT_LAYOUTS", 2, 50)).flat_map(|seed| {
+    let trials = (0..repeats::count("REDOUBT_LAYOUTS", 3, 50)).flat_map(|seed| {
         let Layout { nodes, sentinels, .. } = Layout::random(seed);
         let hosts: std::collections::BTreeSet<u8> = nodes.into_iter().chain(sentinels).collect();
         hosts.into_iter().map(move |host| try_host(seed, host))
