@@ -341,7 +341,7 @@ async fn data_that_were_set_aside_are_restored_or_merged() {
 async fn stored_backups_are_restored() {
     let scratch = scratch();
     let target = alone(&scratch, "node", &node(), &[]).await;
-    for stored in ["../node/tests/stored/b05be80/backup", "ctl/stored/NEW-backup"] {
+    for stored in ["../node/tests/stored/b05be80/backup", "ctl/stored/d31b007"] {
         let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join(stored);
         verb("restore", &target, &stored, "--yes --no-backup").await.ends(0, &["[OK] Restored 9 keys."]);
         assert_eq!(target.ask::<String>(&["FCALL", "peek", "1", "string"]).await.unwrap(), "value");

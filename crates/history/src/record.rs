@@ -213,7 +213,7 @@ mod tests {
 
     #[test]
     fn every_line_of_the_stored_file_is_read_and_written_the_same() {
-        let stored = include_str!("../tests/stored/NEW-NAME/dump.rdb.history");
+        let stored = include_str!("../tests/stored/9119f25/dump.rdb.history");
         assert_eq!(stored.lines().count(), 9);
         for line in stored.lines() {
             assert_eq!(Record::parse(line.as_bytes()).map(|record| record.line()).as_deref(), Some(line));

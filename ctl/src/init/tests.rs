@@ -147,7 +147,7 @@ fn no_folder_is_overwritten_and_a_dry_run_writes_none() {
 fn a_stored_blueprint_gives_a_further_host_its_secrets_and_no_role() {
     let folder = tempfile::tempdir().unwrap();
     let (folder, authority) = (folder.path(), super::new_authority().unwrap());
-    fs::write(folder.join("deployment.json"), include_str!("../../tests/stored/NEW-init/deployment.json"))
+    fs::write(folder.join("deployment.json"), include_str!("../../tests/stored/00a8efa/deployment.json"))
         .unwrap();
     fs::write(folder.join("ca.crt"), authority.certificate()).unwrap();
     fs::write(folder.join("ca.key"), authority.key()).unwrap();
