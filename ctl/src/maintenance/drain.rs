@@ -3,6 +3,8 @@
 //! A drained node ranks last as a successor, by a priority from which the former one can be read. It is not barred:
 //! if it holds the last copy of the data, it has to keep that, and to take over.
 
+use std::time::Duration;
+
 use redoubt_admin::Result;
 use redoubt_admin::deployment::maintenance::DRAINED_PRIORITY;
 use redoubt_admin::deployment::{Deployment, Mode, Node};
@@ -14,6 +16,8 @@ use crate::args::Target;
 use crate::can_stop;
 use crate::ctl::Ctl;
 
+/// The time for the other members to recover from the handovers, before the host is said not to be free to stop.
+const TIME_TO_SETTLE: Duration = Duration::from_secs(20);
 /// The only way to keep a node of Redis or Valkey out of a cluster's elections.
 const NO_FAILOVER: &str = "cluster-replica-no-failover";
 
@@ -60,13 +64,20 @@ pub fn drain(ctl: &Ctl, args: &Arguments) -> Result {
     for successor in successors {
         handover::hand_over(ctl, &successor.member.address, Choice::Free)?;
     }
-    let deployment = ctl.survey_until(|now| what_remains(now, host))?;
+    ctl.survey_until(|now| what_remains(now, host))?;
     ctl.out
         .say(format_args!("[OK] {host} has no master. `redoubtctl undrain {host}` lets it have some again."));
-    let obstacle = can_stop::obstacle(&deployment, &deployment.named(host)?);
+    let mut obstacle = None;
+    // A timeout leaves the last obstacle as the answer.
+    let _ = ctl.wait_at_most(TIME_TO_SETTLE, || {
+        obstacle =
+            ctl.survey().and_then(|now| Ok(can_stop::obstacle(&now, &now.named(host)?))).unwrap_or_else(Some);
+        Ok(obstacle.clone())
+    });
     ctl.out.record("can_stop", obstacle.is_none());
-    obstacle.inspect(|why| ctl.out.say(format_args!("*** {host} must not stop yet. {}", printable(why))));
-    Ok(())
+    obstacle.map_or(Ok(()), |why| {
+        Err(ctl.answer_no(format_args!("{host} must not stop yet. {}", printable(&why))))
+    })
 }
 
 pub fn undrain(ctl: &Ctl, args: &Arguments) -> Result {

@@ -110,6 +110,9 @@ pub fn hand_over(ctl: &Ctl, to: &Address, choice: Choice) -> Result<Address> {
     }
     check_master(&deployment, successor)?;
     objection(&deployment, successor).map_or(Ok(()), Err)?;
+    if let Some(finding) = deployment.login_trouble() {
+        return Err(ctl.answer_no(printable(&format!("{} {}", finding.text, finding.fix))));
+    }
     let master = deployment.master_of(successor.shard);
     let from = &master.member.address;
     ctl.out.say(printable(&format!(">>> Handing the master role from {from} to {to}")));
@@ -118,7 +121,10 @@ pub fn hand_over(ctl: &Ctl, to: &Address, choice: Choice) -> Result<Address> {
     }
     // Only a member of the in-sync set takes over, and the master picks the members. So the set grows to hold all replicas.
     let former_size = master.number(SET_SIZE);
-    let all = deployment.replicas_of(0).filter(|node| deployment.flaw_of(node).is_none()).count() as u64;
+    let all = deployment.replicas_of(0).filter(|node| deployment.may_join_set(node)).count() as u64;
+    ctl.out.say(format_args!(
+        "*** If this is interrupted, run `CONFIG SET {SET_SIZE} {former_size}` on the master."
+    ));
     ctl.connect(from)?.call(format!("CONFIG SET {SET_SIZE} {}", all.max(former_size)))?;
     let has_joined = |now: &Deployment| node_at(now, to).is_ok_and(|node| now.is_in_set(node));
     let moved = ctl
