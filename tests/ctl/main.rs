@@ -22,7 +22,6 @@ use std::ffi::OsStr;
 use std::path::PathBuf;
 
 use redoubt_lab::binaries::{self, Binaries};
-use redoubt_lab::cluster::{self, Cluster};
 use redoubt_lab::deployment::{Deployment, Shape};
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::server::ServerSpec;
@@ -97,9 +96,4 @@ async fn under_sentinels(node_lines: &[&str], sentinel_lines: &[&str]) -> Deploy
     )
     .await
     .unwrap()
-}
-
-/// A settled cluster on loopback.
-async fn cluster(masters: usize, replicas_each: usize) -> Cluster {
-    Cluster::start(&cluster::Shape::of(&node(), masters, replicas_each), scratch()).await.unwrap()
 }
