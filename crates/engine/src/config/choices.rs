@@ -121,16 +121,6 @@ choices! {
         NoEviction = "noeviction",
     }
 
-    /// Which serialised values are validated in depth when they are loaded.
-    SanitizeDumpPayload {
-        /// No values: only the frame and its checksum are checked.
-        No = "no",
-        /// Every loaded value is validated, including those from the master.
-        Yes = "yes",
-        /// Values from clients, but not from the master or from files.
-        Clients = "clients",
-    }
-
     /// Which channels a new user may use.
     AclPubsubDefault {
         /// All channels.
@@ -147,16 +137,6 @@ choices! {
         Yes = "yes",
         /// Connections from this host.
         Local = "local",
-    }
-
-    /// The reaction when a replicated command fails, or a master sees its replica fail.
-    PropagationErrorBehavior {
-        /// The failure is logged and counted.
-        Ignore = "ignore",
-        /// The process ends.
-        Panic = "panic",
-        /// The process ends if it is a replica.
-        PanicOnReplicas = "panic-on-replicas",
     }
 }
 
